@@ -33,8 +33,15 @@ fn main() -> ExitCode {
             return ExitCode::SUCCESS;
         }
         Some("budgets") => {
+            let mut two_majorities = 0;
             let outcomes = seeds.map(machines::run_sale);
-            println!("{}", count(outcomes, stop));
+            let outcomes = outcomes.inspect(|outcome| {
+                two_majorities += outcome.as_ref().map_or(0, |tally| tally.two_majorities);
+            });
+            let mut counts = count(outcomes, stop);
+            // Nothing is promised in these.
+            counts["two_majorities"] = json!(two_majorities);
+            println!("{counts}");
             return ExitCode::SUCCESS;
         }
         Some("machines") => {

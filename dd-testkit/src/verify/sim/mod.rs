@@ -144,6 +144,7 @@ tally! {
     hollow_files,
     nodes_lost,
     clock_jumps,
+    two_majorities,
     records_forgotten,
     sealed,
     inherited,

@@ -39,6 +39,8 @@ pub(super) struct Machine {
     pub(super) belongs: bool,
     /// The greatest time that its clock showed at a start.
     started: u64,
+    /// Its folder knows of that start.
+    pub(super) keeps_start: bool,
     /// It has had a store.
     pub(super) has_run: bool,
     /// The beginning and the end of its last store.
@@ -96,6 +98,7 @@ impl Machine {
             due: Time::ZERO,
             belongs: false,
             started: 0,
+            keeps_start: false,
             has_run: false,
             ran: None,
             files: FaultyDisk::new(),
@@ -116,6 +119,7 @@ impl Machine {
         self.inbox.clear();
         if is_wiped {
             (self.files, self.members) = (FaultyDisk::new(), Vec::new());
+            self.keeps_start = false;
         }
     }
 
@@ -160,8 +164,10 @@ impl World {
         let region = self.region(at);
         let machine = &mut self.machines[at];
         let (name, address) = (machine.name.clone(), format!("{}:7400", machine.name));
-        self.has_gone_back |= machine.has_nothing() && wall < machine.started;
-        machine.started = machine.started.max(wall);
+        self.has_gone_back |= wall < machine.started && !machine.keeps_start;
+        if wall > machine.started {
+            (machine.started, machine.keeps_start) = (wall, false);
+        }
         let membership: Box<dyn Membership> = if begin == Begin::Reader {
             let reader = ReaderMembership::new(name, address, random);
             Box::new(reader.in_region(region))

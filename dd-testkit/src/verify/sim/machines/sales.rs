@@ -30,8 +30,6 @@ pub(super) struct Sales {
     sold: BTreeMap<u64, u64>,
     /// Somebody has begun to count.
     is_on: bool,
-    /// A lesser side has removed the others, so that there are two majorities: nothing is promised.
-    is_void: bool,
 }
 
 /// The sale of one process.
@@ -127,17 +125,21 @@ impl World {
         self.turn(at)
     }
 
-    /// A node is about to remove another one.
+    /// A node is about to remove another one. Nothing is promised if it does not reach most members, or if those that it does
+    /// not reach are most of the members that one of them knows: there are two majorities then.
     pub(super) fn weigh_removal(&mut self, at: usize) {
-        let Some(process) = &self.machines[at].process else {
-            return;
-        };
-        let members = process.membership.members();
-        let members = members.iter().filter(|member| member.state.is_member());
-        let members = members.filter_map(|member| self.number(&member.node));
         let is_there = |other: &usize| self.machines[*other].is_awake() && self.reach(at, *other);
-        let (here, away): (Vec<_>, Vec<_>) = members.partition(is_there);
-        self.sales.is_void |= here.len() <= away.len();
+        let sides = |by: usize| {
+            let members = self.machines[by].process.as_ref()?.membership.members();
+            let members = members.iter().filter(|member| member.state.is_member());
+            let members = members.filter_map(|member| self.number(&member.node));
+            let (here, away): (Vec<_>, Vec<_>) = members.partition(is_there);
+            Some((here.len(), away.len()))
+        };
+        let others = (0..self.machines.len()).filter(|other| !self.reach(at, *other));
+        let has_two_majorities = sides(at).is_some_and(|(here, away)| here <= away)
+            || others.filter_map(sides).any(|(here, away)| here < away);
+        self.tally.two_majorities |= u64::from(has_two_majorities);
     }
 
     /// Does for the sale at a node what is due.
@@ -212,7 +214,7 @@ impl World {
             }
         }
         match sold.values().max() {
-            Some(sold) if *sold > TICKETS && !self.sales.is_void => {
+            Some(sold) if *sold > TICKETS && self.tally.two_majorities == 0 => {
                 Err(format!("{sold} of {TICKETS} tickets are sold, or in hand"))
             }
             _ => Ok(()),
@@ -221,7 +223,7 @@ impl World {
 
     /// Sells what is left of a stock, or all of a window, until nothing is left.
     pub(super) fn sell_out(&mut self) -> Result<(), String> {
-        if !self.sales.is_on || self.sales.is_void {
+        if !self.sales.is_on || self.tally.two_majorities > 0 {
             return Ok(());
         }
         let until = self.now + SELLS_OUT;

@@ -209,6 +209,7 @@ impl World {
         let written = store.log.commit(&snapshot);
         let written = written.map_err(|error| format!("the disk of {}: {error}", machine.name))?;
         store.replica.handle_kept(time, &written);
+        machine.keeps_start |= !store.replica.is_reader();
         Ok(())
     }
 

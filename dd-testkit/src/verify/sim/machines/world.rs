@@ -83,7 +83,8 @@ pub(super) struct World {
     pub(super) sales: Sales,
     /// All nodes have lost their folders at one time. Somebody has to begin a new cluster.
     pub(super) is_lost: bool,
-    /// A node has lost its folder and the time, and goes on under an earlier incarnation. The later one stays in contexts.
+    /// A node was started with a clock ahead, has nothing of that on its disk, and goes on under an earlier incarnation. The later one
+    /// stays in contexts.
     pub(super) has_gone_back: bool,
     /// The lives of nodes that were removed, and when.
     pub(super) removed: BTreeMap<(usize, u64), Time>,
