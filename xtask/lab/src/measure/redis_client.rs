@@ -116,11 +116,11 @@ impl Programs {
         Self::start(nodes, self.program.clone())
     }
 
-    /// The same with one node of the earlier program, if there is one.
-    pub(super) fn serve_before(&self) -> Result<Option<(Cluster, String)>> {
+    /// The same with nodes of the earlier program, if there is one.
+    pub(super) fn serve_before(&self, nodes: usize) -> Result<Option<(Cluster, String)>> {
         let before = self.before.clone();
         before
-            .map(|before| Self::start(1, Some(before)))
+            .map(|before| Self::start(nodes, Some(before)))
             .transpose()
     }
 

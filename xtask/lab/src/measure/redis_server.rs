@@ -16,7 +16,9 @@ const SCRIPT: &str = "evalsha";
 const TEXT: &str = "return redis.call('INCR', KEYS[1])";
 /// Commands that are sent before the first is answered.
 const PIPELINE: usize = 16;
-const COLUMNS: [Column; 8] = [
+/// Milliseconds in which other nodes may catch up after a run.
+const CATCH_UP: &str = "5000";
+const COLUMNS: [Column; 10] = [
     text("", 16),
     number("Redis", "/s", 0),
     number("one node", "/s", 0),
@@ -25,6 +27,8 @@ const COLUMNS: [Column; 8] = [
     number("of Redis", "", 2),
     number("before", "/s", 0),
     number("one node, of that", "", 2),
+    number("three before", "/s", 0),
+    number("one of three, of that", "", 2),
 ];
 
 /// redis-benchmark on a node, on one of three that replicate, and on Redis, in turns
@@ -67,13 +71,16 @@ impl RedisServer {
         });
         let one = self.programs.serve(1)?;
         let three = (!self.short).then(|| self.programs.serve(3)).transpose()?;
-        let before = self.programs.serve_before()?;
+        let before = self.programs.serve_before(1)?;
+        let three_before = (!self.short).then(|| self.programs.serve_before(3));
+        let three_before = three_before.transpose()?.flatten();
         let address = |(_, address): &(_, String)| address.clone();
         let addresses = [
             Some(redis.address().to_string()),
             Some(address(&one)),
             three.as_ref().map(address),
             before.as_ref().map(address),
+            three_before.as_ref().map(address),
         ];
         let mut digest = String::new();
         for address in addresses.iter().flatten() {
@@ -89,15 +96,18 @@ impl RedisServer {
                 self.only.is_empty() || self.only.iter().any(|only| only.eq_ignore_ascii_case(call))
             };
             for call in CALLS.iter().filter(is_wanted) {
-                let mut rates = [const { Vec::new() }; 4];
+                let mut rates = [const { Vec::new() }; 5];
                 for _ in 0..self.rounds {
-                    for (rates, address) in rates.iter_mut().zip(&addresses) {
+                    let servers = addresses.iter().zip(["0", "0", "2", "0", "2"]);
+                    for (rates, (address, peers)) in rates.iter_mut().zip(servers) {
                         if let Some(address) = address {
                             rates.push(self.benchmark(address, (call, &digest), *pipeline)?);
+                            // Peers that are still at work would take the cores from the next one.
+                            ask(address, &["WAIT", peers, CATCH_UP])?;
                         }
                     }
                 }
-                let [redis, one, three, before] =
+                let [redis, one, three, before, three_before] =
                     rates.map(|rates| (!rates.is_empty()).then(|| median(rates)));
                 let ratio = |a: Option<f64>, b: Option<f64>| Some(a? / b?);
                 let how = if *pipeline == 1 { "" } else { ", pipelined" };
@@ -109,11 +119,16 @@ impl RedisServer {
                     three,
                     ratio(three, redis),
                     before,
-                    ratio(one, before)
+                    ratio(one, before),
+                    three_before,
+                    ratio(three, three_before)
                 ])?;
             }
         }
-        for (cluster, _) in [Some(one), three, before].into_iter().flatten() {
+        for (cluster, _) in [Some(one), three, before, three_before]
+            .into_iter()
+            .flatten()
+        {
             cluster.stop()?;
         }
         Ok(report)

@@ -90,7 +90,7 @@ impl RedisWaits {
             chart: Chart::bars(&["another client", "server"], &["at most"]).log(),
         });
         let node = self.programs.serve(1)?;
-        let before = self.programs.serve_before()?;
+        let before = self.programs.serve_before(1)?;
         let mut servers = vec![
             ("Redis", redis.address().to_string()),
             ("one node", node.1.clone()),
