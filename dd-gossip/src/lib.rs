@@ -56,6 +56,7 @@ pub use replica::{
 };
 pub use sync::atomic_groups::MAX_LINKED;
 pub use sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};
+pub use sync::sender::{DuePush, MadePush};
 pub use time::Time;
 pub use transport::{
     AddressError, MAX_FRAME, NOBODY_ANSWERED, SendError, Transport, TransportEvent, TransportStats,

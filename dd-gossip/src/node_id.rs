@@ -1,5 +1,6 @@
 //! Names of nodes, clusters and regions.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::hash::Hasher;
 use std::str::FromStr;
@@ -24,8 +25,25 @@ pub const MAX_NAME: usize = 63;
 /// assert_eq!(node.as_str(), "eu-west-1");
 /// assert!("Not a name".parse::<NodeId>().is_err());
 /// ```
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct NodeId(Arc<str>);
+
+impl Ord for NodeId {
+    /// A replica looks its peer up many times for each frame, mostly by a copy of the same name.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        match Arc::ptr_eq(&self.0, &other.0) {
+            true => Ordering::Equal,
+            false => self.0.cmp(&other.0),
+        }
+    }
+}
+
+impl PartialOrd for NodeId {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 /// Which cluster a node belongs to. Same alphabet and length as [`NodeId`]. Nodes of different
 /// clusters refuse each other, even under one certificate authority.

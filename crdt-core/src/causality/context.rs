@@ -9,6 +9,7 @@ use core::fmt;
 use core::hash::Hasher;
 
 use siphasher::sip::SipHasher24;
+use smallvec::SmallVec;
 
 use crate::causality::origins::Origins;
 use crate::causality::seals::{Seal, Seals};
@@ -126,6 +127,7 @@ impl Context {
     }
 
     /// Whether the event was seen.
+    #[inline]
     pub fn contains(&self, dot: Dot) -> bool {
         self.get(dot.replica)
             .is_some_and(|seqs| seqs.contains(dot.seq))
@@ -161,6 +163,7 @@ impl Context {
     }
 
     /// The events seen of one origin; of a sealed one all numbers that there are.
+    #[inline]
     pub fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
         if self.seals.covers(origin) {
             return Some(Seqs::all());
@@ -193,6 +196,7 @@ impl Context {
     }
 
     /// The greatest sequence number seen of an origin, 0 if none.
+    #[inline]
     pub fn max(&self, origin: ReplicaId) -> u64 {
         self.get(origin).map_or(0, Seqs::max)
     }
@@ -205,17 +209,28 @@ impl Context {
     /// Adds events, which must be in the order of [`Dot`] and may repeat. With another order, wrong ranges are added.
     pub fn extend_sorted(&mut self, events: &[Dot]) {
         debug_assert!(events.is_sorted());
-        let follows = |a: &Dot, b: &Dot| a.replica == b.replica && b.seq <= a.seq + 1;
         // New origins are put in together: each of many by itself would move all behind it.
         let mut new = Self::new();
-        for run in events.chunk_by(follows) {
-            if let (Some(first), Some(last)) = (run.first(), run.last()) {
-                let is_known = self.get(first.replica).is_some();
-                let to = if is_known { &mut *self } else { &mut new };
-                to.insert_range(first.replica, first.seq, last.seq);
+        for events in events.chunk_by(|a, b| a.replica == b.replica) {
+            let runs = events.chunk_by(|a, b| b.seq <= a.seq + 1);
+            let runs: SmallVec<[_; 4]> = runs
+                .map(|run| (run[0].seq, run[run.len() - 1].seq))
+                .collect();
+            let origin = events[0].replica;
+            if self.seals.covers(origin) {
+                continue;
+            }
+            if let Some(seqs) = self.origins.get_mut(origin) {
+                seqs.insert_ranges(&runs);
+            } else {
+                let mut seqs = Seqs::default();
+                seqs.insert_ranges(&runs);
+                new.origins.insert(origin, seqs);
             }
         }
-        self.union(&new);
+        if !new.is_empty() {
+            self.union(&new);
+        }
     }
 
     /// Adds the events `first..=last` of an origin.

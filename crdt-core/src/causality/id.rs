@@ -42,6 +42,7 @@ impl ReplicaId {
     }
 
     /// Big-endian bytes, in the same order as the ids.
+    #[inline]
     pub fn to_bytes(self) -> [u8; Self::LEN] {
         let both = (u128::from(self.node) << 64) | u128::from(self.incarnation);
         both.to_be_bytes()

@@ -7,11 +7,16 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Deref;
 
+use smallvec::{SmallVec, smallvec};
+
 use crate::ReplicaId;
 use crate::causality::seqs::Seqs;
 
 /// Up to so many ids are not worth a list of their own.
 const FEW: usize = 8;
+
+/// Each push and each tombstone makes contexts. With the origins of a small cluster one takes a single allocation.
+type List<T> = SmallVec<[T; 3]>;
 
 /// Origins in order, each with what was seen of it. Cloning is O(1), and so is adding one behind all others. Any other new
 /// one moves those behind it.
@@ -22,17 +27,18 @@ pub(super) struct Origins(Option<Arc<Lists>>);
 struct Lists {
     ids: Ids,
     /// As many.
-    seqs: Vec<Seqs>,
+    seqs: List<Seqs>,
 }
 
 enum Ids {
-    Own(Vec<ReplicaId>),
-    Shared(Arc<Vec<ReplicaId>>),
+    Own(List<ReplicaId>),
+    Shared(Arc<List<ReplicaId>>),
 }
 
 impl Deref for Ids {
-    type Target = Vec<ReplicaId>;
+    type Target = List<ReplicaId>;
 
+    #[inline]
     fn deref(&self) -> &Self::Target {
         match self {
             Self::Own(ids) => ids,
@@ -45,7 +51,7 @@ impl Clone for Ids {
     fn clone(&self) -> Self {
         match self {
             Self::Own(ids) if ids.len() > FEW => Self::Shared(Arc::new(ids.clone())),
-            Self::Own(ids) => Self::Own(ids.clone()),
+            Self::Own(ids) => Self::Own(List::from_slice(ids)),
             Self::Shared(ids) => Self::Shared(Arc::clone(ids)),
         }
     }
@@ -67,7 +73,7 @@ impl Ids {
         }
     }
 
-    fn to_mut(&mut self) -> &mut Vec<ReplicaId> {
+    fn to_mut(&mut self) -> &mut List<ReplicaId> {
         match self {
             Self::Own(ids) => ids,
             Self::Shared(ids) => Arc::make_mut(ids),
@@ -89,17 +95,20 @@ impl Origins {
         debug_assert!(ids.is_sorted_by(|a, b| a < b) && ids.len() == seqs.len());
         let ids = match ids.len() {
             0 => return Self::default(),
-            1..=FEW => Ids::Own(ids),
-            _ => Ids::Shared(Arc::new(ids)),
+            1..=FEW => Ids::Own(ids.into()),
+            _ => Ids::Shared(Arc::new(ids.into())),
         };
+        let seqs = seqs.into();
         Self(Some(Arc::new(Lists { ids, seqs })))
     }
 
+    #[inline]
     pub(super) fn ids(&self) -> &[ReplicaId] {
         self.0.as_ref().map_or(&[], |lists| &lists.ids[..])
     }
 
     /// In the order of the ids.
+    #[inline]
     pub(super) fn seqs(&self) -> &[Seqs] {
         self.0.as_ref().map_or(&[], |lists| &lists.seqs[..])
     }
@@ -145,8 +154,12 @@ impl Origins {
     }
 
     pub(super) fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
-        let at = self.find(origin).ok()?;
-        Some(&self.seqs()[at])
+        let Lists { ids, seqs } = self.0.as_deref()?;
+        let at = match &ids[..] {
+            few if few.len() <= FEW => few.iter().position(|id| *id == origin),
+            many => many.binary_search(&origin).ok(),
+        };
+        seqs.get(at?)
     }
 
     pub(super) fn get_mut(&mut self, origin: ReplicaId) -> Option<&mut Seqs> {
@@ -162,15 +175,18 @@ impl Origins {
 
     pub(super) fn insert(&mut self, origin: ReplicaId, seqs: Seqs) {
         let found = self.find(origin);
-        let lists = self.0.get_or_insert_with(|| {
-            Arc::new(Lists {
-                ids: Ids::Own(Vec::new()),
-                seqs: Vec::new(),
-            })
-        });
+        let Some(lists) = &mut self.0 else {
+            let (ids, seqs) = (Ids::Own(smallvec![origin]), smallvec![seqs]);
+            self.0 = Some(Arc::new(Lists { ids, seqs }));
+            return;
+        };
         let lists = Arc::make_mut(lists);
         match found {
             Ok(at) => lists.seqs[at] = seqs,
+            Err(at) if at == lists.seqs.len() => {
+                lists.ids.to_mut().push(origin);
+                lists.seqs.push(seqs);
+            }
             Err(at) => {
                 lists.ids.to_mut().insert(at, origin);
                 lists.seqs.insert(at, seqs);

@@ -37,6 +37,7 @@ fn hash(node: u64, seal: Seal) -> u64 {
 }
 
 impl PartialEq for Seals {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         (self.len(), self.sum()) == (other.len(), other.sum())
     }
@@ -64,8 +65,9 @@ impl Seals {
     }
 
     /// Whether this incarnation is sealed.
+    #[inline]
     pub fn covers(&self, replica: ReplicaId) -> bool {
-        self.digest_of(replica).is_some()
+        !self.is_empty() && self.digest_of(replica).is_some()
     }
 
     /// The last sealed incarnation of each node, with the digest, in the order of the nodes.

@@ -32,9 +32,8 @@ impl Ranges {
     const NONE: Self = Self(None);
 
     fn change(&mut self, change: impl FnOnce(&mut Vec<(u64, u64)>)) {
-        let mut ranges = self.0.take().unwrap_or_default();
-        change(&mut ranges);
-        *self = Self::from(*ranges);
+        change(self.0.get_or_insert_default());
+        self.0.take_if(|ranges| ranges.is_empty());
     }
 }
 
@@ -47,6 +46,7 @@ impl From<Vec<(u64, u64)>> for Ranges {
 impl Deref for Ranges {
     type Target = [(u64, u64)];
 
+    #[inline]
     fn deref(&self) -> &[(u64, u64)] {
         self.0.as_deref().map_or(&[], Vec::as_slice)
     }
@@ -65,6 +65,7 @@ static ALL: Seqs = Seqs {
 
 impl Seqs {
     /// The numbers `1..=prefix`.
+    #[inline]
     pub fn up_to(prefix: u64) -> Self {
         Self {
             prefix,
@@ -93,6 +94,7 @@ impl Seqs {
     }
 
     /// The greatest number, 0 if there is none.
+    #[inline]
     pub fn max(&self) -> u64 {
         self.ranges.last().map_or(self.prefix, |r| r.1)
     }
@@ -108,6 +110,7 @@ impl Seqs {
     }
 
     /// Whether `seq` is in the set.
+    #[inline]
     pub fn contains(&self, seq: u64) -> bool {
         if seq <= self.prefix {
             return seq > 0;
@@ -163,6 +166,35 @@ impl Seqs {
                 }
             });
         }
+        self.absorb();
+    }
+
+    /// Adds ranges in order. Those that are here behind them move once, and not once for each.
+    pub(crate) fn insert_ranges(&mut self, ranges: &[(u64, u64)]) {
+        let (Some(&(first, _)), Some(&(_, last))) = (ranges.first(), ranges.last()) else {
+            return;
+        };
+        if ranges.len() == 1 {
+            return self.insert_range(first, last);
+        }
+        let from = self.ranges.partition_point(|r| r.1 + 1 < first);
+        let to = self.ranges.partition_point(|r| r.0 <= last + 1);
+        let mut both = [&self.ranges[from..to], ranges].concat();
+        // It finds the two runs that are in order.
+        both.sort();
+        both.dedup_by(|next, before| {
+            let touches = next.0 <= before.1 + 1;
+            if touches {
+                before.1 = before.1.max(next.1);
+            }
+            touches
+        });
+        self.ranges.change(|own| drop(own.splice(from..to, both)));
+        self.absorb();
+    }
+
+    /// Lets the prefix take in the ranges that it reaches.
+    fn absorb(&mut self) {
         let absorbed = self.ranges.partition_point(|r| r.0 <= self.prefix + 1);
         if absorbed > 0 {
             self.prefix = self.prefix.max(self.ranges[absorbed - 1].1);

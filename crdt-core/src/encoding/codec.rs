@@ -42,6 +42,7 @@ impl Writer {
     }
 
     /// An empty writer with room for so many bytes.
+    #[inline]
     pub fn with_room(bytes: usize) -> Self {
         let out = Vec::with_capacity(bytes);
         Self { out }
@@ -63,12 +64,14 @@ impl Writer {
     }
 
     /// Begins anew, and keeps 1 KiB of room at most.
+    #[inline]
     pub fn clear(&mut self) {
         self.out.clear();
         self.out.shrink_to(KEPT);
     }
 
     /// Takes back what was written behind the first so many bytes.
+    #[inline]
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
@@ -79,22 +82,26 @@ impl Writer {
     }
 
     /// One byte.
+    #[inline]
     pub fn byte(&mut self, byte: u8) {
         self.out.push(byte);
     }
 
     /// Bytes without a length.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
     /// Bytes behind their length.
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
     /// A number in 1 to 10 bytes.
+    #[inline]
     pub fn varint(&mut self, mut n: u64) {
         while n >= 0x80 {
             self.out.push(n as u8 | 0x80);
@@ -104,6 +111,7 @@ impl Writer {
     }
 
     /// A count or a length.
+    #[inline]
     pub fn count(&mut self, n: usize) {
         self.varint(n as u64);
     }
@@ -125,12 +133,17 @@ impl Writer {
     }
 
     /// A signed number in 1 to 19 bytes, small magnitudes short (zigzag).
+    #[inline]
     pub fn signed(&mut self, n: i128) {
         // Most are small.
         if let Ok(small) = i64::try_from(n) {
             return self.varint(((small << 1) ^ (small >> 63)) as u64);
         }
-        let mut n = ((n << 1) ^ (n >> 127)) as u128;
+        self.wide(((n << 1) ^ (n >> 127)) as u128);
+    }
+
+    #[cold]
+    fn wide(&mut self, mut n: u128) {
         while n >= 0x80 {
             self.out.push(n as u8 | 0x80);
             n >>= 7;
@@ -237,6 +250,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     ///
     /// [`DecodeError`] if it is cut off, longer than need be or beyond 64 bits.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         u64::try_from(self.wide()?).map_err(|_| DecodeError::Invalid("number beyond 64 bits"))
     }
@@ -265,8 +279,16 @@ impl<'a> Reader<'a> {
         Ok((n >> 1) as i128 ^ -((n & 1) as i128))
     }
 
+    #[inline]
     fn wide(&mut self) -> Result<u128, DecodeError> {
-        // Most are short.
+        if let [byte @ ..0x80, rest @ ..] = self.rest {
+            self.rest = rest;
+            return Ok((*byte).into());
+        }
+        self.short()
+    }
+
+    fn short(&mut self) -> Result<u128, DecodeError> {
         let mut n = 0;
         for (at, byte) in self.rest.iter().enumerate().take(SHORT) {
             n |= u64::from(byte & 0x7f) << (7 * at);

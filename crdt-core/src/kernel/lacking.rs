@@ -132,7 +132,7 @@ impl Wants for Lacking {
 
 impl DotStore {
     /// Shows each path where a peer with this context lacks a live dot or a tombstone, with the first event that it lacks
-    /// there, if that is `within` some; in the order of the paths, or of the events. `from`: where to begin. Looks at so many places at most, and
+    /// there, if that is `within` some; in the order of the paths. `from`: where to begin. Looks at so many places at most, and
     /// returns the last one then, to go on behind it.
     ///
     /// Events come in about the order of their numbers, so what a peer lacks is mostly newer than all that is in most parts
@@ -145,14 +145,6 @@ impl DotStore {
         looks: &mut usize,
         visit: &mut dyn FnMut(&[Name], Dot),
     ) -> Option<Path> {
-        if matches!(from, Bound::Unbounded)
-            && holds!("piece")
-            && let Some(found) = self.recently_lacking(peer, &within, *looks)
-        {
-            *looks = looks.saturating_sub(found.len()).max(1);
-            found.iter().for_each(|(dot, path)| visit(path, *dot));
-            return None;
-        }
         let lacking = Lacking::of(self, peer, &within, looks.saturating_mul(PASSED));
         let mut last = None;
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -181,39 +173,6 @@ impl DotStore {
             None => (lacking.left.get() / PASSED).max(1),
         };
         last
-    }
-
-    /// As [`each_lacking`](Self::each_lacking), in the order of the events, if everything that the peer lacks came lately and
-    /// stands at no more than `most` places.
-    fn recently_lacking(
-        &self,
-        peer: &Context,
-        within: &impl RangeBounds<Dot>,
-        most: usize,
-    ) -> Option<Vec<(Dot, &Path)>> {
-        // All events of a sealed incarnation count as seen here.
-        let recent = self
-            .recent
-            .as_ref()
-            .filter(|_| self.context.has_seals_in(peer))?;
-        let lacking: Vec<_> = self.context.without(peer).collect();
-        let mut found = Vec::new();
-        for path in recent.of(&lacking, most)? {
-            let Some(place) = self.any(path) else {
-                continue;
-            };
-            let dots = Heads(place.events).map(|event| event.dot(place.tables));
-            let first = dots.filter(|dot| !peer.contains(*dot)).min();
-            found.extend(
-                first
-                    .filter(|dot| within.contains(dot))
-                    .map(|dot| (dot, path)),
-            );
-        }
-        found.sort_unstable_by_key(|(dot, _)| *dot);
-        // A place is named once for each of its events.
-        found.dedup_by_key(|(dot, _)| *dot);
-        Some(found)
     }
 
     /// Shows each event of a live dot or a tombstone, in the order of the paths. O(n).
@@ -375,18 +334,18 @@ mod tests {
     }
 
     #[test]
-    fn recent_places_are_those_that_a_walk_finds() {
+    fn recent_places_have_all_that_a_walk_finds() {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         let (mut a, mut b) = (store(50), DotStore::new());
         a.keep_recent_places();
         b.keep_recent_places();
         let (mut seen, mut views, mut by_places) = (Vec::new(), Vec::new(), 0);
         // More than both lists have room for.
-        for from in (50..10_000).step_by(150) {
+        for from in (50..20_000).step_by(300) {
             seen.push(a.context().clone());
             // A view, as each push takes one, ends a list of places.
             views.push(a.clone());
-            write(&mut a, from..from + 150);
+            write(&mut a, from..from + 300);
             let mut unit = UnitBuilder::new(&a, b.context());
             let lacking = all(&a, b.context(), &everything);
             for path in lacking.keys() {
@@ -399,10 +358,15 @@ mod tests {
             for before in [last, last / 2, 0] {
                 let peer = &seen[before];
                 for store in [&a, &b] {
-                    let recent = store.recently_lacking(peer, &everything, usize::MAX);
-                    by_places += usize::from(recent.is_some());
-                    let (found, _) = found(store, peer, &everything, usize::MAX);
-                    assert_eq!(found, all(store, peer, &everything), "{from} {before}");
+                    let Some(recent) = store.recent_places(peer) else {
+                        continue;
+                    };
+                    by_places += 1;
+                    let mut lacking = all(store, peer, &everything);
+                    for (_, path) in recent {
+                        lacking.remove(path);
+                    }
+                    assert_eq!(lacking, Places::new(), "{from} {before}");
                 }
             }
         }

@@ -2,7 +2,6 @@
 
 use core::ops::Range;
 
-use crate::Context;
 use crate::encoding::name::Path;
 use crate::kernel::removal::left_of;
 use crate::kernel::tombstone::{Cuts, Tombstone};
@@ -25,8 +24,7 @@ impl Transaction<'_> {
         mut write: impl FnMut(Option<NodeRef<'_>>, &mut Make<'_>),
     ) -> bool {
         self.note_minted();
-        let (dot, context) = (self.peek(), self.store.context.clone());
-        let event = self.event(dot, None, None);
+        let event = self.event(self.peek(), None, None);
         let saw_all_own = self.state.own.prefix() + 1 == self.state.begun;
         let (mut is_leaf, mut is_made, mut is_only) = (false, false, false);
         self.change(path, |rewrite, former| {
@@ -38,7 +36,7 @@ impl Transaction<'_> {
             // The tables may lack the incarnation that a seal names.
             let is_open = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
-                !context.is_sealed(origin)
+                !rewrite.context.is_sealed(origin)
             };
             is_leaf = rewrite.is_alone && is_plain && (is_own || Events(former).all(is_open));
             is_only = rewrite.is_only;
@@ -55,7 +53,7 @@ impl Transaction<'_> {
                     replaced = match live {
                         None => rewrite.put(former, event),
                         Some(_) if is_own => rewrite.replace_all(former, event),
-                        Some(_) => supersede(rewrite, former, path, event, &context),
+                        Some(_) => supersede(rewrite, former, path, event),
                     };
                 });
             }
@@ -77,9 +75,8 @@ fn supersede(
     former: &[u8],
     path: &Path,
     event: Event<'_>,
-    context: &Context,
 ) -> Range<usize> {
-    let tables = rewrite.tables;
+    let (tables, context) = (rewrite.tables, rewrite.context);
     let tombstone = Tombstone {
         dot: event.dot(tables),
         seen: context.restrict(Events(former).map(|other| tables.origin(other.origin))),

@@ -4,11 +4,13 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use smallvec::SmallVec;
+
 use crate::encoding::name::Path;
 use crate::{Context, Dot, ReplicaId};
 
 /// Places that each of two lists keeps, at most. The older list goes when the newer one is full. For more a walk takes no longer.
-const MAX_PLACES: usize = 1024;
+const MAX_PLACES: usize = 2048;
 /// Bytes of their names, at most.
 const MAX_NAMES: usize = 256 * 1024;
 
@@ -17,6 +19,9 @@ const PART: usize = 32;
 
 /// Ranges of events that are looked for, at most: a peer that lacks more has a long way to go.
 const MAX_RANGES: usize = 64;
+
+/// Gaps in the events of an origin beyond which no places are kept.
+const MAX_GAPS: usize = 256;
 
 /// Copies share what is there by then, and go on with lists of their own.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +43,7 @@ struct Part {
     /// The events before these.
     since: Context,
     /// Each event, or a later one of its origin, with its place.
-    places: Vec<(Dot, Path)>,
+    places: SmallVec<[(Dot, Path); 1]>,
     before: Option<Arc<Part>>,
 }
 
@@ -53,10 +58,12 @@ impl Drop for Part {
 }
 
 impl RecentPlaces {
-    /// Notes where events come: each, or a later one of its origin that comes with it. `seen`: those before them.
+    /// Notes where events come: each, or a later one of its origin that comes with it. `seen` makes the events before them of
+    /// `context`, which may have these too.
     pub(super) fn note<'p>(
         &mut self,
-        seen: impl FnOnce() -> Context,
+        context: &Context,
+        seen: impl FnOnce(Context) -> Context,
         places: impl Iterator<Item = (Dot, &'p Path)>,
     ) {
         if self.newer.places >= MAX_PLACES || self.newer.names >= MAX_NAMES {
@@ -69,9 +76,13 @@ impl RecentPlaces {
         } = &mut self.newer;
         let has_room = |part: &mut Part| part.places.len() < PART;
         if !last.as_mut().and_then(Arc::get_mut).is_some_and(has_room) {
+            // During a sync a context may have many thousand gaps, and each part would keep a copy of them.
+            if context.iter().any(|(_, seqs)| seqs.gaps() > MAX_GAPS) {
+                return self.clear();
+            }
             *last = Some(Arc::new(Part {
-                since: seen(),
-                places: Vec::new(),
+                since: seen(context.clone()),
+                places: SmallVec::new(),
                 before: last.take(),
             }));
         }
@@ -98,23 +109,23 @@ impl RecentPlaces {
         *self = Self::default();
     }
 
-    /// The places of all of some events, some of them twice and with others among them. `None` if it does not know all, or
-    /// there are more than `most`. Each range of events has its origin, its first and its last number.
-    pub(super) fn of(&self, events: &[(ReplicaId, u64, u64)], most: usize) -> Option<Vec<&Path>> {
+    /// The places of all of some events, the newest first, some of them twice and with others among them. `None` if it does
+    /// not know all. Each range of events has its origin, its first and its last number.
+    pub(super) fn of(
+        &self,
+        events: impl Iterator<Item = (ReplicaId, u64, u64)>,
+    ) -> Option<Vec<&(Dot, Path)>> {
+        let events: SmallVec<[_; 4]> = events.take(MAX_RANGES + 1).collect();
         if events.len() > MAX_RANGES {
             return None;
         }
-        let mut places = Vec::new();
-        let is_lacking = |dot: &Dot| {
+        let (events, mut places) = (&events[..], Vec::new());
+        let is_lacking = |(dot, _): &&(Dot, Path)| {
             let mut events = events.iter();
-            events.any(|(origin, first, _)| *origin == dot.replica && *first <= dot.seq)
+            events.any(|(origin, first, _)| *first <= dot.seq && *origin == dot.replica)
         };
         for part in self.newer.parts().chain(self.older.parts()) {
-            let lacking = part.places.iter().filter(|(dot, _)| is_lacking(dot));
-            places.extend(lacking.map(|(_, place)| place));
-            if places.len() > most {
-                return None;
-            }
+            places.extend(part.places.iter().rev().filter(is_lacking));
             let is_later = |(origin, first, _): &(_, u64, _)| part.since.max(*origin) < *first;
             if events.iter().all(is_later) {
                 return Some(places);

@@ -6,6 +6,8 @@
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Range};
 
+use smallvec::SmallVec;
+
 use crate::causality::seqs::Seqs;
 use crate::causality::version_vector::VersionVector;
 use crate::encoding::name::{Name, Path};
@@ -83,10 +85,19 @@ impl DotStore {
         }
     }
 
-    /// From now on the store knows the places of its newest events, so that [`each_lacking`](Self::each_lacking) finds them at
-    /// once.
+    /// From now on the store knows the places of its newest events, so that [`recent_places`](Self::recent_places) can list them.
     pub fn keep_recent_places(&mut self) {
         self.recent.get_or_insert_default();
+    }
+
+    /// The places of all events that a peer with this context lacks, the newest first, without a look at the tree. A place comes
+    /// once for each update there, with an event of that update, and need not have anything for the peer any more. `None` unless
+    /// all of these events came lately.
+    pub fn recent_places(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
+        // All events of a sealed incarnation count as seen here.
+        let recent = self.recent.as_ref();
+        let recent = recent.filter(|_| self.context.has_seals_in(peer))?;
+        recent.of(self.context.without(peer))
     }
 
     /// The sum over everything live of what the store's [followers](Follow) said.
@@ -281,7 +292,7 @@ impl DotStore {
         follow: &mut dyn Follow,
         mut change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
-        let with = (follow, &mut self.room);
+        let with = (&self.context, follow, &mut self.room);
         let more = self.root.change(path, clears, with, &mut change);
         self.sum = self.sum.wrapping_add(more);
     }
@@ -320,18 +331,13 @@ impl DotStore {
                 .tombstones
                 .iter()
                 .map(|(path, tombstone)| (tombstone.dot, path));
-            recent.note(|| self.context.clone(), adds.chain(tombstones));
+            recent.note(&self.context, |seen| seen, adds.chain(tombstones));
         }
-        // Both are in the order of their paths and events.
-        let (mut adds, mut written) = (unit.adds.iter().peekable(), Vec::new());
-        for (path, tombstone) in &unit.tombstones {
+        let mut written = SmallVec::<[Dot; 4]>::new();
+        for (path, tombstone, entry) in unit.tombstones_with_entries() {
             if self.context.contains(tombstone.dot) {
                 continue;
             }
-            while adds.next_if(|(other, _)| other < path).is_some() {}
-            let here = adds.peek().filter(|(other, _)| other == path);
-            let mut entries = here.iter().flat_map(|(_, entries)| entries);
-            let entry = entries.find(|entry| entry.dot == tombstone.dot);
             if let Some(entry) = entry.filter(|_| tombstone.saw_all_before())
                 && self.write_over(path, entry, follow)
             {

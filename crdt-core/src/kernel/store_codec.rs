@@ -28,11 +28,7 @@ impl DotStore {
         tombstones().for_each(|(_, tombstone)| origins.add_tombstone(tombstone));
         let atomic_groups: Vec<&AtomicGroup> = self.atomic_groups().collect();
         origins.extend(atomic_groups.iter().map(|group| group.replica));
-        let stands = |path: &Path, dot| {
-            let place = self.root.get(path);
-            place.is_some_and(|place| place.entry(dot).is_some())
-        };
-        let tombstones = Removals::split(tombstones(), stands);
+        let tombstones = Removals::of_tree(tombstones(), self.root.as_ref());
         let mut leaves = Leaves::begin(w, origins, tombstones, &atomic_groups);
         leaves.walk(&mut Vec::new(), self.root.as_ref());
         leaves.finish(w);

@@ -92,11 +92,7 @@ impl DotStore {
         }
         keys.iter().for_each(|(_, place)| origins.add_place(*place));
         tombstones().for_each(|(_, tombstone)| origins.add_tombstone(tombstone));
-        let stands = |path: &Path, dot| {
-            let place = self.root.get(path);
-            place.is_some_and(|place| place.entry(dot).is_some())
-        };
-        let tombstones = Removals::split(tombstones(), stands);
+        let tombstones = Removals::of_tree(tombstones(), self.root.as_ref());
         let mut leaves = Leaves::begin(w, origins, tombstones, &[]);
         if from.is_none() && self.root.as_ref().has_entries() {
             leaves.push(&[], &mut self.root.as_ref().entries());

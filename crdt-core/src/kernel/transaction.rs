@@ -137,14 +137,13 @@ impl Guard<'_> {
         if let Some(recent) = &mut self.store.recent
             && self.state.next > self.state.begun
         {
-            let seen = || {
-                let mut seen = self.store.context.clone();
+            let seen = |mut seen: Context| {
                 seen.set(self.state.replica, self.state.own.clone());
                 seen
             };
             let last = Dot::new(self.state.replica, self.state.next - 1);
             let places = self.state.undo.paths().map(|path| (last, path));
-            recent.note(seen, places);
+            recent.note(&self.store.context, seen, places);
         }
         group
             .into_iter()
@@ -300,6 +299,7 @@ impl Transaction<'_> {
     }
 
     /// As [`at`](Self::at), for a path that need not be copied.
+    #[inline]
     pub fn at_path(&mut self, path: Path) -> Cursor<'_> {
         Cursor {
             path,
@@ -308,6 +308,7 @@ impl Transaction<'_> {
     }
 
     /// The same, for a shorter time.
+    #[inline]
     pub fn reborrow(&mut self) -> Transaction<'_> {
         Transaction {
             store: self.store,
@@ -317,11 +318,13 @@ impl Transaction<'_> {
     }
 
     /// The live tree at a path, with the changes of this transaction.
+    #[inline]
     pub fn node(&self, path: &[Name]) -> Option<NodeRef<'_>> {
         self.store.root.get(path)
     }
 
     /// How many events it made so far.
+    #[inline]
     pub fn events(&self) -> u64 {
         self.state.next - self.state.begun
     }
@@ -333,6 +336,7 @@ impl Transaction<'_> {
     }
 
     /// The present moment, to [go back](Self::go_back) to.
+    #[inline]
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
             steps: self.state.undo.steps.len(),

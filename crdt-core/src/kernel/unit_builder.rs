@@ -3,12 +3,14 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::encoding::name::{Name, Path};
+use smallvec::SmallVec;
+
+use crate::encoding::name::Path;
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::unit::{Unit, entry_weight, group_weight, path_weight, tombstone_weight};
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
-use crate::kernel::tree::node::NodeRef;
+use crate::kernel::tree::event::Events;
 use crate::kernel::value::Entry;
 use crate::{Context, Dot, holds};
 
@@ -19,7 +21,8 @@ pub struct UnitBuilder<'a> {
     peer: &'a Context,
     known_tombstones_too: bool,
     unit: Unit,
-    tombstones: BTreeSet<Dot>,
+    /// The events of those that stand above other places: each piece under them would bring them again.
+    above: BTreeSet<Dot>,
     weight: usize,
 }
 
@@ -31,7 +34,7 @@ impl<'a> UnitBuilder<'a> {
             peer,
             known_tombstones_too: false,
             unit: Unit::default(),
-            tombstones: BTreeSet::new(),
+            above: BTreeSet::new(),
             weight: 0,
         }
     }
@@ -65,38 +68,58 @@ impl<'a> UnitBuilder<'a> {
         for (depth, name) in path.iter().enumerate() {
             let Some(here) = place else { break };
             if holds!("above") && !here.events.is_empty() {
-                let at = &path[..depth];
-                above.extend(
-                    self.lacking(here, at)
-                        .map(|tombstone| (depth, here, tombstone)),
-                );
+                let is_new = |tombstone: &Tombstone| {
+                    let is_lacking =
+                        self.known_tombstones_too || !self.peer.contains(tombstone.dot);
+                    is_lacking && !self.above.contains(&tombstone.dot)
+                };
+                let tombstones = here.tombstones(&path[..depth]).filter(is_new);
+                above.extend(tombstones.map(|tombstone| (depth, here, tombstone)));
             }
             place = here.children().any(name);
         }
         let Some(place) = place else { return false };
-        let own: Vec<Tombstone> = self.lacking(place, path).collect();
-        // They are in the order of their events.
-        let is_own = |dot: Dot| own.binary_search_by_key(&dot, |r| r.dot).is_ok();
-        let adds = place.entries();
-        let adds = adds.filter(|e| !self.peer.contains(e.dot) || is_own(e.dot));
-        let adds: Vec<Entry> = adds.map(|e| e.to_entry()).collect();
-        let dots = adds.iter().map(|e| e.dot);
-        let mut dots = dots.chain(own.iter().map(|r| r.dot));
-        if dots.all(|dot| self.peer.contains(dot)) {
+        // Both are in the order of their events.
+        let (mut own, mut adds) = (SmallVec::<[Tombstone; 2]>::new(), Vec::new());
+        let mut is_lacking = false;
+        for event in Events(place.events) {
+            let dot = event.dot(place.tables);
+            let is_new = !self.peer.contains(dot);
+            is_lacking |= is_new;
+            if is_new || self.known_tombstones_too && event.removal.is_some() {
+                own.extend(event.tombstone(place.tables, path));
+                if let Some(entry) = event.entry(place.tables) {
+                    // Mostly there is one.
+                    adds.reserve_exact(usize::from(adds.is_empty()));
+                    adds.push(entry.to_entry());
+                }
+            }
+        }
+        if !is_lacking {
             return false;
         }
         for (depth, place, tombstone) in above {
             // An event that wrote at a path above brought a dot there: it goes along.
             let at: Path = path[..depth].into();
             let entry = place.entry(tombstone.dot).map(|entry| entry.to_entry());
-            if self.tombstone(&at, tombstone)
-                && let Some(entry) = entry
-            {
+            self.above.insert(tombstone.dot);
+            self.tombstone(&at, tombstone);
+            if let Some(entry) = entry {
                 self.add(at, alloc::vec![entry]);
             }
         }
         for tombstone in own {
-            self.tombstone(path, tombstone);
+            if place.has_below() {
+                if self.above.insert(tombstone.dot) {
+                    self.tombstone(path, tombstone);
+                }
+            } else if tombstone.saw_all_before() && adds.iter().any(|add| add.dot == tombstone.dot)
+            {
+                // It weighs nothing: it is written as one bit of its entry.
+                self.unit.tombstones.push((path.clone(), tombstone));
+            } else {
+                self.tombstone(path, tombstone);
+            }
         }
         if !adds.is_empty() {
             self.add(path.clone(), adds);
@@ -118,24 +141,9 @@ impl<'a> UnitBuilder<'a> {
         self.unit
     }
 
-    /// The tombstones at a place that belong into the unit.
-    fn lacking<'p>(
-        &self,
-        place: NodeRef<'a>,
-        path: &'p [Name],
-    ) -> impl Iterator<Item = Tombstone> + use<'a, 'p> {
-        let (peer, all) = (self.peer, self.known_tombstones_too);
-        let tombstones = place.tombstones(path);
-        tombstones.filter(move |r| all || !peer.contains(r.dot))
-    }
-
-    fn tombstone(&mut self, path: &Path, tombstone: Tombstone) -> bool {
-        let new = self.tombstones.insert(tombstone.dot);
-        if new {
-            self.weight += tombstone_weight(path, &tombstone);
-            self.unit.tombstones.push((path.clone(), tombstone));
-        }
-        new
+    fn tombstone(&mut self, path: &Path, tombstone: Tombstone) {
+        self.weight += tombstone_weight(path, &tombstone);
+        self.unit.tombstones.push((path.clone(), tombstone));
     }
 
     fn add(&mut self, path: Path, entries: Vec<Entry>) {

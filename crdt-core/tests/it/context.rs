@@ -137,6 +137,10 @@ fn contexts_do_the_arithmetic_of_sets() {
         let mut union = a.clone();
         union.union(&b);
         prop_assert_eq!(&union, &context_of(&(&in_a | &in_b)));
+        let dot = |(origin, seq): &(u64, u64)| Dot::new(replica(*origin), *seq);
+        let mut extended = a.clone();
+        extended.extend_sorted(&in_b.iter().map(dot).collect::<Vec<_>>());
+        prop_assert_eq!(&extended, &union);
         prop_assert_eq!(a.difference(&b), context_of(&(&in_a - &in_b)));
         prop_assert_eq!(a.is_subset(&b), in_a.is_subset(&in_b));
         prop_assert_eq!(a.len(), in_a.len() as u64);

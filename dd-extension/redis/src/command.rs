@@ -132,7 +132,7 @@ impl Command {
 
     /// How many words its name has: two for a part of a command, such as `CLIENT ID`.
     pub(super) fn names(&self) -> usize {
-        1 + usize::from(self.name.contains('|'))
+        1 + usize::from(self.name.bytes().any(|byte| byte == b'|'))
     }
 
     /// The keys among the words of a command; `None` if it states more than there are.

@@ -38,6 +38,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     // Since when a command is incomplete.
     let mut begun = None;
     loop {
+        pace(&session).await;
         let (mut commands, mut turn) = (0, Instant::now());
         let mut last = turn;
         while !client.is_ended() {
@@ -70,6 +71,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             }
             let now = Instant::now();
             shared.slow_log.note(now - last, &words, &client);
+            drop(words);
             (commands, last) = (commands + 1, now);
             match next {
                 Next::GoOn => {}
@@ -95,6 +97,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 // Others see these writes, so the client may hear of them over another connection, and needs its replies by then.
                 write(&mut stream, &mut reply).await?;
                 tokio::task::yield_now().await;
+                pace(&session).await;
                 (turn, last) = (Instant::now(), Instant::now());
             }
         }
@@ -116,6 +119,13 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             reply.error(&ErrorReply::new(text));
             return write(&mut stream, &mut reply).await;
         }
+    }
+}
+
+/// A client that has written will mostly write again. It lets the store pass on first what all have written.
+async fn pace(session: &Session) {
+    if session.has_written {
+        session.shared.store.by_bytes().pace_writes().await;
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Effects {
     /// Events, with the names of their keys.
     pub(super) events: Vec<(Vec<u8>, Event)>,
     /// Keys whose changes these events tell, or that nobody is to be told of.
-    pub(super) written: BTreeSet<Vec<u8>>,
+    pub(super) written: Names,
     /// Messages, with their channels.
     pub(super) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// Keys that got elements.
@@ -24,22 +24,33 @@ pub(super) struct Effects {
     pub(super) may_be_lock: bool,
 }
 
+/// The effects up to a part of a transaction, which may fail by itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Savepoint {
+    events: usize,
+    written: usize,
+    messages: usize,
+    filled: usize,
+    may_be_lock: bool,
+}
+
 impl Effects {
-    /// Those of a part of the transaction, which may fail by itself.
-    pub(super) fn of_part(&self) -> Self {
-        Self {
-            has_notifier: self.has_notifier,
-            has_waiting: self.has_waiting,
-            ..Self::default()
+    pub(super) fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            events: self.events.len(),
+            written: self.written.len(),
+            messages: self.messages.len(),
+            filled: self.filled.len(),
+            may_be_lock: self.may_be_lock,
         }
     }
 
-    pub(super) fn add(&mut self, part: Self) {
-        self.events.extend(part.events);
-        self.written.extend(part.written);
-        self.messages.extend(part.messages);
-        self.filled.extend(part.filled);
-        self.may_be_lock |= part.may_be_lock;
+    pub(super) fn go_back(&mut self, to: Savepoint) {
+        self.events.truncate(to.events);
+        self.written.truncate(to.written);
+        self.messages.truncate(to.messages);
+        self.filled.truncate(to.filled);
+        self.may_be_lock = to.may_be_lock;
     }
 }
 
@@ -57,8 +68,19 @@ impl Names {
         }
     }
 
-    pub(super) fn extend(&mut self, other: Self) {
-        other.order.iter().for_each(|name| self.insert(name));
+    pub(super) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.order.iter().map(Vec::as_slice)
+    }
+
+    fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Takes back those that came behind the first so many.
+    fn truncate(&mut self, len: usize) {
+        for name in self.order.drain(len..) {
+            self.all.remove(&name);
+        }
     }
 
     pub(super) fn pop_first(&mut self) -> Option<Vec<u8>> {
@@ -79,17 +101,16 @@ mod tests {
     #[test]
     fn names_come_in_their_order_and_once() {
         let mut names = Names::default();
-        for name in [b"b", b"a", b"b"] {
+        for name in [b"b", b"a", b"b", b"c", b"a"] {
             names.insert(name);
         }
-        let mut more = Names::default();
-        more.insert(b"c");
-        more.insert(b"a");
-        names.extend(more);
         let all: Vec<_> = std::iter::from_fn(|| names.pop_first()).collect();
         assert_eq!(all, [b"b", b"a", b"c"]);
         assert!(names.is_empty());
         names.insert(b"a");
-        assert!(!names.is_empty());
+        names.insert(b"b");
+        names.truncate(1);
+        names.insert(b"b");
+        assert!(names.iter().eq([b"a", b"b"]));
     }
 }

@@ -234,7 +234,7 @@ impl Writer<'_, '_> {
     ) -> Result<R, ErrorReply> {
         let (indexes, cursors) = (self.indexes, self.cursors);
         let (wall, is_alone) = (self.wall, self.is_alone);
-        let mut effects = self.effects.of_part();
+        let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
         let done = self.tx.attempt(|tx| {
             part(&mut Writer {
                 tx,
@@ -242,11 +242,11 @@ impl Writer<'_, '_> {
                 cursors,
                 wall,
                 is_alone,
-                effects: &mut effects,
+                effects,
             })
         });
-        if done.is_ok() {
-            self.effects.add(effects);
+        if done.is_err() {
+            self.effects.go_back(before);
         }
         done
     }
@@ -338,7 +338,7 @@ impl Writer<'_, '_> {
     pub(super) fn flush(&mut self, names: &[impl AsRef<[u8]>]) {
         for name in names.iter().map(AsRef::as_ref) {
             if self.delete(name) && self.effects.has_notifier {
-                self.effects.written.insert(name.to_vec());
+                self.effects.written.insert(name);
             }
         }
     }

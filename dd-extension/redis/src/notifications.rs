@@ -3,7 +3,7 @@
 //! A node knows each event of the commands of its own clients. It sees only the state after writes of others, so several
 //! changes that come together are one event, by the type of the value.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::arguments::{Arguments, is};
 use crate::channels::Channels;
-use crate::effects::Event;
+use crate::effects::{Event, Names};
 use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer, key_of, name_of_key};
 use crate::types::name_of;
@@ -192,7 +192,7 @@ pub(super) fn noting<'k>(
         let after = State::of(w.read(), name);
         let event = name_of_event(command, place, args);
         if event.is_some() || before != after {
-            w.effects.written.insert(name.to_vec());
+            w.effects.written.insert(name);
         }
         let events = &mut w.effects.events;
         let mut note = |letter, event| events.push((name.to_vec(), (letter, event)));
@@ -226,7 +226,7 @@ pub(super) fn noting<'k>(
 }
 
 /// The events of a transaction, each with its key, and the keys that it has written.
-type Told = (Vec<(Vec<u8>, Event)>, BTreeSet<Vec<u8>>);
+type Told = (Vec<(Vec<u8>, Event)>, Names);
 
 impl Events {
     /// Returns true if somebody is notified.
@@ -240,8 +240,8 @@ impl Events {
         if told.len() >= MAX_DUE {
             told.clear();
         }
-        for name in written {
-            let told = told.entry(name).or_insert((0, now));
+        for name in written.iter() {
+            let told = told.entry(name.to_vec()).or_insert((0, now));
             *told = (told.0 + 1, now);
         }
         drop(told);

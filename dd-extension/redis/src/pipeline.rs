@@ -2,7 +2,7 @@
 
 use tokio::time::Instant;
 
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, is};
 use crate::command::{Command, Run};
 use crate::dispatch::FLUSH_SIZE;
 use crate::error_reply::ErrorReply;
@@ -15,7 +15,7 @@ use crate::table::COMMANDS;
 
 impl Session {
     /// Does commands that came one behind the other at one turn, until one of them is of another kind, or until a time: writes in
-    /// one transaction, as far as they can be [joined], and reads on one view. Each has its own reply, and one that is refused
+    /// one transaction, as far as they [may](may_join), and reads on one view. Each has its own reply, and one that is refused
     /// takes nothing from the others. Returns how many it did.
     pub(super) fn run_pipeline(
         &mut self,
@@ -48,7 +48,7 @@ impl Session {
             commands.read();
         }
         let (done, last) = (commands.done, commands.last);
-        self.command = last.unwrap_or(self.command);
+        self.command = last.map_or(self.command, |last| last.name);
         done
     }
 }
@@ -60,20 +60,16 @@ struct Pipeline<'p> {
     reply: &'p mut Reply,
     until: Instant,
     done: u64,
-    /// The name of the last command that was done.
-    last: Option<&'static str>,
+    /// The last command that was done.
+    last: Option<&'static Command>,
 }
 
 impl Pipeline<'_> {
     /// Does reads on one view.
     fn read(&mut self) {
         let shared = &self.session.shared;
-        let is_read = |words: &[&[u8]]| {
-            let command = COMMANDS.of(words).ok()?;
-            let is_read = matches!(command.run, Run::Read(_)) && !command.locks;
-            (is_read && command.takes(words.len())).then_some(command)
-        };
-        if is_read(&self.requests.words()).is_none() {
+        let is_read = |command: &Command, _| matches!(command.run, Run::Read(_)) && !command.locks;
+        if self.find(&self.requests.words(), is_read).is_none() {
             return;
         }
         let view = shared.view();
@@ -95,13 +91,14 @@ impl Pipeline<'_> {
             return;
         };
         let is_alone = shared.store.by_bytes().is_alone();
-        if joined(&self.requests.words(), has_memory, is_alone).is_none() {
+        let joins = |command: &Command, words| may_join(command, words, has_memory, is_alone);
+        if self.find(&self.requests.words(), joins).is_none() {
             return;
         }
         let written = session.write(false, 1, |w| {
             let is_alone = w.is_alone;
-            let joined = |words: &[&[u8]]| joined(words, has_memory, is_alone);
-            self.each(joined, |command, args, reply| {
+            let joins = |command: &Command, words| may_join(command, words, has_memory, is_alone);
+            self.each(joins, |command, args, reply| {
                 w.attempt(|w: &mut Writer<'_, '_>| {
                     run_on(command, shared, Keys::Write(w), args, reply)
                 })
@@ -115,10 +112,25 @@ impl Pipeline<'_> {
         }
     }
 
-    /// Does the next commands, as long as `find` gives them.
+    /// The command of some words, if it takes so many and `fits` says yes to it and their number.
+    fn find(
+        &self,
+        words: &[&[u8]],
+        fits: impl Fn(&Command, usize) -> bool,
+    ) -> Option<&'static Command> {
+        // Mostly it is the one before. The names of parts of commands have a `|`, and are two words.
+        let is_same = |last: &&Command| last.names() == 1 && is(words[0], last.name);
+        let command = match self.last.filter(is_same) {
+            Some(last) => last,
+            None => COMMANDS.of(words).ok()?,
+        };
+        (command.takes(words.len()) && fits(command, words.len())).then_some(command)
+    }
+
+    /// Does the next commands, as long as `fits` says yes.
     fn each(
         &mut self,
-        find: impl Fn(&[&[u8]]) -> Option<&'static Command>,
+        fits: impl Fn(&Command, usize) -> bool,
         mut run: impl FnMut(&'static Command, Arguments<'_>, &mut Reply) -> Result<(), ErrorReply>,
     ) {
         let mut last = Instant::now();
@@ -127,7 +139,7 @@ impl Pipeline<'_> {
             && self.requests.has_next(true) == Ok(true)
         {
             let words = self.requests.words();
-            let Some(command) = find(&words) else {
+            let Some(command) = self.find(&words, &fits) else {
                 break;
             };
             let start = self.reply.bytes().len();
@@ -144,21 +156,20 @@ impl Pipeline<'_> {
             log.note(now - last, &words, client);
             last = now;
             self.done += 1;
-            self.last = Some(command.name);
+            self.last = Some(command);
+            drop(words);
             self.requests.pass();
         }
     }
 }
 
-/// The command, if it may be done in one transaction with others. Other nodes see what it writes together, and nothing else with that:
-/// so beside them it may write to one key alone.
-fn joined(words: &[&[u8]], has_memory: bool, is_alone: bool) -> Option<&'static Command> {
-    let command = COMMANDS.of(words).ok()?;
+/// Returns true if a command of so many words may be done in one transaction with others. Other nodes see what it writes together,
+/// and nothing else with that: so beside them it may write to one key alone.
+fn may_join(command: &Command, words: usize, has_memory: bool, is_alone: bool) -> bool {
     let may_join = match command.run {
-        Run::Write(_) => is_alone || command.count_keys(words.len()) == 1,
+        Run::Write(_) => is_alone || command.count_keys(words) == 1,
         Run::Script(_) => is_alone && !command.only_reads,
         _ => false,
     };
-    let is_taken = command.takes(words.len()) && (has_memory || !command.grows);
-    (may_join && is_taken).then_some(command)
+    may_join && (has_memory || !command.grows)
 }

@@ -1,7 +1,5 @@
 //! Replies, in the form that a client asked for: RESP2 or RESP3.
 
-use std::io::Write as _;
-
 use crate::error_reply::ErrorReply;
 use crate::number::float_text;
 
@@ -68,6 +66,7 @@ impl Reply {
         self.is_too_large
     }
 
+    #[inline]
     fn append(&mut self, parts: &[&[u8]]) {
         let len: usize = parts.iter().map(|part| part.len()).sum();
         if self.bytes.len() + len > MAX_REPLY {
@@ -79,19 +78,8 @@ impl Reply {
             .for_each(|part| self.bytes.extend_from_slice(part));
     }
 
-    fn counted(&mut self, kind: u8, n: impl TryInto<u8> + Copy + std::fmt::Display) {
-        if self.bytes.len() >= MAX_REPLY {
-            self.is_too_large = true;
-            return;
-        }
-        self.bytes.push(kind);
-        // Most are one digit, which needs no formatting.
-        if let Ok(digit @ 0..=9) = n.try_into() {
-            self.bytes.extend_from_slice(&[b'0' + digit, b'\r', b'\n']);
-            return;
-        }
-        // Writing to a vector can't fail.
-        let _ = write!(self.bytes, "{n}\r\n");
+    fn counted(&mut self, kind: u8, n: impl itoa::Integer) {
+        self.append(&[&[kind], itoa::Buffer::new().format(n).as_bytes(), b"\r\n"]);
     }
 
     /// A word of the protocol, such as `OK`.

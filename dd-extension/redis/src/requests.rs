@@ -6,6 +6,8 @@
 
 use std::ops::Range;
 
+use smallvec::SmallVec;
+
 use super::MAX_STRING;
 
 /// Arguments of one command, at most.
@@ -37,6 +39,9 @@ struct Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("ERR Protocol error: {0}")]
 pub(super) struct Malformed(&'static str);
+
+/// The name and the arguments of a command.
+pub(super) type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Input that was not answered yet.
 #[derive(Debug, Default)]
@@ -104,9 +109,12 @@ impl Requests {
     }
 
     /// The name and the arguments of the next command, which stays the next one until it is [passed](Self::pass).
-    pub(super) fn words(&self) -> Vec<&[u8]> {
-        let places = self.arguments.iter();
-        places.map(|place| &self.bytes[place.clone()]).collect()
+    pub(super) fn words(&self) -> Words<'_> {
+        let mut words = Words::with_capacity(self.arguments.len());
+        for place in &self.arguments {
+            words.push(&self.bytes[place.clone()]);
+        }
+        words
     }
 
     /// Goes on behind the next command.
@@ -118,16 +126,19 @@ impl Requests {
     }
 
     /// The next command, if it is here whole: its name and its arguments. It is passed.
-    pub(super) fn next(&mut self, is_authenticated: bool) -> Result<Option<Vec<&[u8]>>, Malformed> {
+    pub(super) fn next(&mut self, is_authenticated: bool) -> Result<Option<Words<'_>>, Malformed> {
         if !self.has_next(is_authenticated)? {
             return Ok(None);
         }
-        let arguments = std::mem::take(&mut self.arguments);
-        self.pass();
+        (self.start, self.expected, self.next) = (self.at, None, None);
         let bytes = &self.bytes;
-        Ok(Some(
-            arguments.into_iter().map(|place| &bytes[place]).collect(),
-        ))
+        let words = self
+            .arguments
+            .drain(..)
+            .map(|place| &bytes[place])
+            .collect();
+        self.arguments.shrink_to(FEW);
+        Ok(Some(words))
     }
 
     /// Reads on. Returns whether the command is whole.
@@ -135,10 +146,9 @@ impl Requests {
         let mut expected = match self.expected {
             Some(expected) => expected,
             None if self.bytes.get(self.at) == Some(&b'*') => {
-                let Some(line) = self.line("too big mbulk count string")? else {
+                let Some(count) = self.number("too big mbulk count string")? else {
                     return Ok(false);
                 };
-                let count = number(&self.bytes[line.start + 1..line.end]);
                 let count = count.filter(|count| *count <= limits.arguments as i64);
                 let count = count.ok_or(Malformed("invalid multibulk length"))?;
                 usize::try_from(count).unwrap_or(0)
@@ -150,13 +160,14 @@ impl Requests {
             let len = match self.len {
                 Some(len) => len,
                 None => {
-                    let Some(line) = self.line("too big bulk count string")? else {
+                    let is_length = self.bytes.get(self.at) == Some(&b'$');
+                    let Some(len) = self.number("too big bulk count string")? else {
                         return Ok(false);
                     };
-                    let Some((b'$', digits)) = self.bytes[line].split_first() else {
+                    if !is_length {
                         return Err(Malformed("expected '$' before the length of an argument"));
-                    };
-                    let len = number(digits).and_then(|len| usize::try_from(len).ok());
+                    }
+                    let len = len.and_then(|len| usize::try_from(len).ok());
                     let len = len.filter(|len| *len <= limits.argument);
                     len.ok_or(Malformed("invalid bulk length"))?
                 }
@@ -174,6 +185,32 @@ impl Requests {
             expected -= 1;
         }
         Ok(true)
+    }
+
+    /// The number behind the first byte of a line, which is passed over. `None` if the line has not come, `Some(None)` if it has
+    /// no number.
+    #[inline]
+    fn number(&mut self, too_long: &'static str) -> Result<Option<Option<i64>>, Malformed> {
+        let digit = |digit: u8| i64::from(digit - b'0');
+        // Nearly all are short, and each word has one before it.
+        let (number, len) = match self.bytes[self.at..] {
+            [b'$' | b'*', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(ones), 4),
+            [
+                b'$' | b'*',
+                tens @ b'0'..=b'9',
+                ones @ b'0'..=b'9',
+                b'\r',
+                b'\n',
+                ..,
+            ] => (10 * digit(tens) + digit(ones), 5),
+            _ => {
+                let line = self.line(too_long)?;
+                let parse = |digits| std::str::from_utf8(digits).ok()?.parse().ok();
+                return Ok(line.map(|line| parse(self.bytes[line].get(1..)?)));
+            }
+        };
+        self.at += len;
+        Ok(Some(Some(number)))
     }
 
     /// A line, which is passed over, without its end; `None` if that has not come.
@@ -264,21 +301,6 @@ fn escaped(rest: &[u8]) -> (u8, usize) {
         other => other,
     };
     (byte, 1)
-}
-
-fn number(digits: &[u8]) -> Option<i64> {
-    // Nearly all are short, and each word has one before it.
-    if let [first, rest @ ..] = digits
-        && rest.len() < 4
-        && digits.iter().all(u8::is_ascii_digit)
-    {
-        let digit = |digit: &u8| i64::from(digit - b'0');
-        return Some(
-            rest.iter()
-                .fold(digit(first), |sum, next| sum * 10 + digit(next)),
-        );
-    }
-    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 #[cfg(test)]

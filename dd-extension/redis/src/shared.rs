@@ -174,7 +174,7 @@ impl Shared {
         for (channel, text) in &effects.messages {
             self.channels.deliver(channel, text);
         }
-        self.waiting.note(effects.filled);
+        self.waiting.note(&effects.filled);
         if effects.may_be_lock && !self.has_locks.swap(true, Ordering::Relaxed) {
             log!(
                 info,

@@ -81,9 +81,10 @@ impl Waiting {
     }
 
     /// Keys got elements, in a transaction that was just done.
-    pub(super) fn note(&self, filled: Names) {
+    pub(super) fn note(&self, filled: &Names) {
         if !filled.is_empty() {
-            self.ready.lock().extend(filled);
+            let mut ready = self.ready.lock();
+            filled.iter().for_each(|name| ready.insert(name));
         }
     }
 

@@ -51,10 +51,10 @@ pub use error::{
     FileDamage, FolderError, JoinError, NotStarted, PersistError, RemoveError, RenewError,
     RestoreError, RestoreKeysError, StartError, StopError, StoreError, TryUpdateError, VerifyError,
 };
-pub use lifecycle::{CHUNK, DistributedData};
+pub use lifecycle::DistributedData;
 pub use restore::{restore, restore_for_cluster};
 pub use store::budgets::{Budgets, CountBudgetError, OpenBudgets, SpendError};
-pub use store::config::{ACCEPTED, Durability, StoreConfig};
+pub use store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
 pub use store::disk::DiskStatus;
 pub use store::key::{Key, Keys, OwnedKeys};
 pub use store::member_log::MemberEvent;

@@ -18,15 +18,11 @@ use crate::driver::disk_writer::{DiskThread, DiskWriter};
 use crate::error::{NotStarted, StartError, StopError};
 use crate::folder::{DataFolder, FolderFiles};
 use crate::store::Store;
-use crate::store::config::{ACCEPTED, Durability, StoreConfig};
+use crate::store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
 use crate::store::disk::Disk;
 use crate::store::hands::tend;
 use crate::store::shared::{Inner, Order};
 use crate::wall_clock::{is_paused, wall};
-
-/// Bytes of data in a frame between stores. Small ones let others have their turn, and readers the lock; much below this,
-/// what is said once in each frame counts for more.
-pub const CHUNK: usize = 4 * 1024;
 
 /// The store of this process. Put it in a `static`; whoever needs the store asks it.
 ///

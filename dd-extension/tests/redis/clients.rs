@@ -6,6 +6,7 @@ use std::time::Duration;
 use dd_extension::redis::{NoNotifications, RedisConfig};
 
 use crate::client::{Client, request};
+use crate::cluster::until;
 use crate::served::Served;
 
 /// The text of a reply, with its line ends.
@@ -213,5 +214,25 @@ async fn a_long_pipeline_gives_way_to_others() {
     assert!(len < large.len() + 20);
     for n in 1..=20 {
         assert_eq!(a.reply(), format!(":{}", large.len() + n));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_node_counts_the_keys_that_expired() {
+    let nodes = Served::three().await;
+    let mut clients = nodes.each_ref().map(Served::connect);
+    for command in [
+        "SET ends 1 PX 1500",
+        "SET ends-too 1 PX 1500",
+        "SET stays 1 EX 1000",
+        "SET deleted 1 PX 1400",
+    ] {
+        assert_eq!(clients[0].ask(command), "+OK");
+    }
+    assert_eq!(clients[0].ask("DEL deleted"), ":1");
+    for client in &mut clients {
+        until(client, "EXISTS stays", ":1");
+        until(client, "DBSIZE", ":1");
+        assert_eq!(info(client)["expired_keys"], "2");
     }
 }

@@ -78,7 +78,13 @@ impl Record<'_> {
     /// The bytes of the record, which begins at an offset of its file. An error beyond `max`, which is [`MAX_RECORD`] but in
     /// tests: nobody could read the file, and it would take the place of one that is whole.
     pub(crate) fn to_bytes(&self, mark: Mark, at: u64, max: usize) -> Result<Vec<u8>, DiskError> {
-        let mut w = Writer::new();
+        /// Bytes of the commit of a small cluster.
+        const USUAL: usize = 256;
+        let mut w = Writer::with_room(match self {
+            Self::Part(bytes) | Self::Unit(bytes) => HEAD + 1 + bytes.len(),
+            _ => USUAL,
+        });
+        w.raw(&[0; HEAD]);
         match self {
             Self::Header {
                 format,
@@ -112,17 +118,18 @@ impl Record<'_> {
             }
             Self::Vote => w.byte(VOTE),
         }
-        let body = w.finish();
+        let mut out = w.finish();
+        let (head, body) = out.split_at_mut(HEAD);
         let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= max);
         let Some(length) = length else {
             let bytes = body.len();
             return Err(DiskError::TooLarge { bytes, max });
         };
-        let mut out = Vec::with_capacity(HEAD + body.len());
-        out.extend_from_slice(&mark);
-        out.extend_from_slice(&length.to_le_bytes());
-        out.extend_from_slice(&check(mark, at, &body).to_le_bytes());
-        out.extend_from_slice(&body);
+        let (own, rest) = head.split_at_mut(mark.len());
+        own.copy_from_slice(&mark);
+        let (own, rest) = rest.split_at_mut(size_of_val(&length));
+        own.copy_from_slice(&length.to_le_bytes());
+        rest.copy_from_slice(&check(mark, at, body).to_le_bytes());
         Ok(out)
     }
 

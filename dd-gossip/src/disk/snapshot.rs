@@ -108,7 +108,7 @@ impl DiskSnapshot {
     ) -> Result<(), E> {
         let atomic_groups = self.snapshot.store.atomic_groups_lacked_by(kept);
         let atomic_groups: VecDeque<_> = atomic_groups.cloned().collect();
-        let mut walk = MissingEvents::as_one(atomic_groups);
+        let mut walk = MissingEvents::of_newest(atomic_groups, &self.snapshot.store, kept);
         while let Some(unit) = walk.pieces(&self.snapshot, kept, UNIT) {
             if !unit.is_empty() {
                 let mut w = Writer::with_room(unit.weight());

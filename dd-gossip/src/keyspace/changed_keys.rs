@@ -57,22 +57,26 @@ impl Changes {
         if std::mem::take(&mut self.all) {
             return Changed::All;
         }
-        let mut keys = BTreeMap::new();
-        for (key, count) in self.keys.drain(..) {
-            *keys.entry(key).or_default() += count;
-        }
+        self.add_up();
+        // A map is built faster from keys in order.
+        let keys = self.keys.drain(..).collect();
         self.keys.shrink_to(ROOM);
         Changed::Keys(keys)
     }
 
-    /// Counts the changes of each key together, to have room again; where that gives back less than half, all have changed.
-    fn put_together(&mut self) {
-        self.keys.sort_unstable();
+    /// Counts the changes of each key together.
+    fn add_up(&mut self) {
+        self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.keys.dedup_by(|(key, count), (before, sum)| {
             let same = key == before;
             *sum += if same { *count } else { 0 };
             same
         });
+    }
+
+    /// Makes room again. Where that gives back less than half, all have changed.
+    fn put_together(&mut self) {
+        self.add_up();
         if self.keys.len() > MAX_CHANGED / 2 {
             self.all = true;
             self.keys = Vec::new();

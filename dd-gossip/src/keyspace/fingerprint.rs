@@ -13,6 +13,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::ClusterId;
 
+/// Bytes of the context of a small cluster.
+const ROOM: usize = 256;
+
 /// Keyed by the cluster's name, so that they mean nothing elsewhere and are the same on every node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hashes {
@@ -29,7 +32,7 @@ impl Hashes {
 
     /// Equal contexts, equal hash.
     pub(crate) fn context(&self, context: &Context) -> u128 {
-        let mut w = Writer::new();
+        let mut w = Writer::with_room(ROOM);
         context.encode(&mut w);
         hash(self.key, &w.finish())
     }
@@ -37,7 +40,7 @@ impl Hashes {
     /// A hash of a context in which a sum stands for its seals: a push is not to take longer for each node that ever wrote. The
     /// same as of [`context`](Self::context) where nothing is sealed.
     pub(crate) fn context_by_sum(&self, context: &Context) -> u64 {
-        let mut w = Writer::new();
+        let mut w = Writer::with_room(ROOM);
         context.unsealed().encode(&mut w);
         if !context.seals().is_empty() {
             w.raw(&context.seals().sum().to_be_bytes());

@@ -21,12 +21,11 @@ pub(crate) struct Followed {
     pub(crate) hashes: Hashes,
     /// Bytes to hash.
     room: Writer,
-    /// The keys of the changes that were not taken yet, mostly one after the other.
-    pub(crate) keys: Vec<Name>,
+    /// The keys of the changes that were not taken yet, mostly one after the other. Each says whether something came where nothing
+    /// was: the key may have a value of one more shape then.
+    pub(crate) keys: Vec<(Name, bool)>,
     /// Those of them whose deadline changed.
     pub(crate) ends: BTreeSet<Name>,
-    /// Something came where nothing was: a key may have a value of one more shape.
-    pub(crate) is_new: bool,
     /// Writes that others replaced or removed: the key, the replica that wrote, and its last event there. None if nobody asks
     /// for them.
     replaced: Option<BTreeMap<(Name, ReplicaId), u64>>,
@@ -39,7 +38,6 @@ impl Followed {
             room: Writer::new(),
             keys: Vec::new(),
             ends: BTreeSet::new(),
-            is_new: false,
             replaced: None,
         }
     }
@@ -70,8 +68,12 @@ impl Followed {
     /// Drops repeated keys, and room that is rarely needed.
     pub(crate) fn keep_each_key_once(&mut self) {
         if self.keys.len() > 1 {
-            self.keys.sort_unstable();
-            self.keys.dedup();
+            self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+            self.keys.dedup_by(|(key, is_new), (before, was_new)| {
+                let is_same = key == before;
+                *was_new |= is_same && *is_new;
+                is_same
+            });
             self.keys.shrink_to(ROOM);
         }
     }
@@ -80,7 +82,6 @@ impl Followed {
     pub(crate) fn forget(&mut self, events: &Context) {
         self.keys.clear();
         self.ends.clear();
-        self.is_new = false;
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| events.contains(Dot::new(*by, *seq)));
         }
@@ -94,7 +95,6 @@ impl Follow for Followed {
         gone: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128 {
-        self.is_new |= gone.is_none() && new.is_some();
         write_place(path, &mut self.room);
         let mut share = |entry| self.hashes.entry_behind(entry, &mut self.room);
         let sum = new.map_or(0, &mut share);
@@ -109,8 +109,10 @@ impl Follow for Followed {
             }
         }
         if let Some(key) = path.first() {
-            if self.keys.last() != Some(key) {
-                self.keys.push(key.clone());
+            let is_new = gone.is_none() && new.is_some();
+            match self.keys.last_mut() {
+                Some((last, was_new)) if last == key => *was_new |= is_new,
+                _ => self.keys.push((key.clone(), is_new)),
             }
             if path
                 .get(1)

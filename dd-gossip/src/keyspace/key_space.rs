@@ -109,6 +109,11 @@ impl KeySpace {
         large.then(|| self.show())
     }
 
+    /// As `show`, if [readers want it](StaleViews::is_wanted) while a message of so many bytes is taken in.
+    pub(crate) fn show_for(&self, bytes: usize) -> Option<Shown> {
+        self.stale_views.is_wanted(bytes).then(|| self.show())
+    }
+
     pub(crate) fn store(&self) -> &DotStore {
         &self.store
     }
@@ -206,8 +211,9 @@ impl KeySpace {
     /// `events`: those of the unit.
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
-        let kills_many = |(path, _): &(Path, Tombstone)| is_large(root.get(path));
-        let long = events.len() > LONG || unit.tombstones.iter().any(kills_many);
+        // An event that writes too does so at a leaf. For as many events as a push has, their bytes decide.
+        let kills_many = |(path, _): (&Path, _)| is_large(root.get(path));
+        let long = events.len() > 4 * LONG || unit.removals().any(kills_many);
         let _shown = long.then(|| self.show());
         self.store.apply_events(unit, events, &mut self.followed);
         self.note_changed();
@@ -330,11 +336,12 @@ impl KeySpace {
     /// Counts one change for each key that changed.
     fn note_changed(&mut self) {
         self.context_hash = None;
-        self.watched_changes.append(&mut self.followed.ends);
+        if !self.followed.ends.is_empty() {
+            self.watched_changes.append(&mut self.followed.ends);
+        }
         self.followed.keep_each_key_once();
-        let is_new = std::mem::take(&mut self.followed.is_new);
         let keys = self.store.root().children();
-        while let Some(key) = self.followed.keys.pop() {
+        while let Some((key, is_new)) = self.followed.keys.pop() {
             let is_marked = |mark: &Name| key.first() == mark.first() && key.starts_with(mark);
             let ends = || {
                 let place = keys.get(&key);

@@ -15,6 +15,13 @@ use crate::keyspace::values::{Moment, Values};
 /// A step that does something to more events than this is a long one.
 pub(crate) const LONG: usize = 1024;
 
+/// A message of more bytes may take some tenths of a millisecond to take in: so many have a hundred small writes.
+const MEDIUM: usize = 4 * 1024;
+/// A message of more bytes may take several milliseconds.
+pub(crate) const LARGE: usize = 256 * 1024;
+/// Steps for medium messages that are shown after a reader has asked for a view.
+const WANTED: u32 = 4096;
+
 /// Where the replica that it was asked of, and whoever is reset in the place of that, puts a view before a long
 /// step. Clones are the same place.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +34,8 @@ struct Place {
     steps: usize,
     /// Views that somebody still read when their steps were over.
     over: Vec<View>,
+    /// How many more steps for medium messages are shown.
+    wanted: u32,
     #[cfg(test)]
     shown: usize,
 }
@@ -45,7 +54,20 @@ const MAX_OVER: usize = 16;
 impl StaleViews {
     /// The view to read from; `None` while there is no long step.
     pub fn view(&self) -> Option<View> {
-        self.place().view.clone()
+        let mut place = self.place();
+        place.wanted = WANTED;
+        place.view.clone()
+    }
+
+    /// Returns true if readers are to have a view while a message of so many bytes is taken in. Each block that it changes is
+    /// copied then, which takes as long as the change. So for a medium one they have it only if a reader has found the replica
+    /// locked lately: that one has waited for a message.
+    pub(crate) fn is_wanted(&self, bytes: usize) -> bool {
+        if bytes <= MEDIUM || bytes > LARGE {
+            return bytes > LARGE;
+        }
+        let wanted = &mut self.place().wanted;
+        std::mem::replace(wanted, wanted.saturating_sub(1)) > 0
     }
 
     /// A long step begins. It lasts as long as what this returns.
@@ -171,6 +193,16 @@ mod tests {
         // One that nobody read is not kept.
         drop(stale_views.show(&store, Moment::default()));
         assert_eq!(stale_views.place().over.len(), 0);
+    }
+
+    #[test]
+    fn medium_messages_are_shown_for_a_while_after_a_reader_asked() {
+        let stale_views = StaleViews::default();
+        let wanted = || [MEDIUM, LARGE, LARGE + 1].map(|bytes| stale_views.is_wanted(bytes));
+        assert_eq!(wanted(), [false, false, true]);
+        assert!(stale_views.view().is_none());
+        (0..WANTED).for_each(|_| assert_eq!(wanted(), [false, true, true]));
+        assert_eq!(wanted(), [false, false, true]);
     }
 
     #[test]

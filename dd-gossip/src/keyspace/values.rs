@@ -44,6 +44,7 @@ pub struct KeyValues<'a> {
 }
 
 impl<'a> Values<'a> {
+    #[inline]
     pub(crate) fn new(root: Option<NodeRef<'a>>, moment: Moment) -> Self {
         Self {
             keys: root.map_or(ChildrenRef::none(), NodeRef::children),
@@ -52,6 +53,7 @@ impl<'a> Values<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn with_touched(self, touched: &'a BTreeMap<Name, bool>) -> Self {
         let touched = Some(touched);
         Self { touched, ..self }
@@ -64,6 +66,7 @@ impl<'a> Values<'a> {
     }
 
     /// The values under a key, to be asked for more than one thing.
+    #[inline]
     pub fn key(self, key: &[u8]) -> Option<KeyValues<'a>> {
         let places = self.keys.get(key)?.children();
         if self.moment.wall == 0 {

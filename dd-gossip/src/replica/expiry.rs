@@ -556,6 +556,9 @@ impl Replica {
             let Some(key) = next(&mut self.expiry) else {
                 break;
             };
+            let place = self.keys.store().root().children().get(&key);
+            let has_value = place.is_some_and(|place| has_value(place.children()));
+            self.counts.keys_expired += u64::from(has_value);
             self.note_word(now, &key);
             self.keys.note_change(key);
         }

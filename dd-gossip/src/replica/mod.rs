@@ -22,6 +22,7 @@ mod owned;
 pub(crate) mod peer;
 mod peers;
 mod profiles;
+mod pushes;
 mod quorum;
 mod readers;
 mod regions;
@@ -68,8 +69,8 @@ use crate::{FrameError, NodeId};
 
 pub use expired_keys::MAX_WAITING;
 pub use expiry::{MAX_IDLE, MAX_IDLE_FAMILIES};
-pub use outbound::MAX_PUSH_EVENTS;
 pub use owned::MAX_FAMILIES;
+pub use pushes::MAX_PUSH_EVENTS;
 pub use quorum::{Confirm, MAX_BARRIERS, Refresh, TooManyBarriers};
 pub use regions::RegionStatus;
 pub use scrub::Damage;
@@ -194,6 +195,8 @@ pub struct Counts {
     pub records_forgotten: u64,
     /// Transactions forgotten.
     pub transactions_forgotten: u64,
+    /// Keys whose deadline passed while this replica showed their values.
+    pub keys_expired: u64,
     /// Times that everything live was summed up and compared.
     pub scrubs: u64,
     /// Events that were dropped because nobody asked for them.
@@ -371,7 +374,7 @@ mod tests {
 
     use super::*;
     use crate::MAX_CHUNK;
-    use crate::sync::receiver::LARGE;
+    use crate::keyspace::stale_view::LARGE;
 
     #[test]
     fn readers_are_shown_what_there_is_while_a_large_message_is_made_and_taken_in() {

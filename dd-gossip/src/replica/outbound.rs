@@ -6,17 +6,13 @@ use crdt_core::Context;
 use crate::NodeId;
 use crate::config::{MAX_CHUNK, MAX_PART, MIN_CHUNK};
 use crate::replica::Replica;
+use crate::replica::peer::Process;
 use crate::replica::peer::comparison::{ConfirmQuestion, ContextQuestion};
 use crate::replica::peer::due::Due;
-use crate::replica::peer::push::MAX_UNACKNOWLEDGED;
-use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, SUMS_SEALS, Takes};
-use crate::sync::sender::{Base, Brings, OutgoingSync, SharedPush, Sizes};
+use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
-
-/// More new own events than this go by a sync, piece by piece, not as one push.
-pub const MAX_PUSH_EVENTS: u64 = 4096;
 
 /// With more origins or peers than this, peers say what they can do: it makes pushes and answers shorter.
 const FEW: usize = 8;
@@ -228,22 +224,26 @@ impl Replica {
         }
     }
 
+    /// Returns true if this replica sends events to a peer.
+    pub(super) fn sends_to(&self, node: &NodeId) -> bool {
+        let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
+        !self.gives_nothing() && (!self.is_reader() || is_fed())
+    }
+
     fn next_data_frame(&mut self, now: Time, node: &NodeId) -> Option<Data> {
-        if self.gives_nothing() {
+        if !self.sends_to(node) {
             return None;
         }
-        let (is_reader, sizes) = (self.is_reader(), self.sizes());
+        let sizes = self.sizes();
         let process = self.process(node).ok()?;
-        if is_reader && !process.is_fed() {
-            return None;
-        }
         if process.outgoing.sync.is_none() {
-            let sync = self.new_push(now, node)?;
+            let sync = self.new_push(now, node, None)?;
             self.process(node).ok()?.outgoing.sync = Some(sync);
         }
         self.rebase_sync(now, node);
         // A message may have a large value in it, and nothing is written meanwhile.
-        let _shown = self.keys.show();
+        let is_made = self.process(node).ok()?.outgoing.sync.as_ref()?.is_made();
+        let _shown = (!is_made).then(|| self.keys.show());
         let process = self.process(node).ok()?;
         let sync = process.outgoing.sync.as_mut()?;
         let data = sync.next_frame(now, sizes)?;
@@ -279,155 +279,5 @@ impl Replica {
             let renewed = sync.renew(self.keys.freeze());
             self.counts.exchanges_renewed += u64::from(renewed);
         }
-    }
-
-    /// A push of the newest own events, if it is due and the peer can take it. To a reader, of the newest events of all.
-    fn new_push(&mut self, now: Time, node: &NodeId) -> Option<OutgoingSync> {
-        let chunk = self.sizes().chunk;
-        let process = self.process(node).ok()?;
-        if process.push.due_at.is_some_and(|at| at <= now) {
-            process.push.due_at = None;
-            process.push.is_due = true;
-        }
-        if !process.push.is_due || process.push.unacknowledged.len() >= MAX_UNACKNOWLEDGED {
-            return None;
-        }
-        if process.is_fed() && !self.may_feed(now) {
-            let later = now + self.config.timing.hold;
-            self.process(node).ok()?.push.due_at = Some(later);
-            return None;
-        }
-        // Only now: where others' events go too it is a comparison of whole contexts.
-        let news = self.news_for(now, node);
-        let process = self.process(node).ok()?;
-        process.push.is_due = false;
-        let (brings, lacking) = news.filter(|(_, lacking)| *lacking > 0)?;
-        process.push.last = Some(now);
-        process.outgoing.syncs += 1;
-        let id = process.outgoing.syncs;
-        let known = process.known.whole();
-        let is_small = lacking <= MAX_PUSH_EVENTS;
-        let push = is_small.then(|| self.push_for(now, node, id, brings));
-        let push = push.flatten();
-        Some(push.unwrap_or_else(|| OutgoingSync::ordinary(id, self.keys.freeze(), known, chunk)))
-    }
-
-    /// A push as the sync `id`: the one that another peer got, if that fits. `None` if it can't go as a push.
-    fn push_for(
-        &mut self,
-        now: Time,
-        node: &NodeId,
-        id: u64,
-        brings: Brings,
-    ) -> Option<OutgoingSync> {
-        self.keys.keep_recent_places();
-        let process = self.process(node).ok()?;
-        let (outgoing, takes) = (&process.outgoing, process.takes());
-        let counts = process.features & COUNTS_FROM_LAST != 0;
-        let base = Base {
-            context: outgoing.base.clone()?,
-            floor: outgoing.floor.clone(),
-            last_end: outgoing.last_end.clone().filter(|_| counts),
-            sums_seals: process.features & SUMS_SEALS != 0,
-        };
-        let is_fed = usize::from(takes != Takes::Own);
-        let fitting =
-            |shared: &SharedPush| shared.for_peer(id, (&brings, self.keys.context()), &base);
-        if let Some(push) = self.shared_pushes[is_fed].as_ref().and_then(fitting) {
-            return Some(push);
-        }
-        let with = (now, self.sizes(), &self.keys.hashes());
-        // Its first message is made here.
-        let _shown = self.keys.show();
-        let push = OutgoingSync::push(id, self.keys.freeze(), &base, &brings, with)?;
-        let has_others = self.peers.processes().nth(1).is_some();
-        let shared = has_others.then(|| SharedPush::of(&push, base, brings));
-        self.shared_pushes[is_fed] = shared.flatten();
-        Some(push)
-    }
-
-    /// Pushes own events now, without collecting more, and asks those to whom nothing is pushed whether they have them.
-    pub fn push_now(&mut self, now: Time) {
-        self.schedule_pushes(now);
-        self.ask_far_members();
-        for process in self.peers.processes_mut() {
-            if process.push.due_at.take().is_some() {
-                process.push.is_due = true;
-            }
-        }
-    }
-
-    /// While somebody waits for others to have what was written here, a push waits for the acknowledgement of
-    /// the one before and for nothing else: what is written meanwhile goes together.
-    pub(super) fn hurry_pushes(&mut self) {
-        for process in self.peers.processes_mut() {
-            process.hurry_push();
-        }
-    }
-
-    /// As [`hurry_pushes`](Self::hurry_pushes), if anybody waits, for a peer that has acknowledged one.
-    pub(super) fn hurry_push(&mut self, node: &NodeId) {
-        if self.quorum.has_writers()
-            && let Ok(process) = self.process(node)
-        {
-            process.hurry_push();
-        }
-    }
-
-    /// Whether everything that this replica wrote was handed out for a peer, or the peer has it. Also true for a peer that is not
-    /// up: nothing can be handed out for it. And for a reader: nobody waits for these. Of other regions one member is enough.
-    pub fn has_sent_all(&self, node: &NodeId) -> bool {
-        let newest = self.keys.context().max(self.config.replica);
-        self.holds_own(node, |process| {
-            let base = process.outgoing.base.as_ref();
-            let sent = base.map_or(0, |base| base.max(self.config.replica));
-            let is_sent = process.is_pushed_to() && process.outgoing.sync.is_none();
-            process.known.max(self.config.replica) >= newest || is_sent && sent >= newest
-        })
-    }
-
-    /// As [`has_sent_all`](Self::has_sent_all), where the peer has said that it has everything.
-    pub fn has_received_all(&self, node: &NodeId) -> bool {
-        let own = self.config.replica;
-        let newest = self.keys.context().max(own);
-        self.holds_own(node, |process| process.known.max(own) >= newest)
-    }
-
-    /// Returns true if a peer, or somebody who passes everything on to it, has what was written here, as `has` finds.
-    fn holds_own(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
-        let peer = self.peers.get(node);
-        let Some((peer, process)) = peer.and_then(|peer| Some((peer, peer.process.as_ref()?)))
-        else {
-            return true;
-        };
-        let mut far = self.peers.values().filter(|other| other.is_far);
-        let far_has = |other: &Peer| other.process.as_ref().is_some_and(&has);
-        self.gives_nothing()
-            || process.is_reader()
-            || has(process)
-            || peer.is_far && far.any(far_has)
-    }
-
-    /// Own events are to be pushed to every peer that is up, and all events to readers: at once if the last push is a while
-    /// ago, otherwise with what else comes until the interval is over.
-    pub(super) fn schedule_pushes(&mut self, now: Time) {
-        let (own, interval) = (self.config.replica, self.config.timing.flush);
-        let here = self.keys.context();
-        let newest = (own, here.max(own));
-        for process in self.peers.processes_mut() {
-            process.schedule_push(now, here, newest, interval);
-        }
-        self.schedule_forgetting(now);
-    }
-
-    /// As [`schedule_pushes`](Self::schedule_pushes), to one peer.
-    pub(super) fn schedule_push(&mut self, now: Time, node: &NodeId) {
-        let (own, interval) = (self.config.replica, self.config.timing.flush);
-        let here = self.keys.context().clone();
-        let newest = (own, here.max(own));
-        if let Ok(process) = self.process(node) {
-            process.schedule_push(now, &here, newest, interval);
-        }
-        self.schedule_forgetting(now);
     }
 }

@@ -30,7 +30,9 @@ pub(crate) struct Peers {
     /// The peers with each [`Mark`], which end with the connection.
     marked: [BTreeSet<NodeId>; 4],
     touched: BTreeSet<NodeId>,
-    /// One of them: mostly the next change is of the same.
+    /// All that are connected are among them.
+    are_all_touched: bool,
+    /// The one that was added last: a frame asks for its peer many times.
     last: Option<NodeId>,
     /// The first timer of each peer that is not touched, if it has any.
     dues: BTreeMap<NodeId, Time>,
@@ -68,9 +70,9 @@ impl Peers {
         let peer = self.all.get_mut(node)?;
         if self.last.as_ref() != Some(node) {
             self.last = Some(node.clone());
-            self.touched.insert(node.clone());
+            self.touched.insert(peer.node.clone());
             if let Some(due) = self.dues.remove(node) {
-                self.by_due.remove(&(due, node.clone()));
+                self.by_due.remove(&(due, peer.node.clone()));
             }
         }
         Some(peer)
@@ -83,11 +85,13 @@ impl Peers {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
-        let connected = self.all.values().filter(|peer| peer.connected);
-        self.touched = connected.map(|peer| peer.node.clone()).collect();
-        self.last = None;
-        self.dues.clear();
-        self.by_due.clear();
+        // Each write comes here.
+        if !std::mem::replace(&mut self.are_all_touched, true) {
+            let connected = self.all.values().filter(|peer| peer.connected);
+            self.touched.extend(connected.map(|peer| peer.node.clone()));
+            self.dues.clear();
+            self.by_due.clear();
+        }
         self.all.values_mut()
     }
 
@@ -145,7 +149,7 @@ impl Peers {
     /// There is nothing to send to a peer until it changes, or until `due`.
     pub(crate) fn settle(&mut self, node: &NodeId, due: Option<Time>) {
         self.touched.remove(node);
-        self.last = None;
+        (self.last, self.are_all_touched) = (None, false);
         if let Some(former) = self.dues.remove(node) {
             self.by_due.remove(&(former, node.clone()));
         }

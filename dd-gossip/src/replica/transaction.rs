@@ -125,6 +125,7 @@ impl Transaction<'_> {
     }
 
     /// All values, with what this transaction did so far.
+    #[inline]
     pub fn values(&self) -> Values<'_> {
         let lives = self.notes.lives.filter(|lives| lives.is_used);
         let moment = lives.map(|lives| Moment {
@@ -305,10 +306,14 @@ impl Transaction<'_> {
 
     /// Ends the edit that was given out last. Only now it is known whether it has begun a life. `told`: a key whose word is
     /// written next.
+    #[inline]
     fn settle(&mut self, told: Option<&[u8]>) {
-        let Some(open) = self.notes.open.take() else {
-            return;
-        };
+        if let Some(open) = self.notes.open.take() {
+            self.close(open, told);
+        }
+    }
+
+    fn close(&mut self, open: OpenEdit, told: Option<&[u8]>) {
         if self.inner.events() == open.events {
             // Ended values may be prolonged elsewhere.
             if let Some(before) = &open.cleared {
@@ -385,6 +390,7 @@ impl Transaction<'_> {
     }
 
     /// Returns true if the register that was set last is known to be all that stands under its key.
+    #[inline]
     pub fn is_only_value(&self) -> bool {
         self.inner.is_only_place()
     }
@@ -397,6 +403,7 @@ impl Transaction<'_> {
         }
     }
 
+    #[inline]
     fn check(&self, key: &[u8]) -> bool {
         match check_key(key) {
             Ok(()) => true,

@@ -113,8 +113,12 @@ impl Replica {
 
 /// The events of units, in order. Each stands at one place: as a live dot, as a tombstone, or as both.
 fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
-    let mut events: Vec<Dot> = units.iter().flat_map(Unit::dots).collect();
-    Dot::sort(&mut events);
+    let mut all = units.iter().map(Unit::events_by_place);
+    let mut events = all.next().unwrap_or_default();
+    if units.len() > 1 {
+        events.extend(all.flatten());
+        Dot::sort(&mut events);
+    }
     // Mostly each comes once.
     if !events.is_sorted_by(|a, b| a < b) {
         check_places(units)?;

@@ -2,11 +2,12 @@
 //! that it has.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, VecDeque};
+use std::collections::{BinaryHeap, HashSet, VecDeque};
 use std::ops::Bound;
 
 use crdt_core::kernel::{AtomicGroup, ComparisonPart, DotStore, Unit, UnitBuilder, ValueRef};
 use crdt_core::{Context, Dot, Name, Path, holds};
+use rustc_hash::FxBuildHasher;
 
 use crate::keyspace::event_range::Range;
 use crate::keyspace::snapshot::Snapshot;
@@ -30,6 +31,8 @@ struct MissingPlaces {
     from: Dot,
     listed: Listed,
     pass: Option<TreePass>,
+    /// Places that are known without a pass, the next one last.
+    recent: Vec<(Dot, Path)>,
 }
 
 /// A pass over the tree.
@@ -47,13 +50,30 @@ impl MissingPlaces {
             from,
             listed: Listed::default(),
             pass: Some(TreePass::default()),
+            recent: Vec::new(),
         }
+    }
+
+    /// The places of events that came lately, in the order of the last update of each. Some may have nothing new any more. `None`
+    /// if a context lacks older events too.
+    fn recent(store: &DotStore, seen: &Context) -> Option<Self> {
+        let mut places = store.recent_places(seen)?;
+        if places.len() > 1 {
+            // A client could choose names with equal hashes, and there are too few places for that to hurt.
+            let mut once = HashSet::with_capacity_and_hasher(places.len(), FxBuildHasher);
+            places.retain(|(_, path)| once.insert(path));
+        }
+        Some(Self {
+            pass: None,
+            recent: places.into_iter().cloned().collect(),
+            ..Self::from(Range::ALL.first())
+        })
     }
 
     /// The next place. None as well once no more `looks` are left.
     fn next(&mut self, store: &DotStore, seen: &Context, looks: &mut usize) -> Option<(Dot, Path)> {
         loop {
-            if let Some(next) = self.listed.next() {
+            if let Some(next) = self.recent.pop().or_else(|| self.listed.next()) {
                 return Some(next);
             }
             self.go_on(store, seen, looks)?;
@@ -63,7 +83,7 @@ impl MissingPlaces {
     /// Whether there is another place, or may be one.
     fn has_next(&mut self, store: &DotStore, seen: &Context) -> bool {
         let mut looks = LOOKED;
-        while self.listed.firsts.is_empty() {
+        while self.recent.is_empty() && self.listed.firsts.is_empty() {
             if self.go_on(store, seen, &mut looks).is_none() {
                 return self.pass.is_some();
             }
@@ -237,6 +257,19 @@ impl MissingEvents {
             first: atomic_groups,
             ..Self::connected(ConnectedGroups::default())
         }
+    }
+
+    /// As [`as_one`](Self::as_one), for a push or a commit: these mostly have the newest events, whose places are known.
+    pub(crate) fn of_newest(
+        atomic_groups: VecDeque<AtomicGroup>,
+        store: &DotStore,
+        peer: &Context,
+    ) -> Self {
+        let mut walk = Self::as_one(atomic_groups);
+        if let Some(places) = MissingPlaces::recent(store, peer).filter(|_| holds!("piece")) {
+            walk.places = places;
+        }
+        walk
     }
 
     /// Goes on in a later view of the same key space; `before` is what the former had seen, `connected` what the peer lacks

@@ -36,7 +36,13 @@ const REBASED_GROUPS: Effort = Effort {
 const REBASE_SHARE: u32 = 1024;
 
 /// Bytes of a push that is kept for other peers, at most.
-const MAX_SHARED: usize = 64 * 1024;
+const MAX_SHARED: usize = 256 * 1024;
+
+/// The weight of a unit of a push. A push takes effect as a whole, so small units gain nothing, and one message serves all peers.
+const PUSH_WEIGHT: usize = 512 * 1024;
+
+/// A push of so many events is worth making without the replica's lock, and worth sending when there are newer ones.
+pub(crate) const LARGE_PUSH: u64 = 64;
 
 /// How what is sent is cut.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +114,27 @@ pub(crate) struct SharedPush {
     push: OutgoingSync,
 }
 
+/// A push of many events that is due; see [`Replica::large_push`](crate::Replica::large_push).
+#[derive(Debug)]
+pub struct DuePush {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) base: Base,
+    pub(crate) brings: Brings,
+    pub(crate) sizes: Sizes,
+    pub(crate) hashes: Hashes,
+}
+
+/// A push that was [made](DuePush::make), for [`Replica::begin_push`](crate::Replica::begin_push).
+#[derive(Debug)]
+pub struct MadePush(pub(crate) Option<SharedPush>);
+
+impl DuePush {
+    /// Looks up its events and encodes them, which takes a microsecond or two for each.
+    pub fn make(self) -> MadePush {
+        MadePush(OutgoingSync::push(self))
+    }
+}
+
 /// The origins of which a push brings the events. It names the others on which it builds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Brings {
@@ -154,37 +181,34 @@ pub(crate) struct Base {
 }
 
 impl SharedPush {
-    /// `None` if the push has more than a message, or a large one: these would hold much that is gone by then.
-    pub(crate) fn of(push: &OutgoingSync, base: Base, brings: Brings) -> Option<Self> {
-        let is_small = push.ended && push.message.len() <= MAX_SHARED;
-        is_small.then(|| Self {
-            base,
-            brings,
-            push: OutgoingSync {
-                snapshot: push.snapshot.without_values(),
-                ..push.clone()
-            },
-        })
+    /// A copy for other peers. `None` if the push has more than a message, or a large one: these would hold much that is gone by
+    /// then.
+    pub(crate) fn for_others(&self) -> Option<Self> {
+        let is_small = self.push.ended && self.push.message.len() <= MAX_SHARED;
+        is_small.then(|| self.clone())
     }
 
-    /// The push as the sync `id` of a peer, if it fits and has all that it is to bring; `here` is the present context.
-    pub(crate) fn for_peer(
-        &self,
-        id: u64,
-        (brings, here): (&Brings, &Context),
-        base: &Base,
-    ) -> Option<OutgoingSync> {
+    /// Returns true if it is a push for a peer that is to get these origins on this base.
+    pub(crate) fn fits(&self, brings: &Brings, base: &Base) -> bool {
+        self.brings == *brings && self.base == *base
+    }
+
+    /// Returns true if it has all that it is to bring, or much of it; `here` is the present context.
+    pub(crate) fn is_current(&self, here: &Context) -> bool {
         let then = self.push.context();
-        let has_all = match brings {
-            // It fits all who lack these, whatever came from others meanwhile.
-            Brings::Own(own) => then.max(*own) == here.max(*own),
+        match self.brings {
+            // Events that came from others meanwhile do not matter. Newer own ones go with the next push.
+            Brings::Own(own) => {
+                let newest = then.max(own);
+                newest == here.max(own) || newest >= self.base.context.max(own) + LARGE_PUSH
+            }
             _ => then == here,
-        };
-        let fits = has_all && self.brings == *brings && self.base == *base;
-        fits.then(|| OutgoingSync {
-            id,
-            ..self.push.clone()
-        })
+        }
+    }
+
+    /// The push as the sync `id` of a peer.
+    pub(crate) fn into_sync(self, id: u64) -> OutgoingSync {
+        OutgoingSync { id, ..self.push }
     }
 }
 
@@ -211,13 +235,14 @@ impl OutgoingSync {
     }
 
     /// Makes a push of the newest events, and its first message.
-    pub(crate) fn push(
-        id: u64,
-        snapshot: Snapshot,
-        base: &Base,
-        brings: &Brings,
-        (now, sizes, hashes): (Time, Sizes, &Hashes),
-    ) -> Option<Self> {
+    fn push(due: DuePush) -> Option<SharedPush> {
+        let DuePush {
+            snapshot,
+            base,
+            brings,
+            sizes,
+            hashes,
+        } = due;
         let before = &base.context;
         let context = snapshot.store.context();
         let mut against = match brings {
@@ -227,7 +252,6 @@ impl OutgoingSync {
         for origin in brings.origins() {
             against.set(*origin, before.get(*origin).cloned().unwrap_or_default());
         }
-        let news = context.difference(before);
         let risen = snapshot.store.floor().beyond(&base.floor);
         if snapshot.store.is_behind_floor(&against) {
             return None;
@@ -236,7 +260,8 @@ impl OutgoingSync {
         // The peer would otherwise pass one half of a transaction on.
         let atomic_groups =
             atomic_groups.filter(|group| holds!("txnpush") && group.is_news(context, &against));
-        let walk = MissingEvents::as_one(atomic_groups.cloned().collect());
+        let atomic_groups = atomic_groups.cloned().collect();
+        let walk = MissingEvents::of_newest(atomic_groups, &snapshot.store, &against);
         let last_end = base.last_end.as_ref();
         let moved = last_end.and_then(|end| {
             let news = context.difference(end);
@@ -245,6 +270,7 @@ impl OutgoingSync {
         let (news, brought) = match moved {
             Some((moved, brought)) => (News::Moved(moved), brought),
             None => {
+                let news = context.difference(before);
                 let brought = brings.of(&news);
                 (News::Named(news), brought)
             }
@@ -258,9 +284,9 @@ impl OutgoingSync {
             },
             floor: risen,
         });
-        let mut push = Self::new(id, plan, snapshot, against, walk);
-        push.message = push.next_message(now, sizes)?.encode();
-        Some(push)
+        let mut push = Self::new(0, plan, snapshot, against, walk);
+        push.message = push.next_of_push(sizes)?.encode();
+        Some(SharedPush { base, brings, push })
     }
 
     fn new(id: u64, plan: Plan, snapshot: Snapshot, against: Context, walk: MissingEvents) -> Self {
@@ -299,6 +325,11 @@ impl OutgoingSync {
     /// Whether any frame of it was made.
     pub(crate) fn has_begun(&self) -> bool {
         self.number > 0
+    }
+
+    /// Whether its last message is made, so that each further frame takes little time.
+    pub(crate) fn is_made(&self) -> bool {
+        self.ended
     }
 
     /// Returns true if the sync should be rebased, at most once per `interval`. `context` is this replica's; `has` says
@@ -431,15 +462,7 @@ impl OutgoingSync {
                 Poll::Ready(next) => next,
                 Poll::Pending => return None,
             },
-            Plan::Push(_) => match self.next_unit(sizes) {
-                Some(Message::Unit(unit))
-                    if !self.walk.has_pieces(&self.snapshot, &self.against) =>
-                {
-                    return self.end_of_push(unit);
-                }
-                None => return self.end_of_push(Unit::default()),
-                unit => unit,
-            },
+            Plan::Push(_) => return self.next_of_push(sizes),
         };
         Some(next.unwrap_or_else(|| {
             self.ended = true;
@@ -449,6 +472,16 @@ impl OutgoingSync {
                 context: store.context().clone(),
             }
         }))
+    }
+
+    fn next_of_push(&mut self, sizes: Sizes) -> Option<Message> {
+        match self.next_unit(sizes) {
+            Some(Message::Unit(unit)) if !self.walk.has_pieces(&self.snapshot, &self.against) => {
+                self.end_of_push(unit)
+            }
+            None => self.end_of_push(Unit::default()),
+            unit => unit,
+        }
     }
 
     /// The next message of a reconciliation, `None` after the last. It may have to wait for the peer.
@@ -546,7 +579,11 @@ impl OutgoingSync {
     fn next_unit(&mut self, sizes: Sizes) -> Option<Message> {
         if self.parts.is_empty() {
             let (snapshot, against) = (&self.snapshot, &self.against);
-            let unit = self.walk.pieces(snapshot, against, sizes.weight());
+            let weight = match self.plan {
+                Plan::Push(_) => PUSH_WEIGHT.min(sizes.part),
+                _ => sizes.weight(),
+            };
+            let unit = self.walk.pieces(snapshot, against, weight);
             // A sync would otherwise not end while anything is written.
             self.turns.is_last |= holds!("endless") && unit.is_none();
             let unit = unit?;
@@ -557,6 +594,9 @@ impl OutgoingSync {
                 if !holds!("overtake") {
                     self.against.extend_sorted(&self.under_way);
                 }
+            }
+            if unit.weight() <= sizes.part {
+                return Some(Message::Unit(unit));
             }
             self.parts = unit.cut(sizes.part);
         }
@@ -578,6 +618,8 @@ impl OutgoingSync {
         };
         let end = end.clone();
         self.ended = true;
+        // Writers would copy each block that they share with it, for as long as its frames wait.
+        self.snapshot = self.snapshot.without_values();
         Some(Message::Push { end, unit })
     }
 }

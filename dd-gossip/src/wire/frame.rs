@@ -242,7 +242,16 @@ pub(crate) enum Ends {
 
 impl Frame {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut w = Writer::new();
+        /// Bytes of most frames, beside their data.
+        const ROOM: usize = 64;
+        let data = match self {
+            Frame::Bound {
+                body: Body::Data(data),
+                ..
+            } => data.chunk.len(),
+            _ => 0,
+        };
+        let mut w = Writer::with_room(ROOM + data);
         let kind = match self {
             Frame::Hello {
                 nonce,
@@ -261,7 +270,9 @@ impl Frame {
             Frame::Unknown(kind) => *kind,
         };
         let body = w.finish();
-        let mut w = Writer::new();
+        // Without room to spare `Bytes` needs no allocation of its own.
+        let digits = (body.len() | 1).ilog2() as usize / 7 + 1;
+        let mut w = Writer::with_room(2 + digits + body.len());
         w.byte(FRAME_VERSION);
         w.byte(kind);
         w.bytes(&body);

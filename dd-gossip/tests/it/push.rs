@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use crdt_core::{LwwRegister, OrSet};
-use dd_gossip::{Changed, Event, FRAME_VERSION, Replica, Time, TrafficByKind};
+use dd_gossip::{Changed, Event, FRAME_VERSION, MAX_PART, MadePush, Replica, Time, TrafficByKind};
 
 use crate::support::net::Net;
-use crate::support::{config, craft, node, visible};
+use crate::support::{Rng, config, craft, node, restarted, visible};
 
 fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
     net.write::<OrSet<String>>(name, key, |set| {
@@ -94,44 +94,48 @@ fn a_write_crosses_each_link_of_a_mesh_once() {
     }
 }
 
+/// A push of 20 keys is due from `a` to `b`, in more than 20 frames: as one message, and as many.
+fn long_pushes() -> [Net; 2] {
+    [MAX_PART, 200].map(|part| {
+        let mut config_a = config("a", &["b"]);
+        (config_a.chunk, config_a.part) = (128, part);
+        let mut net = Net::with(vec![config_a, config("b", &["a"])]);
+        net.connect_all();
+        for n in 0..20 {
+            insert(&mut net, "a", &format!("key-{n}"), &format!("{n:130}"));
+        }
+        net
+    })
+}
+
 #[test]
 fn what_one_push_carries_becomes_visible_at_once() {
-    let mut config_a = config("a", &["b"]);
-    config_a.chunk = 128;
-    let mut net = Net::with(vec![config_a, config("b", &["a"])]);
-    net.connect_all();
-    for n in 0..20 {
-        insert(&mut net, "a", &format!("key-{n}"), &"x".repeat(100));
+    for mut net in long_pushes() {
+        let mut frames = 0;
+        while net.carry_one().is_some() {
+            frames += 1;
+            let keys = net["b"].keys(b"", None, 100).len();
+            assert!(keys == 0 || keys == 20, "{keys} keys are visible");
+        }
+        assert!(frames > 20);
+        assert_eq!(net["b"].counts().flushes_received, 1);
+        assert_eq!(net["b"].keys(b"", None, 100).len(), 20);
     }
-    let mut frames = 0;
-    while net.carry_one().is_some() {
-        frames += 1;
-        let keys = net["b"].keys(b"", None, 100).len();
-        assert!(keys == 0 || keys == 20, "{keys} keys are visible");
-    }
-    assert!(frames > 20);
-    assert_eq!(net["b"].counts().flushes_received, 1);
-    assert_eq!(net["b"].keys(b"", None, 100).len(), 20);
 }
 
 #[test]
 fn a_push_that_is_cut_shows_nothing() {
-    let mut config_a = config("a", &["b"]);
-    config_a.chunk = 128;
-    let mut net = Net::with(vec![config_a, config("b", &["a"])]);
-    net.connect_all();
-    let before = visible(&mut net["b"]);
-    for n in 0..20 {
-        insert(&mut net, "a", &format!("key-{n}"), &"x".repeat(100));
+    for mut net in long_pushes() {
+        let before = visible(&mut net["b"]);
+        for _ in 0..15 {
+            net.carry_one().expect("frames are left");
+        }
+        net.disconnect("a", "b");
+        assert_eq!(visible(&mut net["b"]), before);
+        net.connect("a", "b");
+        net.settle();
+        net.assert_equal();
     }
-    for _ in 0..15 {
-        net.carry_one().expect("frames are left");
-    }
-    net.disconnect("a", "b");
-    assert_eq!(visible(&mut net["b"]), before);
-    net.connect("a", "b");
-    net.settle();
-    net.assert_equal();
 }
 
 /// c has written, and its push to b is under way; a has got it, and has written something that
@@ -492,6 +496,8 @@ fn nodes_that_push_all_the_time_seldom_compare() {
 fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(1_000);
+    // Milliseconds from each write of a until c has it.
+    let mut delays = Vec::new();
     for n in 0..200_u64 {
         // Node c takes frames every five milliseconds.
         for from in ["a", "b"] {
@@ -501,6 +507,9 @@ fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
             }
         }
         net.settle();
+        while has(&net, "c", &format!("a {}", delays.len())) {
+            delays.push(n - delays.len() as u64);
+        }
         if n % 5 == 0 && n > 0 {
             for from in ["a", "b"] {
                 let key = format!("{from} {}", n - 5);
@@ -513,4 +522,89 @@ fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
         net.run_millis(1);
     }
     assert_eq!(net["c"].counts().sessions_broken, 0);
+    delays.sort_unstable();
+    assert_eq!((delays[delays.len() / 2], delays.last()), (2, Some(&4)));
+}
+
+/// Writes so many keys at `a`, from a number on.
+fn burst(net: &mut Net, from: usize, keys: usize) {
+    (from..from + keys).for_each(|n| insert(net, "a", &format!("key-{n}"), "x"));
+}
+
+/// The push from `a` to a peer, made as a store makes it without its lock.
+fn made_for(net: &Net, peer: &str) -> Option<MadePush> {
+    Some(net["a"].large_push(net.now, &node(peer))?.make())
+}
+
+fn begin_push(net: &mut Net, peer: &str, push: MadePush) {
+    let now = net.now;
+    net["a"].begin_push(now, &node(peer), push);
+}
+
+#[test]
+fn a_push_of_64_events_is_made_once_beside_the_replica_while_writes_go_on() {
+    let mut net = Net::mesh(&["a", "b", "c"]);
+    burst(&mut net, 0, 63);
+    assert!(made_for(&net, "b").is_none());
+    burst(&mut net, 63, 1);
+    let push = made_for(&net, "b").unwrap();
+    insert(&mut net, "a", "meanwhile", "x");
+    begin_push(&mut net, "b", push);
+    assert!(made_for(&net, "c").is_none(), "it gets the same one");
+    net.settle();
+    for peer in ["b", "c"] {
+        assert!(has(&net, peer, "key-0") && has(&net, peer, "key-63"));
+        assert!(!has(&net, peer, "meanwhile"));
+    }
+    net.run_millis(1);
+    net.assert_equal();
+    let counts = net["a"].counts();
+    assert_eq!((counts.flushes_sent, counts.exchanges_sent), (4, 0));
+}
+
+#[test]
+fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
+    for seed in 1..=60 {
+        let (mut net, mut rng) = (Net::mesh(&["a", "b", "c"]), Rng(seed));
+        let (mut made, mut begun) = (Vec::new(), 0);
+        for step in 0..60 {
+            let peer = ["b", "c"][rng.below(2)];
+            match rng.below(8) {
+                0 | 1 => {
+                    burst(&mut net, rng.below(200), 64 + rng.below(9));
+                    net["a"].push_now(Time::ZERO);
+                    made.extend(made_for(&net, peer));
+                }
+                2 | 3 if !made.is_empty() => {
+                    begin_push(&mut net, peer, made.swap_remove(rng.below(made.len())));
+                    begun += 1;
+                }
+                4 => _ = net.delete(["a", "b"][rng.below(2)], &format!("key-{}", rng.below(200))),
+                5 => {
+                    net.settle();
+                    net.take("c");
+                    net.put(Replica::new(restarted("c", step + 2, &["a", "b"]), net.now));
+                    net.connect("a", "c");
+                    net.connect("b", "c");
+                }
+                6 => net.run_millis(300),
+                _ => _ = net.carry_one(),
+            }
+        }
+        assert!(begun > 0, "{seed}");
+        net.converge();
+    }
+}
+
+#[test]
+fn a_push_brings_a_value_once_however_often_it_was_written() {
+    let mut net = Net::mesh(&["a", "b"]);
+    let (since, large) = (net.sent.len(), "x".repeat(300_000));
+    for key in ["one", "two"].repeat(5) {
+        net.write::<LwwRegister<String>>("a", key, |register| register.set(&large));
+    }
+    net.settle();
+    net.assert_equal();
+    let bytes = craft::data_bytes(&net.frames(since, "a", "b"));
+    assert!((600_000..601_000).contains(&bytes), "{bytes}");
 }

@@ -17,16 +17,16 @@ fn the_trace_of_a_seed_is_always_the_same() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: 9193136253c6b7e4",
-        "1: 4f688cbccf6c23f2",
-        "2: 3fb5d294c50a991b",
-        "8: 4c2636130b96cee3",
-        "77: 4ef1e61b45bf2f33",
-        "4096: 4297d3a8daab6a29",
-        "6: 0668ce8dfb57c877",
-        "4: 99e925bdcffa1936",
-        "14: b9da1f47b71708a8",
-        "7: 8948ff659f68c881",
+        "0: 9ab6205a51c69a78",
+        "1: b34cefeedeaa6b91",
+        "2: 4aee1c4d0c335871",
+        "8: fde548d372d9c90d",
+        "77: 82104afc0ef239f5",
+        "4096: 164b55f39d0719fc",
+        "6: 7f947e50a0a1faf5",
+        "4: 1feb1d687f5debd7",
+        "14: 2ca48a252152d3b7",
+        "7: 0a3fb586a276a2b6",
     ];
     assert_eq!(traces, expected);
 }

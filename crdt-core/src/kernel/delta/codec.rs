@@ -25,7 +25,6 @@
 use alloc::vec::Vec;
 
 use crate::encoding::codec::{DecodeError, Reader, Writer};
-use crate::encoding::name::Path;
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::reader::UnitReader;
 use crate::kernel::delta::unit::Unit;
@@ -54,18 +53,10 @@ impl Unit {
             .for_each(|(_, tombstone)| origins.add_tombstone(tombstone));
         let atomic_groups: Vec<&AtomicGroup> = self.atomic_groups.iter().collect();
         origins.extend(atomic_groups.iter().map(|group| group.replica));
-        // Both are in the order of their paths.
-        let mut adds = self.adds.iter().peekable();
-        let stands = |path: &Path, dot| {
-            while adds.next_if(|(other, _)| other < path).is_some() {}
-            let here = adds.peek().filter(|(other, _)| other == path);
-            here.is_some_and(|(_, entries)| entries.iter().any(|entry| entry.dot == dot))
-        };
-        let tombstones = self
-            .tombstones
-            .iter()
-            .map(|(path, tombstone)| (path, tombstone));
-        let tombstones = Removals::split(tombstones, stands);
+        let tombstones = self.tombstones_with_entries();
+        let tombstones =
+            tombstones.map(|(path, tombstone, entry)| (path, tombstone, entry.is_some()));
+        let tombstones = Removals::split(tombstones);
         let mut leaves = Leaves::begin(w, origins, tombstones, &atomic_groups);
         for (path, entries) in &self.adds {
             leaves.push(path, &mut entries.iter().map(EntryRef::from));

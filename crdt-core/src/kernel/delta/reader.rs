@@ -4,6 +4,8 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use smallvec::{SmallVec, smallvec};
+
 use crate::causality::context::ContextEntry;
 use crate::causality::seqs::MAX_SEQ;
 use crate::encoding::codec::{DecodeError, Reader};
@@ -26,12 +28,11 @@ const USUAL: usize = 8;
 pub(in crate::kernel) struct UnitReader<'r, 'a> {
     r: &'r mut Reader<'a>,
     limits: &'r Limits,
-    origins: Vec<ReplicaId>,
-    last: Vec<u64>,
-    used: Vec<bool>,
-    former: Vec<Name>,
-    /// The names read so far of the next path.
-    more: Vec<Name>,
+    origins: SmallVec<[ReplicaId; 4]>,
+    last: SmallVec<[u64; 4]>,
+    used: SmallVec<[bool; 4]>,
+    /// The path before the next one.
+    former: SmallVec<[Name; 4]>,
     items: usize,
     most: usize,
     members: Group,
@@ -108,7 +109,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         limits: &'r Limits,
         most: usize,
     ) -> Result<Self, DecodeError> {
-        let mut origins = Vec::new();
+        let mut origins = SmallVec::new();
         for _ in 0..r.count()? {
             let origin = ReplicaId::from_bytes(r.array()?);
             if origins.last() >= Some(&origin) {
@@ -119,11 +120,10 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(Self {
             r,
             limits,
-            last: alloc::vec![0; origins.len()],
-            used: alloc::vec![false; origins.len()],
+            last: smallvec![0; origins.len()],
+            used: smallvec![false; origins.len()],
             origins,
-            former: Vec::new(),
-            more: Vec::new(),
+            former: SmallVec::new(),
             items: 0,
             most,
             members: Group::default(),
@@ -321,38 +321,34 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         if shared + count > self.limits.depth {
             return Err(DecodeError::Limit("depth of a path"));
         }
-        self.more.clear();
         for depth in shared..shared + count {
             let name = self.component(depth)?;
-            self.more.push(name);
+            match (self.former.get_mut(depth), name) {
+                (Some(_), None) if depth > shared => {}
+                (Some(former), Some(name)) if depth > shared || name > *former => *former = name,
+                (Some(_), _) => return Err(DecodeError::NotCanonical),
+                (None, Some(name)) => self.former.push(name),
+                (None, None) => return Err(DecodeError::Invalid("repeated component")),
+            }
         }
-        let next = self.former.get(shared);
-        if next.is_some() && self.more.first().is_some_and(|name| Some(name) <= next) {
-            return Err(DecodeError::NotCanonical);
-        }
-        self.former.truncate(shared);
-        self.former.append(&mut self.more);
+        self.former.truncate(shared + count);
         Ok(self.former.as_slice().into())
     }
 
-    /// A component, which may be that of the path before at this depth.
-    fn component(&mut self, depth: usize) -> Result<Name, DecodeError> {
-        let same = self.former.get(depth);
-        let length = self.r.varint()?;
-        let Some(length) = length.checked_sub(1) else {
-            return same
-                .cloned()
-                .ok_or(DecodeError::Invalid("repeated component"));
+    /// A component; `None` if it is that of the path before at this depth.
+    fn component(&mut self, depth: usize) -> Result<Option<Name>, DecodeError> {
+        let Some(length) = self.r.varint()?.checked_sub(1) else {
+            return Ok(None);
         };
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > self.limits.element {
             return Err(DecodeError::Limit("length of a path component"));
         }
         let name = Name::new(self.r.raw(length)?);
-        if same == Some(&name) {
+        if self.former.get(depth) == Some(&name) {
             return Err(DecodeError::NotCanonical);
         }
-        Ok(name)
+        Ok(Some(name))
     }
 
     fn relative_path(&mut self, above: usize) -> Result<Vec<Name>, DecodeError> {

@@ -1,7 +1,9 @@
 //! Units: pieces of what a peer lacks, applied as one.
 
 use alloc::collections::VecDeque;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 use crate::Dot;
 use crate::encoding::name::{Name, Path};
@@ -38,10 +40,56 @@ impl Unit {
 
     /// The events of [`dots`](Self::dots), in order and each once: what a write removed and what it left are one.
     pub fn events(&self) -> Vec<Dot> {
-        let mut events: Vec<Dot> = self.dots().collect();
-        Dot::sort(&mut events);
+        let mut events = self.events_by_place();
         events.dedup();
         events
+    }
+
+    /// As [`events`](Self::events), where an event that stands at several places comes as often.
+    pub fn events_by_place(&self) -> Vec<Dot> {
+        let mut events = Vec::with_capacity(self.adds.len());
+        for (_, entries) in &self.adds {
+            events.extend(entries.iter().map(|entry| entry.dot));
+        }
+        events.extend(self.removals().map(|(_, tombstone)| tombstone.dot));
+        Dot::sort(&mut events);
+        events
+    }
+
+    /// The tombstones of events that wrote nothing in the place of what they removed.
+    pub fn removals(&self) -> impl Iterator<Item = (&Path, &Tombstone)> {
+        let removals = self.tombstones_with_entries();
+        removals.filter_map(|(path, tombstone, entry)| entry.is_none().then_some((path, tombstone)))
+    }
+
+    /// Each tombstone, with the entry that its event wrote at the same path. No entry comes twice.
+    pub(in crate::kernel) fn tombstones_with_entries(
+        &self,
+    ) -> impl Iterator<Item = (&Path, &Tombstone, Option<&Entry>)> {
+        // Both are in the order of their paths and events.
+        let (mut adds, mut last) = (&self.adds[..], None);
+        self.tombstones.iter().map(move |(path, tombstone)| {
+            let mut entries = &[][..];
+            while let [(other, here), rest @ ..] = adds {
+                // Mostly both were made of one path.
+                let is_same = Arc::ptr_eq(other, path);
+                match if is_same {
+                    Ordering::Equal
+                } else {
+                    other.cmp(path)
+                } {
+                    Ordering::Less => adds = rest,
+                    Ordering::Equal => {
+                        entries = here;
+                        break;
+                    }
+                    Ordering::Greater => break,
+                }
+            }
+            let is_repeated = last.replace(tombstone.dot) == Some(tombstone.dot);
+            let entry = entries.iter().find(|entry| entry.dot == tombstone.dot);
+            (path, tombstone, entry.filter(|_| !is_repeated))
+        })
     }
 
     /// Adds all of `other`; [`normalize`](Self::normalize) afterwards.
@@ -102,6 +150,7 @@ impl Unit {
     pub fn normalize(&mut self) {
         self.tombstones
             .sort_by(|a, b| (&a.0, a.1.dot).cmp(&(&b.0, b.1.dot)));
+        self.tombstones.dedup();
         self.atomic_groups.sort_by_key(AtomicGroup::end);
         self.atomic_groups.dedup_by_key(|group| group.end());
         self.adds.sort_by(|a, b| a.0.cmp(&b.0));
@@ -112,7 +161,8 @@ impl Unit {
             }
             same
         });
-        for (_, entries) in &mut self.adds {
+        let several = self.adds.iter_mut().filter(|(_, all)| all.len() > 1);
+        for (_, entries) in several {
             entries.sort_by_key(|entry| entry.dot);
             entries.dedup_by_key(|entry| entry.dot);
         }

@@ -1,7 +1,8 @@
 //! Writes units; see [`unit_codec`](crate::kernel::delta::codec) for the format.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+
+use smallvec::SmallVec;
 
 use crate::encoding::codec::Writer;
 use crate::encoding::name::{Name, Path};
@@ -16,21 +17,36 @@ use crate::{Dot, ReplicaId};
 /// Bytes for which leaves have room from the start: most units have few.
 const ROOM: usize = 128;
 
-/// The origins that a unit names.
+/// The origins that a unit names, in order, each with the number of its event that was written last.
 #[derive(Debug, Default)]
-pub(in crate::kernel) struct Origins(BTreeSet<ReplicaId>);
+pub(in crate::kernel) struct Origins(SmallVec<[(ReplicaId, u64); 4]>);
 
 impl Origins {
-    /// Neighbours mostly have the same origin.
-    pub(in crate::kernel) fn extend(&mut self, origins: impl Iterator<Item = ReplicaId>) {
-        let mut last = None;
-        for origin in origins.filter(|origin| last.replace(*origin) != Some(*origin)) {
-            self.0.insert(origin);
+    fn find(&self, origin: ReplicaId) -> Result<usize, usize> {
+        self.0.binary_search_by_key(&origin, |(own, _)| *own)
+    }
+
+    fn insert(&mut self, origin: ReplicaId) {
+        if let Err(at) = self.find(origin) {
+            self.0.insert(at, (origin, 0));
         }
     }
 
+    /// Neighbours mostly have the same origin.
+    pub(in crate::kernel) fn extend(&mut self, origins: impl Iterator<Item = ReplicaId>) {
+        let mut last = None;
+        origins.for_each(|origin| {
+            if last.replace(origin) != Some(origin) {
+                self.insert(origin);
+            }
+        });
+    }
+
     pub(in crate::kernel) fn add_tombstone(&mut self, tombstone: &Tombstone) {
-        self.0.insert(tombstone.dot.replica);
+        self.insert(tombstone.dot.replica);
+        if tombstone.saw_all_before() {
+            return;
+        }
         self.extend(tombstone.seen.iter().map(|(origin, _)| origin));
         self.extend(tombstone.seen.seals().iter().map(|(last, _)| last));
         self.extend(tombstone.cuts.keys().map(|key| key.replica));
@@ -39,7 +55,7 @@ impl Origins {
     /// Those of everything at and under a place, which may hold a single entry.
     pub(in crate::kernel) fn add_place(&mut self, place: NodeRef<'_>) {
         match place.single() {
-            Some(entry) => drop(self.0.insert(entry.dot.replica)),
+            Some(entry) => self.insert(entry.dot.replica),
             None => self.add_all(place),
         }
     }
@@ -53,7 +69,7 @@ impl Origins {
                 Some(entry) if last == Some(entry.dot.replica) => {}
                 Some(entry) => {
                     last = Some(entry.dot.replica);
-                    self.0.insert(entry.dot.replica);
+                    self.insert(entry.dot.replica);
                 }
                 None => self.add_all(child),
             }
@@ -64,22 +80,35 @@ impl Origins {
 /// Tombstones, those apart whose events also stand in leaves of their paths.
 pub(in crate::kernel) struct Removals<'a> {
     alone: Vec<(&'a Path, &'a Tombstone)>,
-    with_leaves: BTreeMap<Dot, &'a Tombstone>,
+    /// In the order of their events.
+    with_leaves: SmallVec<[&'a Tombstone; 4]>,
 }
 
 impl<'a> Removals<'a> {
-    pub(in crate::kernel) fn split(
+    /// Takes tombstones of a tree with their paths.
+    pub(in crate::kernel) fn of_tree(
         tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone)>,
-        mut stands: impl FnMut(&Path, Dot) -> bool,
+        root: NodeRef<'_>,
     ) -> Self {
-        let (mut alone, mut with_leaves) = (Vec::new(), BTreeMap::new());
-        for (path, tombstone) in tombstones {
-            if stands(path, tombstone.dot) {
-                with_leaves.insert(tombstone.dot, tombstone);
+        Self::split(tombstones.map(|(path, tombstone)| {
+            let entry = root.get(path).and_then(|place| place.entry(tombstone.dot));
+            (path, tombstone, entry.is_some())
+        }))
+    }
+
+    /// Takes each tombstone with its path, and whether its event stands in the leaf there.
+    pub(in crate::kernel) fn split(
+        tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone, bool)>,
+    ) -> Self {
+        let (mut alone, mut with_leaves) = (Vec::new(), SmallVec::new());
+        for (path, tombstone, stands) in tombstones {
+            if stands {
+                with_leaves.push(tombstone);
             } else {
                 alone.push((path, tombstone));
             }
         }
+        with_leaves.sort_unstable_by_key(|tombstone: &&Tombstone| tombstone.dot);
         Self { alone, with_leaves }
     }
 }
@@ -102,9 +131,13 @@ impl<'a> Leaves<'a> {
         tombstones: Removals<'a>,
         atomic_groups: &[&AtomicGroup],
     ) -> Self {
-        let mut encoder = Encoder::new(origins, tombstones.with_leaves);
-        w.count(encoder.origins.len());
-        for origin in encoder.origins.keys() {
+        let mut encoder = Encoder {
+            origins,
+            former: SmallVec::new(),
+            removals: tombstones.with_leaves,
+        };
+        w.count(encoder.origins.0.len());
+        for (origin, _) in &encoder.origins.0 {
             w.raw(&origin.to_bytes());
         }
         w.count(2 * tombstones.alone.len() + usize::from(!atomic_groups.is_empty()));
@@ -137,7 +170,7 @@ impl<'a> Leaves<'a> {
                 dot,
                 value: ValueRef::Unit,
             }) = child.single()
-                && !self.encoder.removals.contains_key(&dot)
+                && self.encoder.removal_by(dot).is_none()
             {
                 self.hold(path, name, dot);
                 continue;
@@ -152,22 +185,26 @@ impl<'a> Leaves<'a> {
     pub(in crate::kernel) fn push<'e>(
         &mut self,
         path: &[Name],
-        entries: &mut dyn Iterator<Item = EntryRef<'e>>,
+        entries: &mut impl Iterator<Item = EntryRef<'e>>,
     ) {
         let (first, second) = (entries.next(), entries.next());
         if let (Some((name, above)), Some(entry), None) = (path.split_last(), first, second)
             && entry.value == ValueRef::Unit
-            && !self.encoder.removals.contains_key(&entry.dot)
+            && self.encoder.removal_by(entry.dot).is_none()
         {
             return self.hold(above, name, entry.dot);
         }
         self.release();
-        // Mostly there is one.
-        let more: Vec<EntryRef<'_>> = second.into_iter().chain(entries).collect();
         self.encoder.path(&mut self.out, path);
-        self.out.count(usize::from(first.is_some()) + more.len());
-        for entry in first.into_iter().chain(more) {
-            self.encoder.entry(&mut self.out, entry);
+        if let (Some(only), None) = (first, second) {
+            self.out.count(1);
+            self.encoder.entry(&mut self.out, only);
+        } else {
+            let all: Vec<EntryRef<'_>> = first.into_iter().chain(second).chain(entries).collect();
+            self.out.count(all.len());
+            for entry in all {
+                self.encoder.entry(&mut self.out, entry);
+            }
         }
         self.count += 1;
     }
@@ -183,6 +220,9 @@ impl<'a> Leaves<'a> {
     }
 
     fn release(&mut self) {
+        if self.held.len() == 0 {
+            return;
+        }
         let held = core::mem::take(&mut self.held);
         let grouped = held.len() >= MIN_GROUP;
         let at = self.above.len();
@@ -206,7 +246,7 @@ impl<'a> Leaves<'a> {
             let (last, _) = held.member(held.len() - 1);
             path.truncate(at);
             path.push(Name::new(last));
-            self.encoder.former.clone_from(path);
+            self.encoder.former = path[..].into();
         }
         self.above.clear();
         self.held = held;
@@ -221,25 +261,21 @@ impl<'a> Leaves<'a> {
 }
 
 struct Encoder<'a> {
-    origins: BTreeMap<ReplicaId, (usize, u64)>,
+    origins: Origins,
     /// The path before the next one.
-    former: Vec<Name>,
-    /// Tombstones of events that also stand in a leaf.
-    removals: BTreeMap<Dot, &'a Tombstone>,
+    former: SmallVec<[Name; 4]>,
+    /// Tombstones of events that also stand in a leaf, in the order of these.
+    removals: SmallVec<[&'a Tombstone; 4]>,
 }
 
 impl<'a> Encoder<'a> {
-    fn new(Origins(origins): Origins, removals: BTreeMap<Dot, &'a Tombstone>) -> Self {
-        let places = origins.into_iter().enumerate();
-        Self {
-            origins: places.map(|(at, origin)| (origin, (at, 0))).collect(),
-            former: Vec::new(),
-            removals,
-        }
+    fn removal_by(&self, event: Dot) -> Option<&'a Tombstone> {
+        let at = self.removals.binary_search_by_key(&event, |own| own.dot);
+        Some(self.removals[at.ok()?])
     }
 
     fn place(&self, origin: ReplicaId) -> usize {
-        self.origins.get(&origin).map_or(0, |o| o.0)
+        self.origins.find(origin).unwrap_or(0)
     }
 
     fn origin(&self, w: &mut Writer, origin: ReplicaId) {
@@ -247,8 +283,9 @@ impl<'a> Encoder<'a> {
     }
 
     fn dot(&mut self, w: &mut Writer, dot: Dot) {
-        if let Some((at, last)) = self.origins.get_mut(&dot.replica) {
-            w.count(*at);
+        if let Ok(at) = self.origins.find(dot.replica) {
+            let (_, last) = &mut self.origins.0[at];
+            w.count(at);
             w.signed(i128::from(dot.seq) - i128::from(*last));
             *last = dot.seq;
         }
@@ -259,16 +296,19 @@ impl<'a> Encoder<'a> {
         let shared = both.take_while(|(a, b)| a == b).count();
         w.count(shared);
         w.count(path.len() - shared);
+        self.former.truncate(path.len());
         for (depth, name) in path.iter().enumerate().skip(shared) {
-            if self.former.get(depth) == Some(name) {
-                w.count(0);
-            } else {
-                w.count(name.len() + 1);
-                w.raw(name);
+            match self.former.get_mut(depth) {
+                Some(former) if former == name => {
+                    w.count(0);
+                    continue;
+                }
+                Some(former) => former.clone_from(name),
+                None => self.former.push(name.clone()),
             }
+            w.count(name.len() + 1);
+            w.raw(name);
         }
-        self.former.truncate(shared);
-        self.former.extend_from_slice(&path[shared..]);
     }
 
     fn tombstone(&mut self, w: &mut Writer, path: &Path, tombstone: &Tombstone) {
@@ -310,7 +350,7 @@ impl<'a> Encoder<'a> {
             ValueRef::Bytes(_) => KIND_BYTES,
             ValueRef::Run(_) => KIND_RUN,
         };
-        match self.removals.get(&entry.dot) {
+        match self.removal_by(entry.dot) {
             None => w.byte(kind),
             Some(tombstone) if tombstone.saw_all_before() => w.byte(kind | WITH_OWN),
             Some(tombstone) => {

@@ -54,6 +54,7 @@ pub(in crate::kernel) enum Cell<'a> {
 }
 
 impl Cell<'_> {
+    #[inline]
     pub(in crate::kernel) fn is_live(&self) -> bool {
         match self {
             Self::Packed(place) => Packed::new(place).is_live,
@@ -82,6 +83,7 @@ impl Block {
         self.names.search(name)
     }
 
+    #[inline]
     fn range(&self, at: usize) -> Range<usize> {
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before].at);
         usize::from(start)..usize::from(self.ends[at].at)
@@ -139,6 +141,7 @@ impl Block {
         found.map_or(end, |(at, _)| at)
     }
 
+    #[inline]
     pub(in crate::kernel) fn cell(&self, at: usize) -> Cell<'_> {
         let range = self.range(at);
         if range.is_empty()

@@ -59,6 +59,7 @@ pub(in crate::kernel) struct Inner {
 
 impl Inner {
     /// The tree that a name belongs into.
+    #[inline]
     pub(in crate::kernel) fn tree_of(&self, name: &[u8]) -> usize {
         match self.separators.search(name) {
             Ok(at) => at + 1,

@@ -72,6 +72,7 @@ impl<'a> Event<'a> {
     }
 
     /// The live dot, if it left one.
+    #[inline]
     pub(in crate::kernel) fn entry(&self, tables: &Tables) -> Option<EntryRef<'a>> {
         let dot = || self.dot(tables);
         self.value.map(|value| EntryRef { dot: dot(), value })
@@ -135,6 +136,7 @@ impl<'a> Event<'a> {
         }
     }
 
+    #[inline]
     pub(in crate::kernel) fn dot(&self, tables: &Tables) -> Dot {
         tables.dot(self.origin, self.seq)
     }
@@ -383,8 +385,9 @@ pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 #[inline]
 fn signed(rest: &mut &[u8]) -> Option<i128> {
-    // Most fit 63 bits.
-    if rest.iter().take(9).any(|byte| byte & 0x80 == 0) {
+    // Most take one byte, and nearly all fit 63 bits.
+    let is_last = |byte: &u8| byte & 0x80 == 0;
+    if rest.first().is_some_and(is_last) || rest.iter().take(9).any(is_last) {
         let n = number(rest)?;
         return Some(i128::from((n >> 1) as i64 ^ -((n & 1) as i64)));
     }

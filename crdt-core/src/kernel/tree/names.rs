@@ -18,42 +18,43 @@ fn room(name: &[u8], names: usize) -> usize {
     name.len().max((name.len() * names).min(USUAL))
 }
 
-/// How many bytes both begin with.
+/// How many bytes both begin with. Most names are so short that a call of `memcmp` takes longer.
+#[inline]
 fn common(a: &[u8], b: &[u8]) -> usize {
-    let (words, _) = a.as_chunks::<8>();
-    let (others, _) = b.as_chunks::<8>();
-    let mut at = 0;
-    for (word, other) in words.iter().zip(others) {
-        let differs = u64::from_le_bytes(*word) ^ u64::from_le_bytes(*other);
-        if differs != 0 {
-            return at + (differs.trailing_zeros() / 8) as usize;
+    let len = a.len().min(b.len());
+    let (a, b) = (&a[..len], &b[..len]);
+    let (Some(end), Some(other_end)) = (a.last_chunk::<8>(), b.last_chunk::<8>()) else {
+        return a.iter().zip(b).take_while(|(a, b)| a == b).count();
+    };
+    let differs = |a: &[u8; 8], b: &[u8; 8]| u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b);
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    for (at, (word, other)) in words.enumerate() {
+        if word != other {
+            return 8 * at + (differs(word, other).trailing_zeros() / 8) as usize;
         }
-        at += 8;
     }
-    let rest = a[at..].iter().zip(&b[at..]);
-    at + rest.take_while(|(a, b)| a == b).count()
+    // The last word overlaps the one before.
+    len - 8 + (differs(end, other_end).trailing_zeros() / 8) as usize
 }
 
-/// The first two bytes, as a number that is ordered as they are; zeros where there are fewer.
+/// The order of two names.
 #[inline]
-fn head(bytes: &[u8]) -> u16 {
-    match bytes {
-        [] => 0,
-        [first] => u16::from_be_bytes([*first, 0]),
-        [first, second, ..] => u16::from_be_bytes([*first, *second]),
-    }
+pub(in crate::kernel) fn compare(a: &[u8], b: &[u8]) -> Ordering {
+    let same = common(a, b);
+    a.get(same).cmp(&b.get(same))
 }
 
-/// Whether two names have so many first bytes in common.
+/// The first four bytes, as a number that is ordered as they are; zeros where there are fewer. Two would not tell neighbours apart
+/// that end in decimal digits.
 #[inline]
-fn starts_alike(one: &[u8], other: &[u8], many: usize) -> bool {
-    match (one.first_chunk::<8>(), other.first_chunk::<8>()) {
-        (Some(one), Some(other)) if many <= 8 => {
-            let differs = u64::from_be_bytes(*one) ^ u64::from_be_bytes(*other);
-            differs.leading_zeros() as usize / 8 >= many
-        }
-        _ => one.get(..many) == other.get(..many),
-    }
+fn head(bytes: &[u8]) -> u32 {
+    u32::from_be_bytes(match *bytes {
+        [] => [0; 4],
+        [a] => [a, 0, 0, 0],
+        [a, b] => [a, b, 0, 0],
+        [a, b, c] => [a, b, c, 0],
+        [a, b, c, d, ..] => [a, b, c, d],
+    })
 }
 
 /// A list of names, end to end: of one length each costs that, of several four bytes more.
@@ -66,8 +67,8 @@ pub(in crate::kernel) struct Names {
     len: u32,
     /// So many bytes all begin with, at least.
     shared: u32,
-    /// The two bytes behind these of each name, by which it is mostly found.
-    heads: Vec<u16>,
+    /// The [`head`] behind these of each name, by which it is mostly found.
+    heads: Vec<u32>,
 }
 
 impl Names {
@@ -87,11 +88,13 @@ impl Names {
     }
 
     /// The name at a place that there is.
+    #[inline]
     pub(in crate::kernel) fn get(&self, at: usize) -> &[u8] {
         let (from, to) = self.bounds(at);
         &self.bytes[from..to]
     }
 
+    #[inline]
     fn bounds(&self, at: usize) -> (usize, usize) {
         if self.ends.is_empty() {
             let stride = self.stride as usize;
@@ -113,19 +116,28 @@ impl Names {
         }
         let shared = self.shared as usize;
         let wanted = head(name.get(shared..).unwrap_or_default());
-        let mut at = self.heads.partition_point(|head| *head < wanted);
-        // Mostly there is one at most.
-        while self.heads.get(at) == Some(&wanted) {
-            match self.get(at).cmp(name) {
-                Ordering::Less => at += 1,
-                Ordering::Equal => return Ok(at),
-                Ordering::Greater => break,
+        // The processor fetches all heads at one time for a count, and one after the other for a binary search.
+        let before = self.heads.iter().map(|head| u32::from(*head < wanted));
+        let mut at = before.sum::<u32>() as usize;
+        if self.heads.get(at) == Some(&wanted) {
+            // Mostly one name has this head. Many do where keys of several kinds meet, as `cart:…` and `session:…`.
+            let mut end = at + 1;
+            if self.heads.get(end) == Some(&wanted) {
+                end += self.heads[end..].partition_point(|head| *head == wanted);
+            }
+            while at < end {
+                let middle = at + (end - at) / 2;
+                match compare(self.get(middle), name) {
+                    Ordering::Less => at = middle + 1,
+                    Ordering::Equal => return Ok(middle),
+                    Ordering::Greater => end = middle,
+                }
             }
         }
         // A name that is here need not be compared with the first one too, which is in other memory.
-        let first = self.get(0);
-        if !starts_alike(first, name, shared) {
-            return Err(if *name < *first { 0 } else { self.len() });
+        let first = &self.bytes[..shared];
+        if common(first, name) < shared {
+            return Err(if name < first { 0 } else { self.len() });
         }
         Err(at)
     }

@@ -18,7 +18,7 @@ use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::tree::walk::{PathTo, everything};
 use crate::kernel::value::{EntryRef, Run};
-use crate::{Dot, ReplicaId};
+use crate::{Context, Dot, ReplicaId};
 
 /// A place of its own, with everything under it. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
@@ -29,11 +29,13 @@ pub struct Node {
 
 impl Node {
     /// The place, to read.
+    #[inline]
     pub fn as_ref(&self) -> NodeRef<'_> {
         NodeRef::of_place(&self.tables, &self.place)
     }
 
     /// The places under this one.
+    #[inline]
     pub fn children(&self) -> ChildrenRef<'_> {
         self.as_ref().children()
     }
@@ -69,10 +71,10 @@ impl Node {
         &mut self,
         path: &[Name],
         clears: bool,
-        (follow, room): (&mut dyn Follow, &mut Room),
+        (context, follow, room): (&Context, &mut dyn Follow, &mut Room),
         change: &mut Change<'_>,
     ) -> u128 {
-        let rewrite = Rewrite::new(&self.tables, path, follow, room);
+        let rewrite = Rewrite::new(&self.tables, path, (context, follow, room));
         let mut edit = Edit::new(rewrite, change, clears);
         self.place.change(path, &mut edit);
         let (word, sum) = (edit.word.take(), edit.rewrite.sum);
@@ -101,6 +103,7 @@ pub struct NodeRef<'a> {
 }
 
 impl<'a> NodeRef<'a> {
+    #[inline]
     pub(in crate::kernel) fn of_place(tables: &'a Tables, place: &'a Place) -> Self {
         Self {
             tables,
@@ -109,6 +112,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
+    #[inline]
     pub(in crate::kernel) fn of(tables: &'a Tables, cell: Cell<'a>) -> Self {
         match cell {
             Cell::Apart(place) => Self::of_place(tables, place),
@@ -138,6 +142,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
+    #[inline]
     pub(in crate::kernel) fn of_packed(tables: &'a Tables, place: &'a [u8]) -> Self {
         let place = Packed::new(place);
         Self {
@@ -148,6 +153,7 @@ impl<'a> NodeRef<'a> {
     }
 
     /// The dots at this place with what they carry, in order.
+    #[inline]
     pub fn entries(self) -> EntryIter<'a> {
         EntryIter::new(self.tables, self.events)
     }

@@ -13,6 +13,7 @@ use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::edit::Edit;
 use crate::kernel::tree::event::{Head, Heads, are_live, bytes, number, write_unit_event};
+use crate::kernel::tree::names::compare;
 use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 
@@ -117,7 +118,7 @@ pub(in crate::kernel) fn find(
         let mut children = PackedChildren::new(tables, packed.below);
         let child = loop {
             let (other, child) = children.next()?;
-            match other.cmp(name) {
+            match compare(other, name) {
                 Ordering::Less => is_only = false,
                 Ordering::Equal => break child,
                 Ordering::Greater => return None,
@@ -159,7 +160,7 @@ pub(in crate::kernel) fn repack(place: &[u8], path: &[Name], edit: &Edit<'_>, w:
         let order = if edited {
             Ordering::Less
         } else {
-            other.cmp(name)
+            compare(other, name)
         };
         if order == Ordering::Greater {
             put_child(&[], name, path, edit, w);

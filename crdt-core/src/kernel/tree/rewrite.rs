@@ -3,7 +3,6 @@
 use core::cmp::Ordering;
 use core::ops::Range;
 
-use crate::Dot;
 use crate::encoding::name::Name;
 use crate::kernel::follow::Follow;
 use crate::kernel::tree::edit::Room;
@@ -11,10 +10,13 @@ use crate::kernel::tree::event::{Event, Events, Heads, Removal};
 use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{Run, ValueRef};
+use crate::{Context, Dot};
 
 /// Writes the events that take the place of others, and counts and tells the difference.
 pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) tables: &'r Tables,
+    /// The events that the store has seen.
+    pub(in crate::kernel) context: &'r Context,
     path: &'r [Name],
     /// Whether there is no event above the path, and nothing under it.
     pub(in crate::kernel) is_alone: bool,
@@ -35,13 +37,13 @@ impl<'r> Rewrite<'r> {
     pub(in crate::kernel) fn new(
         tables: &'r Tables,
         path: &'r [Name],
-        follow: &'r mut dyn Follow,
-        room: &'r mut Room,
+        (context, follow, room): (&'r Context, &'r mut dyn Follow, &'r mut Room),
     ) -> Self {
         room.events.clear();
         room.news.clear();
         Self {
             tables,
+            context,
             path,
             is_alone: true,
             is_only: true,

@@ -97,6 +97,7 @@ impl Tree {
             return;
         };
         let before = sweep.gone.dead;
+        let is_shared = Arc::strong_count(root) > 1;
         if let Branch::Block(block) = &**root {
             if sweep.left == 0 {
                 sweep.stopped = Some(alloc::vec![Name::new(block.name(0))]);
@@ -107,7 +108,7 @@ impl Tree {
                 sweep.left = sweep.left.saturating_sub(block.len());
             }
             // Others may share the block, and have to keep it.
-            if !sweep.has_any(block, block.start_of(from)..block.len()) {
+            if is_shared && !sweep.has_any(block, block.start_of(from)..block.len()) {
                 return;
             }
         }

@@ -37,6 +37,7 @@ impl Lists {
 impl Tables {
     pub(in crate::kernel) const EMPTY: Self = Self(None);
 
+    #[inline]
     fn lists(&self) -> &Lists {
         self.0.as_deref().unwrap_or(&NONE)
     }
@@ -45,6 +46,7 @@ impl Tables {
         Arc::make_mut(self.0.get_or_insert_default())
     }
 
+    #[inline]
     pub(in crate::kernel) fn origin(&self, number: u64) -> ReplicaId {
         self.lists().origins[number as usize]
     }
@@ -54,6 +56,7 @@ impl Tables {
         self.lists().origins.iter().copied()
     }
 
+    #[inline]
     pub(in crate::kernel) fn dot(&self, origin: u64, seq: u64) -> Dot {
         Dot::new(self.origin(origin), seq)
     }
@@ -78,6 +81,7 @@ impl Tables {
         number as u64
     }
 
+    #[inline]
     pub(in crate::kernel) fn word(&self, number: u64) -> &[u8] {
         &self.lists().words[number as usize]
     }

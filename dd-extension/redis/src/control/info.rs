@@ -130,6 +130,7 @@ fn stats(s: &Session) -> Result<Section, ErrorReply> {
         .with("rejected_connections", count(&counts.refused))
         .with("keyspace_hits", count(&counts.lookups.hits))
         .with("keyspace_misses", count(&counts.lookups.misses))
+        .with("expired_keys", shared.store.by_bytes().expired_keys())
         .with("evicted_keys", 0)
         .with("pubsub_channels", shared.channels.channels().len())
         .with("pubsub_patterns", shared.channels.patterns().len()))

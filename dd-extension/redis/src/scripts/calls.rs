@@ -1,16 +1,23 @@
 //! `redis.call`: commands of scripts.
 
 use mlua::{Lua, Table, Value};
+use smallvec::SmallVec;
 
 use super::fault::{NO_MEMORY, number_of, refused};
 use super::numbers::general;
 use super::{Call, convert};
 use crate::error_reply::ErrorReply;
 use crate::reply::{Protocol, Reply};
+use crate::requests::Words;
+
+/// Bytes of the words of most commands.
+const USUAL: usize = 128;
 
 /// The commands of one run of a script.
 pub(super) struct Calls<'c> {
     call: &'c mut Call<'c>,
+    /// The words of a command, end to end.
+    bytes: Vec<u8>,
     reply: Reply,
 }
 
@@ -18,6 +25,7 @@ impl<'c> Calls<'c> {
     pub(super) fn new(call: &'c mut Call<'c>) -> Self {
         Self {
             call,
+            bytes: Vec::with_capacity(USUAL),
             reply: Reply::default(),
         }
     }
@@ -33,15 +41,21 @@ impl<'c> Calls<'c> {
     ) -> mlua::Result<Value> {
         self.reply.clear();
         self.reply.protocol = protocol;
-        let mut texts = Vec::with_capacity(count);
+        self.bytes.clear();
+        let mut ends = SmallVec::<[usize; 8]>::new();
         for at in 1..=count {
-            match text(&words.raw_get(at)?) {
-                Some(text) => texts.push(text),
-                None => break,
+            match words.raw_get(at)? {
+                Value::String(text) => self.bytes.extend_from_slice(&text.as_bytes()),
+                // A number has all its digits.
+                other => match number_of(&other) {
+                    Some(number) => self.bytes.extend(general(number, 17).into_bytes()),
+                    None => break,
+                },
             }
+            ends.push(self.bytes.len());
         }
-        let texts = Some(texts).filter(|texts| texts.len() == count);
-        match self.run(texts) {
+        let ends = Some(&ends[..]).filter(|ends| ends.len() == count);
+        match self.run(ends) {
             Ok(()) if self.reply.is_too_large() => {
                 Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()))
             }
@@ -56,25 +70,19 @@ impl<'c> Calls<'c> {
         }
     }
 
-    /// Does a command; `None` if its words are no texts and numbers.
-    fn run(&mut self, words: Option<Vec<Vec<u8>>>) -> Result<(), ErrorReply> {
-        let texts = words.ok_or(ErrorReply::of(
+    /// Does the command whose words end at these places; `None` if they are no texts and numbers.
+    fn run(&mut self, ends: Option<&[usize]>) -> Result<(), ErrorReply> {
+        let ends = ends.ok_or(ErrorReply::of(
             "ERR Lua redis lib command arguments must be strings or integers",
         ))?;
-        if texts.is_empty() {
+        if ends.is_empty() {
             return Err(ErrorReply::new(
                 "ERR Please specify at least one argument for this redis lib call",
             ));
         }
-        let texts: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
-        (self.call)(&texts, &mut self.reply)
-    }
-}
-
-/// The text of a word: a number has all its digits.
-fn text(word: &Value) -> Option<Vec<u8>> {
-    match word {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        word => Some(general(number_of(word)?, 17).into_bytes()),
+        let mut start = 0;
+        let word = |end: &usize| &self.bytes[std::mem::replace(&mut start, *end)..*end];
+        let words: Words<'_> = ends.iter().map(word).collect();
+        (self.call)(&words, &mut self.reply)
     }
 }

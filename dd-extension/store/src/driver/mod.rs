@@ -14,22 +14,29 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use crdt_core::{Name, printable};
 use dd_gossip::{Event, NOBODY_ANSWERED, NodeId, Replica, SendError, Time, TransportEvent};
+use parking_lot::RwLockWriteGuard;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::network::{Wire, WireEvent};
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
+use crate::store::config::CHUNK;
 use crate::store::key_text::key_text;
 use crate::store::shared::{Inner, MAX_CONFLICTS, MAX_REFUSALS, Order};
 use crate::wall_clock::{is_paused, wall};
 
 /// Inputs that are handled before others get a turn.
 const BATCH: usize = 64;
-/// The driver moves at most this many bytes, plus one frame, before other work gets a turn.
+/// The driver moves frames that count as so many bytes, and one more, before other work gets a turn.
 const TURN_BYTES: usize = 64 * 1024;
-/// A frame counts as so many bytes at least: a replica may have looked at thousands of places for a short one.
-const LEAST_FRAME: usize = 4 * 1024;
+/// A short frame counts as so many bytes: a replica may have looked at thousands of places for it.
+const SHORT_FRAME: usize = 4 * 1024;
+/// A full frame counts as so many: it is cut from a message that is there.
+const FULL_FRAME: usize = 1024;
+/// A turn may send so many bytes more for each event that clients wrote since the turn before. Otherwise a sync would fall behind busy
+/// clients, and the next one too, and the peer would never get pushes again.
+const BYTES_FOR_EVENT: usize = 256;
 /// Timers that are due so soon are not waited for: the runtime's would ring up to a millisecond too late.
 const BUSY_WAIT: Duration = Duration::from_micros(100);
 /// How long a stop waits for peers that say nothing, once another peer has everything.
@@ -304,9 +311,9 @@ impl Driver {
     /// Sends to every peer that takes it what the replica has for it, in turn, as much as may be sent in one go.
     /// Returns whether there may be more.
     ///
-    /// Frames are made under the replica's lock, one at a time. Readers see the state before, and a writer waits for one frame:
-    /// some 20 us if it has one write, mostly 0.2 ms if it is full, and up to 7 ms after 1000 writes at once among 1 500 000 keys.
-    /// Frames made without the lock would need a sync that its peer can answer or end while the driver has it.
+    /// A push of many events is made from a snapshot, without the replica's lock, as far as its first message goes: that has some
+    /// thousand small writes. Other frames are made under the lock, one at a time. Readers see the state before meanwhile, and a
+    /// writer waits.
     fn transmit(&mut self, now: Time) -> bool {
         let takes_more = |peer: &&NodeId| matches!(self.peers.get(*peer), Some(None));
         let replica = self.store.replica.read();
@@ -318,15 +325,25 @@ impl Driver {
             let before = ready.partition_point(|peer| *peer < next);
             ready.rotate_left(before);
         }
-        let mut bytes = 0;
+        let (mut bytes, written) = (0, self.store.backlog.take());
         while let Some(peer) = ready.pop_front() {
-            if bytes >= TURN_BYTES {
+            if bytes >= TURN_BYTES + written * BYTES_FOR_EVENT {
                 self.next = Some(peer);
                 return true;
             }
-            let frame = self.store.replica.write().poll_transmit(now, &peer);
+            let mut replica = self.store.replica.write();
+            if let Some(push) = replica.large_push(now, &peer) {
+                let push = RwLockWriteGuard::unlocked(&mut replica, || push.make());
+                replica.begin_push(now, &peer, push);
+            }
+            let frame = replica.poll_transmit(now, &peer);
+            drop(replica);
             let Some(frame) = frame else { continue };
-            bytes += frame.len().max(LEAST_FRAME);
+            bytes += if frame.len() < CHUNK {
+                SHORT_FRAME
+            } else {
+                FULL_FRAME
+            };
             if self.send(&peer, frame) {
                 ready.push_back(peer);
             }

@@ -219,14 +219,18 @@ impl ByteStore {
         let store = &self.0.0;
         let (now, wall) = (store.now(), wall());
         let mut replica = store.replica.write();
-        let _shown = options.long.then(|| replica.show());
+        let shown = options.long.then(|| replica.show());
         let is_alone = replica.is_alone();
         let run = |transaction: &mut Transaction<'_>| {
-            write(Writing {
-                transaction,
+            let done = write(Writing {
+                transaction: &mut *transaction,
                 wall,
                 is_alone,
-            })
+            });
+            if !is_alone {
+                store.backlog.add(transaction.events());
+            }
+            done
         };
         // Without another node nobody can see a part of it.
         let result = if options.together && !is_alone {
@@ -235,8 +239,19 @@ impl ByteStore {
             replica.update_keys(now, wall, run)
         };
         then(&result);
+        // A later subscriber finds these changes in the values, once nobody can read the state before them.
+        drop(shown);
+        if store.subscribers.is_empty() {
+            replica.forget_changes();
+        }
         store.wake_after(&replica);
         result
+    }
+
+    /// Lets the store push what was [written](Self::write), if that is much. A server calls this before it writes more for a client:
+    /// its clients would otherwise write faster than the store passes on. It waits for no other node.
+    pub async fn pace_writes(&self) {
+        self.0.0.backlog.wait(&self.0.0.work).await;
     }
 
     /// Waits while another task has an [exclusive permit](Self::exclusive_permit). A write without a permit would stop a
@@ -309,6 +324,11 @@ impl ByteStore {
     /// How many other nodes the cluster has.
     pub fn other_nodes(&self) -> usize {
         self.0.0.replica.read().nodes().saturating_sub(1)
+    }
+
+    /// How many keys have ended by their deadlines since the start, as this node saw it.
+    pub fn expired_keys(&self) -> u64 {
+        self.0.0.replica.read().counts().keys_expired
     }
 
     /// How many other members are there; of a [reader](crate::Cluster::read), how many readers it feeds.

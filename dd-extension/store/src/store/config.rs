@@ -8,6 +8,10 @@ use dd_gossip::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, Timing};
 use crate::store::memory::MaxMemory;
 use crate::store::quorum::MAX_DEADLINE;
 
+/// Bytes of data in a frame between stores. Small ones let others have their turn, and readers the lock; much below this,
+/// what is said once in each frame counts for more.
+pub const CHUNK: usize = 4 * 1024;
+
 /// How large values of other nodes may be, whatever the own [`limits`](StoreConfig::limits) are. A replica has what all
 /// write or it has less than the others for ever, so limits that differ must not keep a value out: they may be changed on
 /// one node after the other. Only where a node is to write larger values than these, all have to be given its limits

@@ -4,6 +4,7 @@
 mod handle;
 
 mod all_keys;
+pub(crate) mod backlog;
 pub(crate) mod budgets;
 pub mod by_bytes;
 pub(crate) mod config;

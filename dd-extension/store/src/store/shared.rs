@@ -13,6 +13,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cluster::certificate::Certificate;
+use crate::store::backlog::Backlog;
 use crate::store::by_bytes::{Contribution, Number};
 use crate::store::deadlines::Deadlines;
 use crate::store::disk::Disk;
@@ -57,6 +58,7 @@ pub(crate) struct Inner {
     pub(crate) replica_id: Mutex<ReplicaId>,
     pub(crate) subscribers: Subscribers,
     pub(crate) hands: Hands,
+    pub(crate) backlog: Backlog,
     pub(crate) stopped: AtomicBool,
     /// A call was made through a handle.
     used: AtomicBool,
@@ -120,6 +122,7 @@ impl Inner {
             replica: RwLock::new(replica),
             subscribers: Subscribers::default(),
             hands: Hands::default(),
+            backlog: Backlog::default(),
             stopped: AtomicBool::new(false),
             used: AtomicBool::new(false),
             pause: Arc::default(),

@@ -60,11 +60,47 @@ impl Known {
 
     /// Returns true if it has all events of a transaction.
     pub(crate) fn has_group(&self, group: &AtomicGroup) -> bool {
-        let both = || {
-            let mut both = self.acknowledged.restrict([group.replica]);
-            both.union(&self.said.restrict([group.replica]));
-            group.is_in(&both)
+        // A union of both would copy all gaps, of which a long sync has tens of thousands.
+        let next_missing = |context: &Context, from: u64| {
+            let seqs = context.get(group.replica);
+            seqs.map_or(from, |seqs| seqs.next_missing(from))
         };
-        group.is_in(&self.acknowledged) || group.is_in(&self.said) || both()
+        let mut from = group.first;
+        while from <= group.last {
+            let next = next_missing(&self.said, next_missing(&self.acknowledged, from));
+            if next == from {
+                return false;
+            }
+            from = next;
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_has_a_group_if_each_event_is_said_or_acknowledged() {
+        let replica = ReplicaId::new(1, 1);
+        let group = AtomicGroup {
+            replica,
+            first: 2,
+            last: 5,
+            paths: [].into(),
+        };
+        let events = |bits: u64| -> Context {
+            let seqs = (1..=6).filter(|seq| bits >> (seq - 1) & 1 == 1);
+            seqs.map(|seq| Dot::new(replica, seq)).collect()
+        };
+        for (said, acknowledged) in (0..64 * 64).map(|both| (both / 64, both % 64)) {
+            let known = Known {
+                said: events(said),
+                acknowledged: events(acknowledged),
+            };
+            let has_all = (said | acknowledged) & 0b1_1110 == 0b1_1110;
+            assert_eq!(known.has_group(&group), has_all, "{known:?}");
+        }
     }
 }

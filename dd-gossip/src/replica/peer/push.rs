@@ -27,6 +27,14 @@ pub(crate) struct Push {
     pub(crate) unacknowledged: VecDeque<(u64, Context)>,
 }
 
+impl Push {
+    /// Returns true if one is due, and the peer has acknowledged enough of those before.
+    pub(crate) fn may_go(&self, now: Time) -> bool {
+        let is_due = self.is_due || self.due_at.is_some_and(|at| at <= now);
+        is_due && self.unacknowledged.len() < MAX_UNACKNOWLEDGED
+    }
+}
+
 impl Process {
     /// Returns true if a push from the peer came within this time. It named everything that the peer has.
     pub(crate) fn has_pushed(&self, now: Time, within: Duration) -> bool {
