@@ -211,7 +211,7 @@ impl KeySpace {
     /// `events`: those of the unit.
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
-        // An event that writes too does so at a leaf. For as many events as a push has, their bytes decide.
+        // Types write at leaves, so only a removal without a value takes much away. For as many events as a push has, their bytes decide.
         let kills_many = |(path, _): (&Path, _)| is_large(root.get(path));
         let long = events.len() > 4 * LONG || unit.removals().any(kills_many);
         let _shown = long.then(|| self.show());

@@ -61,7 +61,7 @@ impl StaleViews {
 
     /// Returns true if readers are to have a view while a message of so many bytes is taken in. Each block that it changes is
     /// copied then, which takes as long as the change. So for a medium one they have it only if a reader has found the replica
-    /// locked lately: that one has waited for a message.
+    /// locked lately. Otherwise readers wait for this one message.
     pub(crate) fn is_wanted(&self, bytes: usize) -> bool {
         if bytes <= MEDIUM || bytes > LARGE {
             return bytes > LARGE;

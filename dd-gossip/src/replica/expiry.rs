@@ -463,6 +463,10 @@ impl Replica {
             let shows = has_value(place.children()) && !self.has_passed(now, key, at);
             Some((at, shows))
         });
+        let showed = self.expiry.words.get(key).is_some_and(|word| word.shows);
+        let has_value = || place.is_some_and(|place| has_value(place.children()));
+        let has_expired = showed && word.is_some_and(|(_, shows)| !shows) && has_value();
+        self.counts.keys_expired += u64::from(has_expired);
         let said = word.map(|(at, _)| at);
         self.expiry.own_deadlines.compare(key, said);
         self.expiry.set_word(now, key, word);
@@ -556,9 +560,6 @@ impl Replica {
             let Some(key) = next(&mut self.expiry) else {
                 break;
             };
-            let place = self.keys.store().root().children().get(&key);
-            let has_value = place.is_some_and(|place| has_value(place.children()));
-            self.counts.keys_expired += u64::from(has_value);
             self.note_word(now, &key);
             self.keys.note_change(key);
         }

@@ -36,9 +36,10 @@ const REBASED_GROUPS: Effort = Effort {
 const REBASE_SHARE: u32 = 1024;
 
 /// Bytes of a push that is kept for other peers, at most.
-const MAX_SHARED: usize = 256 * 1024;
+const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
 
-/// The weight of a unit of a push. A push takes effect as a whole, so small units gain nothing, and one message serves all peers.
+/// The weight of the first unit of a push: mostly it has all, and one message serves all peers. Later units are made under the
+/// replica's lock, and are small.
 const PUSH_WEIGHT: usize = 512 * 1024;
 
 /// A push of so many events is worth making without the replica's lock, and worth sending when there are newer ones.
@@ -580,7 +581,7 @@ impl OutgoingSync {
         if self.parts.is_empty() {
             let (snapshot, against) = (&self.snapshot, &self.against);
             let weight = match self.plan {
-                Plan::Push(_) => PUSH_WEIGHT.min(sizes.part),
+                Plan::Push(_) if !self.has_begun() => PUSH_WEIGHT.min(sizes.part),
                 _ => sizes.weight(),
             };
             let unit = self.walk.pieces(snapshot, against, weight);

@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
@@ -43,7 +44,8 @@ impl Backlog {
 
     /// Waits until there is room. `driver` wakes the driver.
     pub(crate) async fn wait(&self, driver: &Notify) {
-        if !self.is_full() {
+        // Another executor takes no turn from the driver, and has no timer of tokio.
+        if !self.is_full() || Handle::try_current().is_err() {
             return;
         }
         let turn = async {
@@ -61,9 +63,20 @@ impl Backlog {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
     use tokio::time::Instant;
 
     use super::*;
+
+    #[test]
+    fn nobody_waits_outside_of_tokio() {
+        let (backlog, driver) = (Backlog::default(), Notify::new());
+        backlog.add(MAX_BACKLOG);
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(pin!(backlog.wait(&driver)).poll(&mut context).is_ready());
+    }
 
     #[tokio::test(start_paused = true)]
     async fn clients_wait_for_a_turn_of_the_driver_and_not_for_long() {

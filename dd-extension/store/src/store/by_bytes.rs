@@ -248,7 +248,7 @@ impl ByteStore {
         result
     }
 
-    /// Lets the store push what was [written](Self::write), if that is much. A server calls this before it writes more for a client:
+    /// Lets the store send the pushes that are due, if much was [written](Self::write). A server calls this before it writes more for a client:
     /// its clients would otherwise write faster than the store passes on. It waits for no other node.
     pub async fn pace_writes(&self) {
         self.0.0.backlog.wait(&self.0.0.work).await;
