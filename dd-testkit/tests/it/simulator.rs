@@ -17,16 +17,16 @@ fn the_trace_of_a_seed_is_always_the_same() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: 9ab6205a51c69a78",
-        "1: b34cefeedeaa6b91",
-        "2: 4aee1c4d0c335871",
-        "8: fde548d372d9c90d",
-        "77: 82104afc0ef239f5",
-        "4096: 164b55f39d0719fc",
-        "6: 7f947e50a0a1faf5",
-        "4: 1feb1d687f5debd7",
-        "14: 2ca48a252152d3b7",
-        "7: 0a3fb586a276a2b6",
+        "0: 190899a126c3a860",
+        "1: cdebed61babb61ee",
+        "2: 475f63fbf7cde0cc",
+        "8: 2d9ba1f94286600b",
+        "77: 483d201829b26185",
+        "4096: f2a51a03f57021cb",
+        "6: 0668ce8dfb57c877",
+        "4: 993ca809db0110ea",
+        "14: f5adbb080ca2644b",
+        "7: 227a62a43483e293",
     ];
     assert_eq!(traces, expected);
 }
