@@ -593,6 +593,8 @@ fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
         }
         assert!(begun > 0, "{seed}");
         net.converge();
+        // It would ask anew after a push that builds on another state.
+        assert_eq!(net["b"].counts().sessions_broken, 0, "{seed}");
     }
 }
 
