@@ -69,7 +69,7 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Atomic {
     No,
-    /// If they are at several keys, and not at too many.
+    /// If they are at no more than [`MAX_LINK_PATHS`] distinct keys.
     IfFew,
     Yes,
 }
@@ -271,7 +271,7 @@ impl State {
             let mut keys: Vec<_> = paths.iter().filter_map(|path| path.first()).collect();
             keys.sort_unstable();
             keys.dedup();
-            if !(2..=MAX_LINK_PATHS).contains(&keys.len()) {
+            if keys.len() > MAX_LINK_PATHS {
                 return Ok(None);
             }
         }
@@ -384,8 +384,8 @@ impl Transaction<'_> {
         self.state.atomic_groups = Atomic::Yes;
     }
 
-    /// As [`make_atomic`](Self::make_atomic), if the changes turn out to be at several keys, and at no more than
-    /// [`MAX_LINK_PATHS`].
+    /// As [`make_atomic`](Self::make_atomic), if the changes turn out to be at no more than
+    /// [`MAX_LINK_PATHS`] distinct keys.
     pub fn make_atomic_if_few(&mut self) {
         self.state.atomic_groups = Atomic::IfFew;
     }

@@ -39,7 +39,7 @@ impl Shared {
         let cursors = self.scans.of_client(0);
         let taken = match &request.taking {
             Take::Entries(reading) => self.read_on(&cursors, reading, &request.names, &mut reply),
-            taking => self.write(&cursors, request.is_seen_together(), 2, |w| {
+            taking => self.write(&cursors, request.is_seen_together(), |w| {
                 let is_there = taking.finds(w.read(), name) == Ok(true);
                 Ok(is_there && taking.run(w, name, &mut reply)?)
             }),
@@ -68,7 +68,7 @@ impl Shared {
     ) -> Result<bool, ErrorReply> {
         match &request.taking {
             Take::Entries(reading) => self.read_on(cursors, reading, &request.names, reply),
-            _ => self.write(cursors, request.is_seen_together(), 2, |w| {
+            _ => self.write(cursors, request.is_seen_together(), |w| {
                 request.take(w, reply)
             }),
         }
@@ -85,9 +85,7 @@ impl Shared {
         if reading.only_reads() {
             reading.read(self.reader(&self.view(), cursors), names, reply)
         } else {
-            self.write(cursors, false, names.len(), |w| {
-                reading.take(w, names, reply)
-            })
+            self.write(cursors, false, |w| reading.take(w, names, reply))
         }
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crdt_core::kernel::MAX_LINK_PATHS;
 use dd_gossip::UpdateError;
 
 use crate::arguments::Arguments;
@@ -112,7 +111,7 @@ impl Session {
         let mut run = |keys: Keys<'_, '_, '_>| run_on(command, &self.shared, keys, args, reply);
         if command.writes() {
             let is_seen_together = command.count_keys(words) > 1;
-            self.write_if_allowed(is_seen_together, words, run)
+            self.write_if_allowed(is_seen_together, run)
         } else {
             run(Keys::Read(self.reader(&self.shared.view())))
         }
@@ -139,21 +138,19 @@ impl Session {
     pub(super) fn write<R>(
         &self,
         is_seen_together: bool,
-        keys: usize,
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let shared = &self.shared;
-        shared.write(&self.cursors, is_seen_together, keys, write)
+        shared.write(&self.cursors, is_seen_together, write)
     }
 
     /// Writes in a transaction; a node that only reads does what needs no writing.
     fn write_if_allowed<R>(
         &self,
         is_seen_together: bool,
-        keys: usize,
         mut run: impl FnMut(Keys<'_, '_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
-        match self.write(is_seen_together, keys, |w| run(Keys::Write(w))) {
+        match self.write(is_seen_together, |w| run(Keys::Write(w))) {
             Err(error) if error == UpdateError::ReadOnly.into() => {
                 run(Keys::Read(self.reader(&self.shared.view())))
             }
@@ -163,7 +160,7 @@ impl Session {
 
     /// Deletes what has these names, as `FLUSHALL` does.
     pub(super) fn flush(&self, names: &[&[u8]]) -> Result<(), ErrorReply> {
-        self.write(false, names.len(), |w| {
+        self.write(false, |w| {
             w.flush(names);
             Ok(())
         })
@@ -194,14 +191,8 @@ impl Session {
             })?;
         }
         self.shared.check_ready()?;
-        let keys = commands.iter().map(|(command, words)| match command.run {
-            Run::Flush(_) => MAX_LINK_PATHS + 1,
-            // A message has a key too, which its command does not name.
-            _ => command.count_keys(words.len()).max(1),
-        });
-        let keys = keys.sum();
         let (mut later, shared) = (Vec::new(), Arc::clone(&self.shared));
-        let done = self.write_if_allowed(true, keys, |mut keys| {
+        let done = self.write_if_allowed(true, |mut keys| {
             if watched.has_changed(keys.read()) {
                 reply.no_list();
                 return Ok(());

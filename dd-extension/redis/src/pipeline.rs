@@ -95,7 +95,7 @@ impl Pipeline<'_> {
         if self.find(&self.requests.words(), joins).is_none() {
             return;
         }
-        let written = session.write(false, 1, |w| {
+        let written = session.write(false, |w| {
             let is_alone = w.is_alone;
             let joins = |command: &Command, words| may_join(command, words, has_memory, is_alone);
             self.each(joins, |command, args, reply| {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crdt_core::kernel::MAX_LINK_PATHS;
 use dd_gossip::View;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
@@ -135,15 +134,18 @@ impl Shared {
         &self,
         cursors: &Cursors,
         is_seen_together: bool,
-        keys: usize,
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let options = WriteOptions {
-            together: is_seen_together && keys <= MAX_LINK_PATHS,
+            together: false,
             long: may_take_long(),
         };
         let effects = RefCell::new(Effects::default());
         let run = |writing: Writing<'_, '_>| {
+            // Only the finished transaction knows how many distinct keys it wrote.
+            if is_seen_together && !writing.is_alone {
+                writing.transaction.make_atomic_if_few();
+            }
             let mut effects = effects.borrow_mut();
             // A client that comes to wait from now on finds what this writes.
             effects.has_waiting = self.waiting.len() > 0;

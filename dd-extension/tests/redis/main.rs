@@ -4,6 +4,7 @@
     reason = "helpers of tests fail the test that called them"
 )]
 
+mod atomicity;
 mod beside;
 mod client;
 mod clients;
@@ -11,6 +12,7 @@ mod cluster;
 mod dumped;
 mod hostile;
 mod memory;
+mod pair;
 mod replies;
 mod scripts;
 mod served;

@@ -95,7 +95,7 @@ impl Served {
         Self::of(cluster, redis, store).await
     }
 
-    async fn of(cluster: Cluster, redis: RedisConfig, store: StoreConfig) -> Self {
+    pub(crate) async fn of(cluster: Cluster, redis: RedisConfig, store: StoreConfig) -> Self {
         let dd = DistributedData::new();
         let store = dd.start(&cluster, store).await.unwrap();
         let redis = RedisServer::serve(store.clone(), "127.0.0.1:0".parse().unwrap(), redis);

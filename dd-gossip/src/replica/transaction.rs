@@ -205,7 +205,7 @@ impl Transaction<'_> {
     }
 
     /// Lets other nodes see all of this transaction from one moment to the next, as of
-    /// [`transaction`](Replica::transaction), if it turns out to be over several keys and not over too many.
+    /// [`transaction`](Replica::transaction), if it turns out not to write too many keys.
     pub fn make_atomic_if_few(&mut self) {
         self.inner.make_atomic_if_few();
     }
