@@ -269,6 +269,9 @@ impl Running {
             Arc::new(Disk::new(folder.path(), history_begins))
         });
         replica.accept_values(ACCEPTED);
+        if cluster.is_listed() {
+            replica.assume_fixed_members();
+        }
         if config.history.is_some() {
             replica.note_replaced();
         }

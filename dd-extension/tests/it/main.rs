@@ -19,6 +19,7 @@ mod hostile;
 mod joining;
 mod keys;
 mod lifecycle;
+mod majorities;
 mod members;
 mod memory;
 mod node;

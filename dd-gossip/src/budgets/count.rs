@@ -4,6 +4,7 @@ use std::convert::Infallible;
 
 use crdt_core::{MaxRegister, PnCounter, holds};
 
+use crate::Consistency;
 use crate::budgets::{Budget, Counted, Period, signed};
 use crate::replica::{Confirm, Replica, TooManyBarriers, UpdateError};
 use crate::time::Time;
@@ -76,12 +77,12 @@ impl Count {
                 Ok(())
             },
         )?;
-        let needed = if holds!("budgetall") {
-            replica.nodes()
+        let level = if holds!("budgetall") {
+            Consistency::All
         } else {
-            1
+            Consistency::Local
         };
-        let confirm = replica.begin_confirm(needed)?;
+        let confirm = replica.begin_confirm_at(level)?;
         Ok(Self {
             budget,
             period,

@@ -271,7 +271,7 @@ impl Hand {
                             .add(replica, now, wall, period, -signed(units))?;
                     }
                     (claim.units, claim.began) = (units, now);
-                    let Ok(confirm) = replica.begin_confirm(majority) else {
+                    let Ok(confirm) = replica.begin_confirm_at(Consistency::majority()) else {
                         return self.give_up(replica, now, wall, Ended::CutOff);
                     };
                     claim.stage = Stage::Confirm(confirm);

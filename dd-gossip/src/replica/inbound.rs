@@ -193,7 +193,12 @@ impl Replica {
                 number,
                 votes,
                 answer,
-            } => self.answered(now, node, number, answer, votes)?,
+            } => {
+                self.answered(now, node, number, answer, votes)?;
+                if votes {
+                    self.note_voter(node);
+                }
+            }
             Body::SealAsk { number, last } => self.seal_asked(node, number, &last)?,
             Body::SealAnswer { number, digests } => {
                 self.seal_answered(now, node, number, digests)?;

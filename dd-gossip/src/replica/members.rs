@@ -63,6 +63,7 @@ impl Replica {
             .retain(|peer| peer.must_answer() || peer.connected);
         self.note_regions(now, members);
         self.give_up_waiting_for_peers();
+        self.forget_former_voters();
         self.recover(now);
         self.ask_holders_again();
         self.schedule_forgetting(now);

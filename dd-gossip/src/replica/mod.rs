@@ -34,6 +34,7 @@ mod tombstone_gc;
 mod transaction;
 mod update_error;
 mod validation;
+mod voters;
 mod writes;
 
 use std::collections::VecDeque;

@@ -17,13 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::{Context, Dot, Seqs, holds};
 
-use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Process, REPLIES};
 use crate::replica::peers::Mark;
+use crate::replica::voters::Voters;
 use crate::time::Time;
 use crate::wire::frame::{Answer, FrameError};
+use crate::{Consistency, NodeId};
 
 /// Barriers that wait for other nodes at one time, at most, of each kind.
 pub const MAX_BARRIERS: usize = 4096;
@@ -76,6 +77,9 @@ impl Lacking {
 #[derive(Clone, Debug)]
 struct Confirmation {
     needed: usize,
+    /// The level from which `needed` is recomputed when the members change. `None` for a plain
+    /// number of copies.
+    level: Option<Consistency>,
     events: Context,
     /// The processes that have them.
     holders: Processes,
@@ -107,6 +111,7 @@ impl Confirmation {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quorum {
     votes: bool,
+    pub(super) voters: Voters,
     /// The statements since each refresh began. A question carries the number of the newest refresh, and its answer
     /// counts for all up to that one.
     refreshes: BTreeMap<Refresh, Statements>,
@@ -139,6 +144,7 @@ impl Quorum {
     pub(super) fn reset(&self) -> Self {
         Self {
             last: self.last,
+            voters: self.voters.reset(),
             ..Self::new(false)
         }
     }
@@ -191,6 +197,29 @@ impl Replica {
     ///
     /// [`TooManyBarriers`].
     pub fn begin_confirm(&mut self, needed: usize) -> Result<Confirm, TooManyBarriers> {
+        self.begin_confirmation(needed, None)
+    }
+
+    /// Like [`begin_confirm`](Self::begin_confirm), for a consistency level. The writes are
+    /// confirmed when [`confirmed_by`](Self::confirmed_by) returns as many nodes as `level` needs
+    /// of the current [`nodes`](Self::nodes).
+    ///
+    /// Use this for majorities. It follows changes of the members, and nodes that have never had
+    /// a vote cannot turn the minority side of a partition into a majority.
+    ///
+    /// # Errors
+    ///
+    /// [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already waiting.
+    pub fn begin_confirm_at(&mut self, level: Consistency) -> Result<Confirm, TooManyBarriers> {
+        let is_relative = matches!(level, Consistency::Majority { .. } | Consistency::All);
+        self.begin_confirmation(level.needed(self.nodes()), is_relative.then_some(level))
+    }
+
+    fn begin_confirmation(
+        &mut self,
+        needed: usize,
+        level: Option<Consistency>,
+    ) -> Result<Confirm, TooManyBarriers> {
         if self.quorum.confirmations.len() >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
@@ -199,6 +228,7 @@ impl Replica {
         let events = self.keys.context().restrict([self.config.replica]);
         let confirmation = Confirmation {
             needed,
+            level,
             holders: self.holders(&events),
             events,
             again: None,
@@ -259,6 +289,15 @@ impl Replica {
         let Some(confirmation) = self.quorum.confirmations.get(&confirm) else {
             return Vec::new();
         };
+        let mut nodes = self.acknowledged_by(confirmation);
+        if confirmation.level.is_some() && !self.has_enough_voters(nodes.iter()) {
+            nodes.retain(|node| self.has_voted(node));
+        }
+        nodes
+    }
+
+    /// Returns the nodes that hold the writes of `confirmation`, with or without a vote.
+    fn acknowledged_by(&self, confirmation: &Confirmation) -> Vec<NodeId> {
         let is_held = self.disk.confirms(&confirmation.events);
         let own = || is_held.then(|| self.config.node.clone()).into_iter();
         match &confirmation.again {
@@ -291,7 +330,14 @@ impl Replica {
         let mut confirmations = std::mem::take(&mut self.quorum.confirmations);
         for confirmation in confirmations.values_mut() {
             confirmation.holders = self.holders(&confirmation.events);
+            if let Some(level) = confirmation.level {
+                confirmation.needed = level.needed(self.nodes());
+            }
             if let Some(again) = &mut confirmation.again {
+                if confirmation.level.is_some() {
+                    let is_member = |node: &NodeId| self.peers.get(node).is_some_and(|p| p.member);
+                    again.asked.retain(|node, _| is_member(node));
+                }
                 let (holders, answered) = (&confirmation.holders, &again.answered);
                 let runs = |node: &NodeId, nonce: u64| holders.get(node) == Some(&nonce);
                 let counts = |node: &NodeId, nonce| answered.contains(node) || runs(node, nonce);
@@ -332,47 +378,66 @@ impl Replica {
     fn ask_where_enough(&mut self) {
         let mut to_ask = Vec::new();
         let mut to_end = Vec::new();
+        let mut lacks_voters = false;
         for (confirm, confirmation) in &self.quorum.confirmations {
-            let (needed, holders) = (confirmation.needed, &confirmation.holders);
-            if !confirmation.is_asked_again() {
-                continue;
-            }
-            let own = usize::from(self.disk.confirms(&confirmation.events));
             let again = confirmation.again.as_ref();
-            if again.is_some_and(|again| again.asked.len() + own >= needed) {
+            let is_asked_again = confirmation.is_asked_again();
+            if is_asked_again && again.is_some_and(|of| self.is_enough(confirmation, &of.asked)) {
                 continue;
             }
             to_end.extend(again.map(|_| *confirm));
-            if holders.len() + own >= needed {
-                let newest = confirmation.events.max(self.config.replica);
-                to_ask.push((*confirm, needed - own, newest, holders.clone()));
+            let holders = &confirmation.holders;
+            if !self.is_enough(confirmation, holders) {
+                lacks_voters |= self.with_own(confirmation, holders).count() >= confirmation.needed;
+            } else if is_asked_again {
+                to_ask.push((*confirm, confirmation.clone()));
             }
         }
         for confirm in to_end {
             self.end_question(confirm);
         }
-        for (confirm, needed, newest, holders) in to_ask {
-            let again = self.ask_holders(needed, newest, holders);
+        for (confirm, confirmation) in to_ask {
+            let again = self.ask_holders(confirmation);
             if let Some(confirmation) = self.quorum.confirmations.get_mut(&confirm) {
                 confirmation.again = Some(again);
             }
         }
+        self.poll_voters(lacks_voters);
     }
 
-    /// Asks these processes whether they still have what is to be confirmed, up to `newest` and no further: they need not have
-    /// what was written since. If too few take that question, all are asked for their contexts.
-    fn ask_holders(&mut self, needed: usize, newest: u64, holders: Processes) -> Again {
+    /// Returns true if `others` and this node together satisfy `confirmation`.
+    fn is_enough(&self, confirmation: &Confirmation, others: &Processes) -> bool {
+        let holders = self.with_own(confirmation, others);
+        holders.clone().count() >= confirmation.needed
+            && (confirmation.level.is_none() || self.has_enough_voters(holders))
+    }
+
+    /// Returns `others`, preceded by this node if its own copy counts for `confirmation`.
+    fn with_own<'a>(
+        &'a self,
+        confirmation: &Confirmation,
+        others: &'a Processes,
+    ) -> impl Iterator<Item = &'a NodeId> + Clone + use<'a> {
+        let is_held = self.disk.confirms(&confirmation.events);
+        let own = is_held.then_some(&self.config.node);
+        own.into_iter().chain(others.keys())
+    }
+
+    /// Asks the holders of `confirmation` whether they still have its writes. They need not have
+    /// later ones. If too few support that question, asks all members for their contexts.
+    fn ask_holders(&mut self, confirmation: Confirmation) -> Again {
+        let newest = confirmation.events.max(self.config.replica);
         let takes = |node: &NodeId| {
             let process = self.peers.process(node);
             process.is_some_and(|process| process.features & REPLIES != 0)
         };
-        let mut asked = holders.clone();
+        let mut asked = confirmation.holders.clone();
         asked.retain(|node, _| takes(node));
         let answered = BTreeSet::new();
-        if asked.len() < needed {
+        if !self.is_enough(&confirmation, &asked) {
             let refresh = self.ask_all();
             return Again {
-                asked: holders,
+                asked: confirmation.holders,
                 answered,
                 number: refresh.0,
                 refresh: Some(refresh),
@@ -421,6 +486,9 @@ impl Replica {
     pub fn end_confirm(&mut self, confirm: Confirm) {
         self.end_question(confirm);
         self.quorum.confirmations.remove(&confirm);
+        if self.quorum.confirmations.is_empty() {
+            self.poll_voters(false);
+        }
     }
 
     fn end_question(&mut self, confirm: Confirm) {
@@ -464,7 +532,8 @@ impl Replica {
     pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
         let questions = self.quorum.confirmations.values();
         let questions = questions.filter_map(|confirmation| confirmation.again.as_ref()?.refresh);
-        if self.quorum.readers() - questions.count() >= MAX_BARRIERS {
+        let internal = questions.count() + usize::from(self.quorum.voters.is_polling());
+        if self.quorum.readers() - internal >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
         Ok(self.ask_all())

@@ -148,6 +148,11 @@ impl Cluster {
         self.0.reads
     }
 
+    /// Returns true if the members are a fixed list.
+    pub(crate) fn is_listed(&self) -> bool {
+        self.0.listed
+    }
+
     pub(crate) fn over(
         id: ClusterId,
         node: NodeId,

@@ -211,16 +211,17 @@ impl<'s> Waiting<'s> {
         Self::begin(store, begin, store.deadline).await
     }
 
-    /// Waits until so many nodes have answered.
-    async fn answered(&self, needed: usize) -> Result<(), BarrierError> {
+    /// Waits until enough nodes have answered: see [`reached`](Self::reached).
+    async fn answered(&self, needed: impl Fn(usize) -> usize) -> Result<(), BarrierError> {
         let answered = |replica: &Replica| self.barrier.answered(replica);
         self.reached(needed, answered).await
     }
 
-    /// Waits until so many nodes are among those that `counted` finds.
+    /// Waits until `counted` finds enough nodes. `needed` computes how many that is from the number
+    /// of members, which can change during the wait.
     async fn reached(
         &self,
-        needed: usize,
+        needed: impl Fn(usize) -> usize,
         counted: impl Fn(&Replica) -> Vec<NodeId>,
     ) -> Result<(), BarrierError> {
         loop {
@@ -233,6 +234,7 @@ impl<'s> Waiting<'s> {
                 (counted(&replica), replica.nodes())
             };
             drop(turn);
+            let needed = needed(nodes);
             if answered.len() >= needed {
                 self.is_reached.store(true, Ordering::Relaxed);
                 return Ok(());
@@ -280,6 +282,10 @@ impl Store {
     /// more, those that acknowledged are asked a second time, because there has to be one moment at
     /// which all of them have it.
     ///
+    /// A majority is one of the current members, even if they change during the wait. Nodes that
+    /// have joined on the minority side of a partition have no vote, and do not make it a majority:
+    /// the holders that have had a vote must be at least as many as the members without the writes.
+    ///
     /// A node counts while the process runs that said so. In memory, a write that a majority has is
     /// lost if all of that majority's processes end before others have it. With
     /// [`Durability::Acknowledged`](crate::Durability::Acknowledged) a node counts when the write is on its disk.
@@ -292,8 +298,11 @@ impl Store {
     /// [`BarrierError`]. The writes stand all the same.
     pub async fn confirmed(&self, consistency: Consistency) -> Result<(), BarrierError> {
         self.check()?;
-        let needed = self.needed(consistency).await?;
-        self.confirmed_by(needed, self.0.deadline).await
+        self.check_level(consistency).await?;
+        let begin =
+            |replica: &mut Replica| replica.begin_confirm_at(consistency).map(Barrier::Confirm);
+        let waiting = Waiting::begin(&self.0, begin, self.0.deadline).await?;
+        waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
     /// As [`confirmed`](Self::confirmed), for a number of nodes and a time of the caller's own.
@@ -304,7 +313,7 @@ impl Store {
     pub async fn confirmed_by(&self, needed: usize, within: Duration) -> Result<(), BarrierError> {
         let begin = |replica: &mut Replica| replica.begin_confirm(needed).map(Barrier::Confirm);
         let waiting = Waiting::begin(&self.0, begin, within).await?;
-        waiting.answered(needed).await
+        waiting.answered(|_| needed).await
     }
 
     /// Waits until this node has what as many nodes as `consistency` says had when they were asked,
@@ -326,8 +335,9 @@ impl Store {
         if consistency == Consistency::Local {
             return Ok(());
         }
-        let needed = self.needed(consistency).await?;
-        Waiting::refresh(&self.0).await?.answered(needed).await
+        self.check_level(consistency).await?;
+        let waiting = Waiting::refresh(&self.0).await?;
+        waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
     /// The context of this node, for [`caught_up_to`](Self::caught_up_to) on another.
@@ -358,12 +368,13 @@ impl Store {
         drop(turn);
         if !has_seen {
             // Others are asked what they have, and then for what is lacking.
-            return Waiting::refresh(&self.0).await?.reached(1, here).await;
+            return Waiting::refresh(&self.0).await?.reached(|_| 1, here).await;
         }
         Ok(())
     }
 
-    async fn needed(&self, consistency: Consistency) -> Result<usize, BarrierError> {
+    /// Fails if this node cannot reach `consistency` with the current members.
+    async fn check_level(&self, consistency: Consistency) -> Result<(), BarrierError> {
         let turn = self.0.pause.read().await;
         let (nodes, is_reader) = {
             let replica = self.0.replica.read();
@@ -377,7 +388,7 @@ impl Store {
         if needed > nodes {
             return Err(BarrierError::TooFewNodes { needed, nodes });
         }
-        Ok(needed)
+        Ok(())
     }
 }
 

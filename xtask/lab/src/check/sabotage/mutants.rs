@@ -146,6 +146,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("question", "an answer about a write counts for the question that it names, and for none that is later", Test("dd-gossip", "an_answer_to_a_former_question_confirms_nothing")),
     rule("covers", "an answer counts for who asked before it, and for nobody later", Test("dd-gossip", "an_answer_does_not_count_for_reads_that_began_after_the_question")),
     rule("voters", "a process votes when it has what a majority of the others had", Test("dd-gossip", "s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted")),
+    rule("newvoters", "nodes that never had a vote do not make a minority a majority", Test("dd-extension", "new_nodes_do_not_make_a_minority_a_majority")),
     rule("connected", "a majority is one of all members, not of those that are connected", Test("dd-extension", "a_node_that_is_down_counts_in_majorities_until_it_is_removed")),
     rule("taken", "the owner lets go of a key that another node deleted on purpose", Test("dd-gossip", "the_owner_lets_go_of_what_another_node_deletes_on_purpose")),
     rule("restore", "the owner writes its keys again that others deleted", Test("dd-extension", "a_node_that_was_only_cut_off_has_its_keys_again")),
