@@ -248,6 +248,14 @@ pub enum FolderError {
         /// The folder.
         path: String,
     },
+    /// The directory was replaced while the node ran, for example by a restore.
+    #[error(
+        "{path} was replaced while this node was running, so it no longer writes there: restart the node"
+    )]
+    Replaced {
+        /// The directory.
+        path: String,
+    },
     /// The node has a folder already.
     #[error("this node has a data folder already: call `data` once")]
     HasOne,

@@ -153,3 +153,26 @@ fn a_folder_is_verified_while_its_node_runs_and_restored_for_another() {
     assert!(said.contains("keys: 1"), "{said}");
     assert!(errors.contains("remove that file"), "{errors}");
 }
+
+#[cfg(unix)]
+#[test]
+fn a_stopping_node_leaves_a_restored_directory_alone() {
+    let place = tempfile::tempdir().unwrap();
+    let path = |name: &str| place.path().join(name).to_str().unwrap().to_owned();
+    let (data, backup) = (path("a"), path("backup"));
+    let arguments = dev("a", &["--bootstrap", "--data", &data]);
+    let mut node = Program::start(&arguments);
+    assert_eq!(node.ask("add hits 3"), "ok 3");
+    assert!(node.ask(&format!("backup {backup}")).starts_with("ok "));
+    assert_eq!(node.ask("add hits 1"), "ok 4");
+    assert_eq!(node.ask("persist"), "ok persisted");
+    node.signal("STOP");
+    node.signal("TERM");
+    std::fs::remove_dir_all(&data).unwrap();
+    let (success, errors) = run(&["restore", &backup, &data, "--node", "a"]);
+    assert!(success, "{errors}");
+    node.signal("CONT");
+    node.end();
+    let mut node = Program::start(&arguments);
+    assert_eq!(node.ask("get hits"), "ok pn_counter 3");
+}

@@ -74,6 +74,10 @@ impl DataFolder {
     /// process could use the folder. Returns true if all were there.
     pub(crate) fn keep(&self) -> Result<bool, FolderError> {
         let has_lock = self.path.join(LOCK).exists();
+        if has_lock && !self.owns_lock_file()? {
+            let path = self.path.display().to_string();
+            return Err(FolderError::Replaced { path });
+        }
         if !has_lock {
             make_folder(&self.path, &mut sync_folder)?;
             *self.lock.lock() = lock(&self.path)?;
@@ -85,6 +89,24 @@ impl DataFolder {
             written.map_err(|source| explain(&members, source))?;
         }
         Ok(has_lock && deleted.is_none())
+    }
+
+    /// Returns whether the directory's lock file is the one that this process locked. The open
+    /// handle keeps its inode from being reused.
+    #[cfg(unix)]
+    fn owns_lock_file(&self) -> Result<bool, FolderError> {
+        use std::os::unix::fs::MetadataExt;
+        let path = self.path.join(LOCK);
+        let failed = |source| explain(&path, source);
+        let held = self.lock.lock().metadata().map_err(failed)?;
+        let found = fs::metadata(&path).map_err(failed)?;
+        Ok((held.dev(), held.ino()) == (found.dev(), found.ino()))
+    }
+
+    /// Other platforms have no stable way to compare the identity of files.
+    #[cfg(not(unix))]
+    fn owns_lock_file(&self) -> Result<bool, FolderError> {
+        Ok(true)
     }
 
     /// The members that the node knew last. None if it was no member yet.
