@@ -11,6 +11,7 @@ use core::ops::{Bound, Range, RangeBounds};
 use serde::ser::{Error as _, SerializeSeq};
 use serde::{Serialize, Serializer};
 
+use crate::ReplicaId;
 use crate::encoding::name::Name;
 use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{ChildrenIter, ChildrenRef, Cursor, NodeRef};
@@ -246,6 +247,31 @@ impl<V: Payload> ListEdit<'_, V> {
         let last = children(self.cursor.node()).last();
         let last = Name::new(last.map_or(&[][..], |(name, _)| name));
         self.write_between(&last, None, value);
+    }
+
+    /// Copies the elements of `other` to the positions that they have there, so that concurrent
+    /// copies of one list merge into one.
+    pub fn copy_from(&mut self, other: &ListView<'_, V>) {
+        if let Some(node) = other.node {
+            self.cursor.copy(node);
+        }
+    }
+
+    /// Replaces the elements with `values`, at positions derived from `digest`, a hash of the
+    /// values. Concurrent fills with the same values then merge into one list.
+    pub fn fill<'q, Q: ?Sized + 'q>(
+        &mut self,
+        digest: u128,
+        values: impl IntoIterator<Item = &'q Q>,
+    ) where
+        V: WrittenFrom<Q>,
+    {
+        self.clear();
+        let source = ReplicaId::new((digest >> 64) as u64, digest as u64);
+        for (number, value) in (1..).zip(values) {
+            let name = position::in_run(source, number);
+            lww_set::<V, Q>(&mut self.cursor.child(name), value);
+        }
     }
 
     /// Inserts before all that is there.

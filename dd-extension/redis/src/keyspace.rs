@@ -325,8 +325,10 @@ impl Writer<'_, '_> {
             self.tx.delete(&key);
             self.tx.edit::<RedisString>(&key).set_parts(parts);
         }
-        if let Some(deadline) = ends {
-            self.tx.begin_life(&key, deadline);
+        match ends {
+            Some(None) if !self.is_alone => self.tx.begin_endless_life(&key),
+            Some(deadline) => self.tx.begin_life(&key, deadline),
+            None => {}
         }
     }
 

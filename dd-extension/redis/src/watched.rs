@@ -6,6 +6,8 @@ use dd_gossip::Values;
 
 use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, key_of};
+use crate::types::bits::RedisBits;
+use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::{Kind, RedisScore, RedisSet, RedisSortedSet, score};
 
 /// Keys that a client watches at one time, at most. Memory that the store has replaced since is kept for them.
@@ -39,6 +41,10 @@ fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
     let ([(shape, now)], [(former, before)]) = (&now[..], &before[..]) else {
         return false;
     };
+    let rewritten = [RedisBits::own_shape(), RedisHyperLogLog::own_shape()];
+    if rewritten.iter().any(|own| shape == own.name().as_bytes()) {
+        return shape == former && ends == ended && now.as_ref().has_same_values(before.as_ref());
+    }
     let score_at = |place| score(&RedisScore::view(Some(place))).ok();
     let is_set = shape == RedisSet::own_shape().name().as_bytes();
     let is_ranked = shape == RedisSortedSet::own_shape().name().as_bytes();

@@ -9,6 +9,7 @@ mod beside;
 mod client;
 mod clients;
 mod cluster;
+mod concurrent;
 mod dumped;
 mod hostile;
 mod memory;

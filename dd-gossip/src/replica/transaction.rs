@@ -233,6 +233,18 @@ impl Transaction<'_> {
         }
     }
 
+    /// Like [`begin_life`](Self::begin_life) without a deadline, but also overrules an earlier
+    /// deadline that a connected node wrote concurrently. Costs one event, and nothing in a store
+    /// that has never had a deadline.
+    pub fn begin_endless_life(&mut self, key: &[u8]) {
+        if self.notes.lives.is_some_and(|lives| lives.is_used) {
+            self.settle(Some(key));
+            if self.check(key) && self.look(key).shows() {
+                self.say(key, None, NEVER);
+            }
+        }
+    }
+
     /// Writes the word of a key, unless it is the same.
     fn say(&mut self, key: &[u8], former: Option<u64>, word: u64) {
         if former == Some(word) {

@@ -50,6 +50,12 @@ pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
     Name::from(name)
 }
 
+/// Returns the position of element `number` of the run that `source` identifies.
+pub(super) fn in_run(source: ReplicaId, number: u64) -> Name {
+    let event = Dot::new(source, number);
+    Name::from(Level { index: 0, event }.below(&[], None))
+}
+
 /// A level where it stands in a position.
 struct Place<'a> {
     /// The levels above it, and the writer of the last of them.

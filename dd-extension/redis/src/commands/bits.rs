@@ -48,7 +48,9 @@ pub(crate) fn setbit(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     };
     let former = bits(w.read(), args[0])?;
     let was = former.number(field);
-    if was != bit || former.len() * 8 <= field.first as usize {
+    // A 1 is written again, so that it wins over a concurrent clear on another node.
+    let repeats = bit == 1 && !w.is_alone;
+    if repeats || was != bit || former.len() * 8 <= field.first as usize {
         let set = Change::set(&former, field, bit);
         change(w, args[0], &set)?;
     }
@@ -378,11 +380,15 @@ fn elements(r: Reader<'_>, names: Arguments<'_>) -> Result<Vec<u32>, ErrorReply>
 
 fn add(w: &mut Writer<'_, '_>, name: &[u8], elements: &[u32]) -> Result<bool, ErrorReply> {
     let is_new = !w.read().exists(name);
+    let is_alone = w.is_alone;
     let mut edit = w.edit::<RedisHyperLogLog>(name)?;
     if is_new {
         edit.registers().insert(&0);
     }
-    let changed = elements.iter().filter(|element| edit.add(**element));
+    let changed = elements.iter().filter(|element| match is_alone {
+        true => edit.add(**element),
+        false => edit.add_again(**element),
+    });
     Ok(changed.count() > 0 || is_new)
 }
 
@@ -402,7 +408,8 @@ pub(crate) fn pfcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> 
 }
 
 pub(crate) fn pfmerge(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let all = elements(w.read(), args)?;
+    look(w.read(), args[0])?;
+    let all = elements(w.read(), &args[1..])?;
     add(w, args[0], &all)?;
     reply.ok();
     Ok(())

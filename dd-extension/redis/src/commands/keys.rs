@@ -212,11 +212,23 @@ fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Done
     if from == to {
         return Ok(());
     }
+    let list = match value {
+        Value::List(_) => w.read().place::<Items>(from)?.map(|list| list.to_node()),
+        _ => None,
+    };
     if moves {
         w.delete(from);
     }
     w.delete(to);
-    value.put(w, to, deadline)
+    let Some(list) = list else {
+        return value.put(w, to, deadline);
+    };
+    // The elements keep their positions, so that concurrent copies merge into one list.
+    let list = <Items as crdt_core::Crdt>::view(Some(list.as_ref()));
+    w.edit::<Items>(to)?.copy_from(&list);
+    w.note_filled(to);
+    w.expire_at(to, deadline);
+    Ok(())
 }
 
 /// Writes something about a value, or nothing if there is none.

@@ -198,11 +198,10 @@ pub(crate) fn sort(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     };
     w.delete(to);
     if !results.is_empty() {
-        let mut list = w.edit::<Items>(to)?;
-        for result in &results {
-            list.push_back(result.as_deref().unwrap_or_default());
-        }
-        w.note_filled(to);
+        let items = results
+            .iter()
+            .map(|result| result.as_deref().unwrap_or_default());
+        super::value::fill_list(w, to, items)?;
     }
     reply.count(results.len());
     Ok(())

@@ -1,12 +1,33 @@
 //! Whole values: to copy them from key to key, and to read and write them as bytes.
 
 use crdt_core::CountedRegisterView;
+use ring::digest::{Context, SHA256};
 
 use crate::error_reply::ErrorReply;
 use crate::keyspace::{Ends, Reader, Writer};
 use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::stream::{Copied, RedisStream};
 use crate::types::{Blob, Hash, Items, Kind, RedisSet, RedisSortedSet, Text, score, text};
+
+/// Stores `items` as the list `name`. Their positions depend only on the contents, so two nodes
+/// that store the same list concurrently do not duplicate its elements.
+pub(super) fn fill_list<'a>(
+    w: &mut Writer<'_, '_>,
+    name: &[u8],
+    items: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Result<(), ErrorReply> {
+    let mut hash = Context::new(&SHA256);
+    for item in items.clone() {
+        hash.update(&(item.len() as u64).to_be_bytes());
+        hash.update(item);
+    }
+    let mut digest = [0; 16];
+    digest.copy_from_slice(&hash.finish().as_ref()[..16]);
+    w.edit::<Items>(name)?
+        .fill(u128::from_be_bytes(digest), items);
+    w.note_filled(name);
+    Ok(())
+}
 
 /// A value, apart from the store.
 pub(super) enum Value {
@@ -82,9 +103,7 @@ impl Value {
                     .for_each(|(member, score)| set.entry(member).set(score));
             }
             Self::List(items) => {
-                let mut list = w.edit::<Items>(name)?;
-                items.iter().for_each(|item| list.push_back(item));
-                w.note_filled(name);
+                fill_list(w, name, items.iter().map(|item| &item.0[..]))?;
             }
             Self::Registers(registers) => {
                 let mut counted = w.edit::<RedisHyperLogLog>(name)?;

@@ -55,6 +55,16 @@ impl<'a> Bits<'a> {
 
     /// Bytes that it has.
     pub fn len(&self) -> usize {
+        // Bits that survive a concurrent delete can lie beyond the recorded length.
+        let ones = self.own.ones().last().map(|at| at as usize + 1);
+        let last = self.own.added().last_key_value();
+        let added = last.map(|((first, width), _)| first as usize + usize::from(width));
+        let used = ones.max(added).unwrap_or(0).div_ceil(8);
+        self.recorded_len().max(used)
+    }
+
+    /// Returns the length in bytes that writes have recorded.
+    fn recorded_len(&self) -> usize {
         let own = self.own.len().get().unwrap_or(0);
         self.below.len().max(own as usize)
     }
@@ -159,7 +169,7 @@ impl Change {
     pub fn reach(bits: &Bits<'_>, field: Field) -> Self {
         let len = field.end().div_ceil(8);
         Self {
-            reaches: Some(len).filter(|len| *len as usize > bits.len()),
+            reaches: Some(len).filter(|len| *len as usize > bits.recorded_len()),
             ..Self::default()
         }
     }
@@ -212,7 +222,7 @@ impl Change {
         }
         for at in &self.ones {
             edit.zeros().remove(at);
-            edit.ones().ensure(at);
+            edit.ones().insert(at);
         }
         for (at, is_below) in &self.zeros {
             edit.ones().remove(at);

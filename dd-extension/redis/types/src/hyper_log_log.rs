@@ -61,6 +61,20 @@ impl RedisHyperLogLogEdit<'_> {
         }
         self.registers().insert(&element)
     }
+
+    /// Like [`add`](Self::add), but rewrites the register even if its value stays the same, so
+    /// that it survives a concurrent delete.
+    pub fn add_again(&mut self, element: u32) -> bool {
+        let covering = self
+            .view()
+            .registers()
+            .range(element..=element | 0xff)
+            .last();
+        match covering {
+            Some(covering) => self.registers().insert(&covering),
+            None => self.add(element),
+        }
+    }
 }
 
 /// About how many different things have these elements.
