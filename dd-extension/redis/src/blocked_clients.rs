@@ -15,15 +15,27 @@ impl Shared {
     /// After a command: serves those who wait for lists that got elements. That takes the lock of the replica, so it is for who
     /// has a turn.
     pub(super) fn serve_waiting(&self) {
+        if self.waiting.len() > 0 {
+            self.check_stall();
+        }
         let take = |client: &Client, name: &[u8]| self.take_for(client, name);
         self.waiting.serve_filled(take);
     }
 
     /// The same each time the store has told of changes, until it is stopped.
     pub(super) async fn serve_changed(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            never = self.watch_for_outages() => match never {},
+            () = self.serve_until_stopped() => {}
+        }
+    }
+
+    async fn serve_until_stopped(&self) {
         let store = self.store.by_bytes();
         while self.waiting.changed().await {
             let permit = store.write_permit().await;
+            self.check_stall();
             self.waiting
                 .serve(|client, name| self.take_for(client, name));
             drop(permit);

@@ -39,6 +39,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let mut begun = None;
     loop {
         pace(&session).await;
+        shared.check_abandoned(&mut stream, &mut requests).await?;
         let (mut commands, mut turn) = (0, Instant::now());
         let mut last = turn;
         while !client.is_ended() {
@@ -98,6 +99,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 write(&mut stream, &mut reply).await?;
                 tokio::task::yield_now().await;
                 pace(&session).await;
+                shared.check_abandoned(&mut stream, &mut requests).await?;
                 (turn, last) = (Instant::now(), Instant::now());
             }
         }

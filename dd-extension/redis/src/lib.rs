@@ -78,6 +78,7 @@ mod server;
 mod session;
 mod shared;
 mod slow_log;
+mod stalls;
 mod subscriber_counts;
 mod table;
 mod waiting;

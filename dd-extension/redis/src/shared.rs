@@ -23,6 +23,7 @@ use crate::ranks::Indexes;
 use crate::relay::Relay;
 use crate::scripts::{Scripts, may_take_long};
 use crate::slow_log::SlowLog;
+use crate::stalls::Stalls;
 use crate::subscriber_counts;
 use crate::waiting::Waiting;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
@@ -48,6 +49,7 @@ pub(super) struct Shared {
     pub(super) clients: Clients,
     pub(super) max_clients: usize,
     pub(super) slow_log: SlowLog,
+    pub(super) stalls: Stalls,
     /// How many clients are connected.
     pub(super) client_count: Arc<AtomicUsize>,
     last_message: AtomicU64,
@@ -103,6 +105,7 @@ impl Shared {
             store,
             max_clients: config.clients,
             slow_log: SlowLog::default(),
+            stalls: Stalls::new(),
             last_message: AtomicU64::new(0),
             listening: Mutex::new(Listening {
                 wanted: config.notifications,

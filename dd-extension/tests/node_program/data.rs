@@ -171,8 +171,18 @@ fn a_stopping_node_leaves_a_restored_directory_alone() {
     std::fs::remove_dir_all(&data).unwrap();
     let (success, errors) = run(&["restore", &backup, &data, "--node", "a"]);
     assert!(success, "{errors}");
+    let files = || {
+        let paths = std::fs::read_dir(&data)
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        let files = paths.filter(|path| path.is_file());
+        let files = files.map(|path| (path.clone(), std::fs::read(path).unwrap()));
+        files.collect::<std::collections::BTreeMap<_, _>>()
+    };
+    let restored = files();
     node.signal("CONT");
     node.end();
+    assert_eq!(files(), restored);
     let mut node = Program::start(&arguments);
     assert_eq!(node.ask("get hits"), "ok pn_counter 3");
 }

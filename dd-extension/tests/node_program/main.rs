@@ -10,6 +10,8 @@ mod commands;
 mod data;
 mod enrolment;
 mod lines;
+#[cfg(unix)]
+mod outages;
 mod packages;
 #[cfg(unix)]
 mod process;
