@@ -323,6 +323,11 @@ impl Transaction<'_> {
         self.store.root.get(path)
     }
 
+    /// Returns the causal context. It may lack the newest events of this transaction.
+    pub fn context(&self) -> &crate::Context {
+        &self.store.context
+    }
+
     /// How many events it made so far.
     #[inline]
     pub fn events(&self) -> u64 {

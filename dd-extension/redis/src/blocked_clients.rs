@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crdt_core::Seqs;
+
 use crate::commands::pops::{AT_ONCE, Request, Source, Take};
 use crate::commands::reading::Reading;
 use crate::cursors::Cursors;
@@ -33,12 +35,25 @@ impl Shared {
 
     async fn serve_until_stopped(&self) {
         let store = self.store.by_bytes();
-        while self.waiting.changed().await {
-            let permit = store.write_permit().await;
+        let serve = || async {
+            let _permit = store.write_permit().await;
             self.check_stall();
             self.waiting
                 .serve(|client, name| self.take_for(client, name));
-            drop(permit);
+        };
+        tokio::select! {
+            biased;
+            () = async {
+                while self.waiting.changed().await {
+                    serve().await;
+                }
+            } => {}
+            () = async {
+                loop {
+                    self.waiting.retry_due().await;
+                    serve().await;
+                }
+            } => {}
         }
         self.waiting.end();
     }
@@ -47,6 +62,17 @@ impl Shared {
     fn take_for(&self, client: &Client, name: &[u8]) -> Option<Reply> {
         let request = &client.request;
         let mut reply = Reply::new(client.protocol);
+        if request.source() == Source::Stream {
+            // A gap can close without any change to the stream's key.
+            let view = self.view();
+            if view
+                .context()
+                .iter()
+                .any(|(_, seen)| seen.prefix() < Seqs::max(seen))
+            {
+                self.waiting.retry_later(name);
+            }
+        }
         // It is no scan.
         let cursors = self.scans.of_client(0);
         let taken = match &request.taking {

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crdt_core::Crdt;
 use crdt_core::kernel::NodeRef;
+use crdt_core::{Context, Crdt};
 use dd_gossip::{KeyValues, Transaction, Values};
 
 use crate::cursors::Cursors;
@@ -50,6 +50,8 @@ pub(super) struct Lookups {
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub(super) values: Values<'a>,
+    /// The causal context that belongs to `values`.
+    pub(super) context: &'a Context,
     pub(super) indexes: &'a Indexes,
     /// Those of the client that reads.
     pub(super) cursors: &'a Cursors,
@@ -220,6 +222,7 @@ impl Writer<'_, '_> {
     pub(super) fn read(&self) -> Reader<'_> {
         Reader {
             values: self.tx.values(),
+            context: self.tx.context(),
             indexes: self.indexes,
             cursors: self.cursors,
             wall: self.wall,

@@ -124,6 +124,7 @@ impl Shared {
         let wall = wall();
         Reader {
             values: view.values(wall),
+            context: view.context(),
             indexes: &self.indexes,
             cursors,
             wall,

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use dd_gossip::Changed;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::commands::pops::{Request, Source};
@@ -35,6 +35,9 @@ pub(super) struct Waiting {
     clients: AtomicUsize,
     /// Lists that may have elements for somebody. Nothing else is locked while this is.
     ready: Mutex<Names>,
+    /// Streams to check again shortly, because their readers may be waiting for a gap to close.
+    retry: Mutex<Names>,
+    has_retry: Notify,
     /// Changes of the lists that somebody waits for.
     changes: KeyChanges,
 }
@@ -71,6 +74,8 @@ impl Waiting {
             queue: Mutex::default(),
             clients: AtomicUsize::default(),
             ready: Mutex::default(),
+            retry: Mutex::default(),
+            has_retry: Notify::new(),
             changes: store.by_bytes().changes_of_some(),
         }
     }
@@ -86,6 +91,22 @@ impl Waiting {
             let mut ready = self.ready.lock();
             filled.iter().for_each(|name| ready.insert(name));
         }
+    }
+
+    /// Schedules another check of the stream `name`, even if the key does not change.
+    pub(super) fn retry_later(&self, name: &[u8]) {
+        self.retry.lock().insert(name);
+        self.has_retry.notify_one();
+    }
+
+    /// Waits until a scheduled check is due, and marks its streams as ready.
+    pub(super) async fn retry_due(&self) {
+        /// Delay between two checks, which bounds the latency after a gap has closed.
+        const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+        self.has_retry.notified().await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let names = std::mem::take(&mut *self.retry.lock());
+        self.note(&names);
     }
 
     /// Takes note of the changes that the store has told of.

@@ -18,6 +18,7 @@ mod replies;
 mod scripts;
 mod served;
 mod settings;
+mod stream_delivery;
 mod streams;
 mod talks;
 mod throttle;

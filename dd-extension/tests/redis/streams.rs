@@ -10,7 +10,7 @@ use crate::served::Served;
 use crate::waiting::waiting;
 
 /// The ids in a reply.
-fn ids(reply: &str) -> Vec<(u64, u64)> {
+pub(crate) fn ids(reply: &str) -> Vec<(u64, u64)> {
     let texts = reply.split('"').skip(1).step_by(2);
     let ids = texts.filter_map(|text| {
         let (millis, seq) = text.split_once('-')?;

@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crdt_core::kernel::{DotStore, Node, NodeRef};
-use crdt_core::{Name, Shape};
+use crdt_core::{Context, Name, Shape};
 
 use crate::keyspace::values::{Moment, Values};
 
@@ -44,6 +44,7 @@ struct Place {
 #[derive(Clone, Debug)]
 pub struct View {
     root: Arc<Node>,
+    context: Context,
     /// When it was taken.
     moment: Moment,
 }
@@ -139,7 +140,16 @@ impl Drop for Shown {
 impl View {
     pub(crate) fn of(store: &DotStore, moment: Moment) -> Self {
         let root = Arc::new(store.root().clone());
-        Self { root, moment }
+        Self {
+            root,
+            context: store.context().clone(),
+            moment,
+        }
+    }
+
+    /// Returns the causal context at the time the view was taken.
+    pub fn context(&self) -> &Context {
+        &self.context
     }
 
     /// As [`Replica::value`](crate::Replica::value), without what is [over](crate::Replica::is_over) by a wall clock.

@@ -124,6 +124,11 @@ impl Transaction<'_> {
         (!ends || self.look(key).shows()).then_some(value)
     }
 
+    /// Returns the causal context. It may lack the newest events of this transaction.
+    pub fn context(&self) -> &crdt_core::Context {
+        self.inner.context()
+    }
+
     /// All values, with what this transaction did so far.
     #[inline]
     pub fn values(&self) -> Values<'_> {

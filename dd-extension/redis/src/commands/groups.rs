@@ -103,7 +103,7 @@ pub(super) fn group_of<'a>(
     group: &[u8],
 ) -> Option<(RedisStreamView<'a>, StreamGroupView<'a>)> {
     let stream = r.get::<RedisStream>(name).ok()??;
-    let group = stream.groups().get(group)?;
+    let group = stream.groups().get(group).filter(StreamGroupView::exists)?;
     Some((stream, group))
 }
 
@@ -136,7 +136,10 @@ fn stream<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisStreamView<'a>, ErrorRe
 
 /// The same, with a group of it.
 fn known<'a>(r: Reader<'a>, name: &[u8], group: &[u8]) -> Result<StreamGroupView<'a>, ErrorReply> {
-    let group_view = stream(r, name)?.groups().get(group);
+    let group_view = stream(r, name)?
+        .groups()
+        .get(group)
+        .filter(StreamGroupView::exists);
     group_view.ok_or_else(|| no_group(name, group))
 }
 
@@ -174,6 +177,25 @@ fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
         .0)
 }
 
+/// Moves a group to `begin`. For `$`, a log with a gap resumes before the gap.
+fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> Done {
+    let r = w.read();
+    let entries = r.view::<RedisStream>(args[0])?.entries();
+    let end = entries.deliverable_end(r.context);
+    let held = if args[2] == b"$" {
+        entries.held_logs(r.context)
+    } else {
+        Vec::new()
+    };
+    edit(w, args[0], args[1], |mut group| {
+        group.begin_behind(begin);
+        for log in held {
+            let last = end.of_nodes.get(&log).copied().unwrap_or_default();
+            group.passed().entry(&log).raise(&last.0);
+        }
+    })
+}
+
 pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let (name, group) = (args[0], args[1]);
     let makes_stream = options(args, "CREATE")?;
@@ -187,13 +209,15 @@ pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
         w.edit::<RedisStream>(name)?.set_end(Id::default(), None)?;
     }
     let groups = w.read().view::<RedisStream>(name)?.groups();
-    if groups.contains_key(group) {
+    if groups.get(group).is_some_and(|group| group.exists()) {
         return Err(ErrorReply::new(
             "BUSYGROUP Consumer Group name already exists",
         ));
     }
     check_room(groups.len(), MAX_GROUPS, "groups")?;
-    edit(w, name, group, |mut group| group.begin_behind(begin))?;
+    // A read that was concurrent with `XGROUP DESTROY` may have left something behind.
+    w.edit::<RedisStream>(name)?.groups().remove(group);
+    start_at(w, args, begin)?;
     reply.ok();
     Ok(())
 }
@@ -202,7 +226,7 @@ pub(crate) fn set_id(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     options(args, "SETID")?;
     known(w.read(), args[0], args[1])?;
     let begin = begin(w.read(), args)?;
-    edit(w, args[0], args[1], |mut group| group.begin_behind(begin))?;
+    start_at(w, args, begin)?;
     w.note_filled(args[0]);
     reply.ok();
     Ok(())
@@ -210,7 +234,8 @@ pub(crate) fn set_id(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
 
 pub(crate) fn destroy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     stream(w.read(), args[0])?;
-    let is_there = w.edit::<RedisStream>(args[0])?.groups().remove(args[1]);
+    let is_there = group_of(w.read(), args[0], args[1]).is_some();
+    w.edit::<RedisStream>(args[0])?.groups().remove(args[1]);
     // Consumers that wait for its entries are told.
     w.note_filled(args[0]);
     reply.flag(is_there);

@@ -94,7 +94,10 @@ impl Reading {
         self.places = Arc::clone(places);
         for (name, start) in names.iter().zip(&mut self.starts) {
             let had = match start {
-                Start::Newest => r.view::<RedisStream>(name)?.had_all()?,
+                Start::Newest => r
+                    .view::<RedisStream>(name)?
+                    .entries()
+                    .deliverable_end(r.context),
                 Start::Behind(id) if self.member.is_none() => places.behind(name, *id),
                 _ => continue,
             };
@@ -127,7 +130,7 @@ impl Reading {
                 // Nothing is behind the last one, for who does not wait.
                 Start::Newest | Start::New => continue,
             };
-            let entries = entries.behind(&had);
+            let entries = entries.deliverable(&had, r.context);
             if entries.count_left() > 0 {
                 found.push((name, had, entries));
             }
@@ -169,7 +172,13 @@ impl Reading {
                 ))
             })?;
             let has_any = match start {
-                Start::New => stream.entries().behind(&group.had()?).count_left() > 0,
+                Start::New => {
+                    stream
+                        .entries()
+                        .deliverable(&group.had()?, w.tx.context())
+                        .count_left()
+                        > 0
+                }
                 _ => true,
             };
             member.come(w, name, false)?;
@@ -201,7 +210,7 @@ impl Reading {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
             return Err(ErrorReply::NO_KEY);
         };
-        let entries = stream.entries().behind(&group.had()?);
+        let entries = stream.entries().deliverable(&group.had()?, w.tx.context());
         let count = if member.acknowledges {
             self.count.min(room_for_pending(&group)?)
         } else {
@@ -219,7 +228,7 @@ impl Reading {
         let mut groups = stream.groups();
         let mut group = groups.entry(&member.group);
         for (node, id) in passed {
-            group.passed().entry(&node).ensure(&id.0);
+            group.advance(node, id)?;
         }
         if member.acknowledges {
             for id in given {

@@ -66,7 +66,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
         return show_all(&stream, most, reply);
     }
     reply.text("groups");
-    reply.count(stream.groups().len());
+    reply.count(live_groups(stream.groups().iter()).count());
     for (name, found) in [("first-entry", first), ("last-entry", entries.next_back())] {
         reply.text(name);
         match found {
@@ -75,6 +75,13 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
         }
     }
     Ok(())
+}
+
+/// Skips the remains of destroyed groups.
+fn live_groups<'a>(
+    groups: impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)>,
+) -> impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)> {
+    groups.filter(|(_, group)| group.exists())
 }
 
 /// Writes how far the consumers of a group have come.
@@ -100,8 +107,8 @@ fn show_progress(
 
 pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let stream = r.get::<RedisStream>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
-    reply.list(stream.groups().len());
-    for (name, group) in stream.groups().iter() {
+    reply.list(live_groups(stream.groups().iter()).count());
+    for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(6);
         reply.text("name");
         reply.bytes_of(&name);
@@ -116,8 +123,8 @@ pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
 
 /// Writes all groups of a stream, with so many of the entries that wait for each consumer.
 fn show_all(stream: &RedisStreamView<'_>, most: usize, reply: &mut Reply) -> Done {
-    reply.list(stream.groups().len());
-    for (name, group) in stream.groups().iter() {
+    reply.list(live_groups(stream.groups().iter()).count());
+    for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(7);
         reply.text("name");
         reply.bytes_of(&name);

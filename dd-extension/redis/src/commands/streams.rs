@@ -1,5 +1,6 @@
 //! Streams.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::arguments::{Arguments, is, to_integer, value_of};
@@ -7,7 +8,7 @@ use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
 use crate::reply::Reply;
 use crate::types::Blob;
-use crate::types::stream::{Entries, Found, Id, RedisStream};
+use crate::types::stream::{Found, Id, RedisStream};
 
 type Done = Result<(), ErrorReply>;
 
@@ -131,7 +132,7 @@ impl Options {
     }
 
     /// The entries that a trim removes.
-    fn removed<'a>(&self, r: Reader<'a>, name: &[u8]) -> Result<(Entries<'a>, usize), ErrorReply> {
+    fn removed(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<(u64, Id)>, ErrorReply> {
         let entries = r.view::<RedisStream>(name)?.entries();
         let all = entries.between(Id::default(), Id::MAX);
         let count = match self.kept {
@@ -142,6 +143,11 @@ impl Options {
                 None => 0,
             },
         };
+        let spared = match self.kept {
+            Some(Kept::From(id)) if count > 0 => undelivered_below(r, name, id)?,
+            _ => BTreeSet::new(),
+        };
+        let count = count.saturating_sub(spared.len());
         let most = match self.limit {
             None if self.is_rough => BLOCK * BLOCK,
             None | Some(0) => usize::MAX,
@@ -154,8 +160,33 @@ impl Options {
         } else {
             0
         };
-        Ok((all, count - left))
+        let all = all.map(|found| (found.node, found.id));
+        Ok(all
+            .filter(|entry| !spared.contains(entry))
+            .take(count - left)
+            .collect())
     }
+}
+
+/// Finds the entries below `min_id` that a group has yet to get, although they are not above its
+/// `last-delivered-id`. Clients take that ID to mean that it is safe to trim.
+fn undelivered_below(
+    r: Reader<'_>,
+    name: &[u8],
+    min_id: Id,
+) -> Result<BTreeSet<(u64, Id)>, ErrorReply> {
+    let stream = r.view::<RedisStream>(name)?;
+    let mut undelivered = BTreeSet::new();
+    for group in stream.groups().values().filter(|group| group.exists()) {
+        let had = group.had()?;
+        let last = had.last();
+        let late = stream
+            .entries()
+            .behind(&had)
+            .take_while(|found| found.id < min_id && found.id <= last);
+        undelivered.extend(late.map(|found| (found.node, found.id)));
+    }
+    Ok(undelivered)
 }
 
 /// Removes entries. Returns how many there were.
@@ -176,9 +207,7 @@ fn places(entries: impl Iterator<Item = impl std::borrow::Borrow<(u64, Id)>>) ->
 }
 
 fn trim(w: &mut Writer<'_, '_>, name: &[u8], options: &Options) -> Result<usize, ErrorReply> {
-    let (entries, count) = options.removed(w.read(), name)?;
-    let entries = entries.take(count).map(|found| (found.node, found.id));
-    let entries = places(entries);
+    let entries = options.removed(w.read(), name)?;
     remove(w, name, &entries)
 }
 
@@ -193,8 +222,8 @@ enum EventKinds {
 /// Bits of the second number of an id that say which node made it. With the others it stays a number of JavaScript.
 const NODE: u32 = 32;
 
-/// The next id behind the last one. If there are other nodes, it ends with some bits of the hash of this node's name: only a
-/// node with the same bits can make the same.
+/// The next id behind the last one. If there are other nodes, it ends with some bits of its log's key: only a
+/// process with the same bits can make the same.
 fn next_id(last: Id, wanted: &EventKinds, wall: u64, node: Option<u64>) -> Option<Id> {
     let begin = match wanted {
         EventKinds::This(id) => return Some(*id),
@@ -253,11 +282,13 @@ pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     }
     let (wall, is_alone) = (w.wall, w.is_alone);
     let mut stream = w.edit::<RedisStream>(name)?;
-    let node = (!is_alone).then(|| stream.entries().node());
+    let node = (!is_alone).then(|| stream.entries().incarnation_log());
+    // A single node has all entries of its previous processes, so one log is enough.
+    let log = node.unwrap_or_else(|| stream.entries().node());
     let id = next_id(last, &wanted, wall, node).filter(|id| *id > last);
     let id = id.ok_or(NOT_GREATER)?;
     let fields = fields.iter().map(|field| Blob(field.to_vec()));
-    stream.add(id, fields.collect())?;
+    stream.add_to(log, id, fields.collect())?;
     trim(w, name, &options)?;
     w.note_filled(name);
     reply.text(&id.to_string());

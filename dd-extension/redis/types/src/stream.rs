@@ -1,7 +1,8 @@
 //! Streams: entries in the order of their ids, and groups of consumers that share them out.
 //!
-//! Each node has a log of its own for the entries that it adds. They arrive elsewhere in the order of their ids, so one id
-//! for each log says exactly what a reader has had, also when an entry of one node comes after a later one of another.
+//! Each incarnation of a cluster node appends to its own log, and a reader's position is one ID per
+//! log. During a sync, new entries of a log can overtake older ones, so readers only advance over
+//! the gapless prefix of the causal context: see [`LogsView::deliverable`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +10,8 @@ use std::ops::Range;
 
 use crdt_core::kernel::{ChildrenRef, Cursor, NodeRef};
 use crdt_core::{
-    Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, PayloadError, ShapeText, codec, record,
+    Context, Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, PayloadError, ShapeText,
+    codec, record,
 };
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +97,9 @@ record! {
         begin: LwwRegister<u128>,
         /// The last entry of each node that somebody got.
         passed: OrMap<u64, MaxRegister<u128>>,
+        /// A copy of `passed` by epoch and log, which identifies progress that was made
+        /// concurrently with `XGROUP SETID` or `XGROUP DESTROY`.
+        marks: OrMap<((u64, u128), u64), MaxRegister<u128>>,
         /// The entries that are not acknowledged.
         pending: LwwMap<u128, Pending>,
         /// Its consumers, by name.
@@ -177,6 +182,36 @@ impl<'a> LogsView<'a> {
         })
     }
 
+    /// Returns the entries after `had`, except those that may have overtaken an older entry.
+    pub fn deliverable(self, had: &Had, context: &Context) -> Entries<'a> {
+        let mut entries = self.behind(had);
+        for part in &mut entries.0 {
+            part.left.end = gapless_len(part.log, context);
+        }
+        entries
+    }
+
+    /// Returns the position after the last deliverable entry of every log. A reader that starts
+    /// there gets all entries that are held back or have yet to arrive.
+    pub fn deliverable_end(self, context: &Context) -> Had {
+        let last = |(node, log): (u64, ChildrenRef<'a>)| {
+            let index = gapless_len(log, context).checked_sub(1)?;
+            Some((node, found(node, log.nth(index)?)?.id))
+        };
+        Had {
+            up_to: Id::default(),
+            of_nodes: self.logs().filter_map(last).collect(),
+        }
+    }
+
+    /// Returns the logs whose newest entries are held back by a gap in `context`.
+    pub fn held_logs(self, context: &Context) -> Vec<u64> {
+        let held = self
+            .logs()
+            .filter(|(_, log)| gapless_len(*log, context) < log.len());
+        held.map(|(node, _)| node).collect()
+    }
+
     fn places(self, places: impl Fn(u64, ChildrenRef<'a>) -> Range<usize>) -> Entries<'a> {
         let part = |(node, log)| Part {
             node,
@@ -193,6 +228,31 @@ impl<'a> LogsView<'a> {
         let log = self.0?.children().get(&node.to_be_bytes())?.children();
         found(node, log.last()?)
     }
+}
+
+/// Counts the leading entries of `log` that lie within their origin's gapless prefix.
+fn gapless_len(log: ChildrenRef<'_>, context: &Context) -> usize {
+    let is_held = |(_, place): (&[u8], NodeRef<'_>)| {
+        place.entries().any(|entry| {
+            // Events of the running transaction are not in the context yet, and are never held.
+            context
+                .get(entry.dot.replica)
+                .is_some_and(|seen| entry.dot.seq > seen.prefix() && seen.contains(entry.dot.seq))
+        })
+    };
+    if !log.last().is_some_and(is_held) {
+        return log.len();
+    }
+    let (mut start, mut end) = (0, log.len());
+    while start < end {
+        let middle = start.midpoint(end);
+        if log.nth(middle).is_some_and(is_held) {
+            end = middle;
+        } else {
+            start = middle + 1;
+        }
+    }
+    start
 }
 
 /// Number of entries in a log with a lesser id.
@@ -350,6 +410,15 @@ impl LogsEdit<'_> {
         self.0.replica().node()
     }
 
+    /// Returns the key of the writing incarnation's log. A restarted node may lack entries of its
+    /// previous process, so the two must not share a log.
+    pub fn incarnation_log(&self) -> u64 {
+        /// An odd multiplier, which spreads the incarnation over the high bits that IDs use.
+        const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+        let replica = self.0.replica();
+        replica.node() ^ replica.incarnation().wrapping_mul(SPREAD)
+    }
+
     /// Puts an entry into the log of a node.
     pub fn put(&mut self, node: u64, id: Id, entry: &Entry) {
         OrMap::<u64, Log>::edit(self.0.reborrow())
@@ -413,10 +482,19 @@ impl RedisStreamEdit<'_> {
     ///
     /// [`PayloadError`] if the last one is no entry.
     pub fn add(&mut self, id: Id, fields: Vec<Blob>) -> Result<(), PayloadError> {
-        let node = self.entries().node();
-        let (_, number) = self.view().end_of(node)?;
+        let log = self.entries().incarnation_log();
+        self.add_to(log, id, fields)
+    }
+
+    /// Appends an entry to `log`, which no other process may write to concurrently.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the last entry of the log is malformed.
+    pub fn add_to(&mut self, log: u64, id: Id, fields: Vec<Blob>) -> Result<(), PayloadError> {
+        let (_, number) = self.view().end_of(log)?;
         let number = number + 1;
-        self.entries().put(node, id, &Entry { number, fields });
+        self.entries().put(log, id, &Entry { number, fields });
         Ok(())
     }
 
@@ -507,6 +585,7 @@ impl RedisStreamView<'_> {
             groups: self
                 .groups()
                 .iter()
+                .filter(|(_, group)| group.exists())
                 .map(group)
                 .collect::<Result<_, PayloadError>>()?,
         })
@@ -543,25 +622,76 @@ impl RedisStreamEdit<'_> {
 }
 
 impl StreamGroupView<'_> {
+    /// Returns false if this is only what a concurrent read left of a destroyed group.
+    pub fn exists(&self) -> bool {
+        // Nodes that write no marks may have a group in use that has no start position.
+        !self.begin().is_empty() || (self.marks().is_empty() && !self.passed().is_empty())
+    }
+
+    /// Identifies the write that set the start position, by its timestamp and value.
+    fn epoch(&self) -> Result<(u64, u128), PayloadError> {
+        let stamp = self.begin().timestamp().map_or(0, |stamp| stamp.to_bits());
+        Ok((stamp, self.begin().get()?.unwrap_or_default()))
+    }
+
     /// The entries that its consumers have had.
     ///
     /// # Errors
     ///
     /// [`PayloadError`] if it has no id.
     pub fn had(&self) -> Result<Had, PayloadError> {
-        let of_nodes = self.passed().iter();
-        let of_nodes = of_nodes.filter_map(|(node, id)| Some((node, Id(id.get()?))));
+        let passed = self.passed().iter();
+        let mut of_nodes: BTreeMap<u64, Id> = passed
+            .filter_map(|(node, id)| Some((node, Id(id.get()?))))
+            .collect();
+        let (epoch, mut current) = (self.epoch()?, Vec::new());
+        for ((mark_epoch, log), id) in self.marks().iter() {
+            let id = Id(id.get().unwrap_or_default());
+            if mark_epoch == epoch {
+                current.push((log, id));
+            } else if of_nodes.get(&log).is_some_and(|passed| *passed <= id) {
+                of_nodes.remove(&log);
+            }
+        }
+        for (log, id) in current {
+            let passed = of_nodes.entry(log).or_default();
+            *passed = id.max(*passed);
+        }
         Ok(Had {
             up_to: Id(self.begin().get()?.unwrap_or_default()),
-            of_nodes: of_nodes.collect(),
+            of_nodes,
         })
     }
 }
 
 impl StreamGroupEdit<'_> {
+    /// Records that the entries of `log` up to `id` were delivered.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the start position is malformed.
+    pub fn advance(&mut self, log: u64, id: Id) -> Result<(), PayloadError> {
+        if self.view().begin().is_empty() {
+            self.begin().set(&0);
+        }
+        let epoch = self.view().epoch()?;
+        let marks = self.view().marks().keys();
+        let stale: Vec<_> = marks
+            .filter(|mark| mark.0 < epoch && mark.1 == log)
+            .collect();
+        for mark in stale {
+            self.marks().remove(&mark);
+            self.passed().remove(&log);
+        }
+        self.marks().entry(&(epoch, log)).ensure(&id.0);
+        self.passed().entry(&log).ensure(&id.0);
+        Ok(())
+    }
+
     /// Has it go on behind an id.
     pub fn begin_behind(&mut self, id: Id) {
         self.passed().clear();
+        self.marks().clear();
         self.begin().set(&id.0);
     }
 }
