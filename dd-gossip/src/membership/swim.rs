@@ -9,6 +9,7 @@ mod bootstrap;
 mod down_members;
 mod regions;
 mod roster_sync;
+mod surplus;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -23,6 +24,7 @@ use foca::{
 
 use self::down_members::Silence;
 use self::roster_sync::{HASHES, SUMMARY, WHOLE};
+use self::surplus::Surplus;
 use super::member::{Member, MemberState};
 use super::reader_slots::{Answer, FedReader, LOOKS, READERS, Seats};
 use super::region_message::REGION;
@@ -87,6 +89,7 @@ pub struct Swim {
     version: u64,
     /// How many nodes the cluster is to have.
     nodes: Option<usize>,
+    surplus: Surplus,
     /// The members by the time that the connection with one of them ended last.
     before: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// Since when those that answer are the same ones, once the time is known.
@@ -155,6 +158,7 @@ impl Swim {
             marked: None,
             version: 0,
             nodes: None,
+            surplus: Surplus::default(),
             before: BTreeMap::new(),
             connected_since: BTreeMap::new(),
             met_since: None,
@@ -250,8 +254,14 @@ impl Swim {
     /// Takes an entry in, and tells the others if it is new.
     fn learn(&mut self, now: Time, node: &NodeId, entry: Entry, from: Option<&NodeId>) -> bool {
         let given_up = entry.gone == Some(Gone::GivenUp);
+        let was_member = self.roster.get(node).is_some_and(|old| old.gone.is_none());
+        let is_removal = was_member && entry.gone.is_some_and(|gone| gone != Gone::Left);
         let new = self.roster.join(now, node, entry);
         if new {
+            if is_removal {
+                let reported_by = from.unwrap_or(&self.own);
+                tracing::warn!(node = %self.own, member = %node, %reported_by, "member removed from the cluster");
+            }
             // Its state is the same, and it may not return any more.
             self.version += u64::from(given_up);
             self.spread(node, from);
@@ -301,6 +311,7 @@ impl Swim {
             self.met_since = Some(now);
         }
         self.states = states;
+        self.note_surplus(now);
     }
 
     /// A number that changes with what SWIM says of any node. Each packet asks for it, and most change nothing.
@@ -634,6 +645,7 @@ impl Membership for Swim {
         self.drain(now);
         for (at, node) in self.replaced() {
             if at <= now {
+                tracing::warn!(node = %self.own, member = %node, "removing a member that is down and has been replaced");
                 self.remove(now, &node);
             }
         }

@@ -26,6 +26,7 @@ mod regions;
 mod sealing;
 mod situations;
 mod support;
+mod surplus;
 mod sync;
 mod tombstone_gc;
 mod transactions;

@@ -87,6 +87,8 @@ pub enum ProblemKind {
     CertificateEndsSoon,
     /// This node found its replica damaged, and made it anew.
     Reset,
+    /// More members are up than the cluster is configured to have.
+    TooManyNodes,
     /// A key has values of several types.
     TypeConflict,
     /// This node has not caught up since its start.
@@ -103,7 +105,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 24] = [
+    pub(crate) const ALL: [Self; 25] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -122,6 +124,7 @@ impl ProblemKind {
         Self::FilesDeleted,
         Self::CertificateEndsSoon,
         Self::Reset,
+        Self::TooManyNodes,
         Self::TypeConflict,
         Self::CatchingUp,
         Self::StoodStill,
@@ -293,6 +296,20 @@ impl<'s> Diagnosis<'s> {
                 "One more failure stops majorities. Start the others, or, if there are to be {all}, restart each with --nodes {all}"
             );
             self.find(ProblemKind::NodesMissing, text, remedy);
+        }
+        let answering = others
+            .iter()
+            .filter(|member| member.state == MemberState::Up);
+        let answering = answering.count() + 1;
+        if let Some(nodes) = status.expected_nodes
+            && answering > nodes
+            && !status.is_reader
+        {
+            let text = format!("{answering} members are up, but --nodes is {nodes}");
+            let remedy = format!(
+                "Restart each node with --nodes {all}, or run `dd-node leave` on the extra ones"
+            );
+            self.find(ProblemKind::TooManyNodes, text, remedy);
         }
         for member in others {
             let node = &member.node;

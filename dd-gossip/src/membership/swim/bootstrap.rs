@@ -24,9 +24,9 @@ impl Swim {
     ///   be reached for 10 s has data of its own, which is joined when it is met.
     /// * While so many members have answered for a minute, two at least, one that is down is removed if most of the members that
     ///   it had beside it are among them: others have taken its place. Otherwise nodes that come under new names would leave
-    ///   majorities that nobody can reach. So a cluster that grows needs the greater number: with too small a one, a node
-    ///   that is only cut off is removed too, and what it writes alone is lost if it does not return within
-    ///   [`remove_after`](SwimTiming::remove_after).
+    ///   majorities that nobody can reach. A member that this process saw up while more than `nodes` members
+    ///   were up for three times [`suspect`](SwimTiming::suspect) is exempt, until the cluster is
+    ///   back to `nodes` members.
     #[must_use]
     pub fn of_nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);

@@ -70,6 +70,7 @@ impl Swim {
             })
         };
         let silent = self.silent.keys().filter(most);
+        let silent = silent.filter(|node| !self.surplus.exempt.contains(*node));
         let silent = silent.filter(|_| 2 * up > all || 2 * up == all && has_first);
         let replaced_at =
             |node: &NodeId| Some((self.replaced_at(node)?.max(taken_at), node.clone()));

@@ -1,0 +1,48 @@
+//! Exempts the members of an oversized cluster from automatic removal.
+//!
+//! A member that is down counts as replaced once the configured number of members is up. That is
+//! wrong if the cluster was running with more members than that: nobody has taken its place.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Swim;
+use crate::membership::MemberState;
+use crate::{NodeId, Time};
+
+/// How long a surplus must last, in suspicion timeouts (15 s by default). A crashed member still
+/// looks up for a few seconds after its replacement has joined, and that must not count.
+const MIN_SURPLUS: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Surplus {
+    /// Since when each member has been up while too many were.
+    since: BTreeMap<NodeId, Time>,
+    /// The members that only an operator may remove.
+    pub(super) exempt: BTreeSet<NodeId>,
+}
+
+impl Swim {
+    /// Updates the exempt members after the member states have changed.
+    pub(super) fn note_surplus(&mut self, now: Time) {
+        let Some(nodes) = self.nodes else { return };
+        let Surplus { since, exempt } = &mut self.surplus;
+        let minimum = self.timing.suspect * MIN_SURPLUS;
+        let lasted = since.iter().filter(|(_, at)| now.since(**at) >= minimum);
+        exempt.extend(lasted.map(|(node, _)| node.clone()));
+
+        let with = |is: fn(MemberState) -> bool| -> BTreeSet<&NodeId> {
+            let states = self.states.iter().filter(|(.., state)| is(*state));
+            states.map(|(node, ..)| node).collect()
+        };
+        let members = with(MemberState::is_member);
+        exempt.retain(|node| members.len() > nodes && members.contains(node));
+
+        let up = with(|state| state == MemberState::Up);
+        since.retain(|node, _| up.len() > nodes && up.contains(node));
+        if up.len() > nodes {
+            for node in up {
+                since.entry(node.clone()).or_insert(now);
+            }
+        }
+    }
+}
