@@ -57,7 +57,13 @@ pub(crate) enum Ask {
     },
     /// Makes the running node hand over what it has, leave its cluster for good, and stop. Started again with its folder, it waits
     /// until it gets --rejoin
-    Leave(Node),
+    Leave {
+        /// Leave even if no other member has confirmed all data of this node
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        node: Node,
+    },
     /// Makes the running node read its certificates, passwords and tokens anew
     Renew(Node),
     /// Prints the values under a key
@@ -176,7 +182,8 @@ impl Ask {
             Self::Status { node, .. } => (node, Request::Status),
             Self::Backup { folder, node } => return back_up(node, folder),
             Self::Remove { name, node } => (node, Request::Remove(name.clone())),
-            Self::Leave(node) => (node, Request::Leave),
+            Self::Leave { force: false, node } => (node, Request::Leave),
+            Self::Leave { force: true, node } => (node, Request::ForceLeave),
             Self::Renew(node) => (node, Request::Renew),
             Self::Get { key, node } => (node, Request::Get(key.clone())),
             Self::Who { key, node } => (node, Request::Who(key.clone())),

@@ -48,6 +48,7 @@ pub(crate) enum Request {
     Backup,
     Remove(String),
     Leave,
+    ForceLeave,
     Renew,
     Get(String),
     Who(String),
@@ -216,7 +217,7 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
         return;
     }
     let request = serde_json::from_str(&line);
-    let leaves = matches!(request, Ok(Request::Leave));
+    let leaves = matches!(request, Ok(Request::Leave | Request::ForceLeave));
     let copies = matches!(request, Ok(Request::Backup));
     let reply: Reply = match (request, node.get()) {
         (Ok(_), None) => Err(in_options(&waits.borrow())),
@@ -236,7 +237,7 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
             Err(error) => tracing::debug!(%error, "a backup was not taken to its end"),
         }
     }
-    if let Some(node) = node.get().filter(|_| leaves) {
+    if let Some(node) = node.get().filter(|_| leaves && reply.is_ok()) {
         node.end();
     }
 }
@@ -309,8 +310,8 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             node.remove_member(&name).await?;
             json!({ "removed": name.as_str() })
         }
-        Request::Leave => {
-            node.leave().await;
+        Request::Leave | Request::ForceLeave => {
+            node.leave(matches!(request, Request::ForceLeave)).await?;
             node.stay_away();
             json!({ "left": node.cluster.node().as_str() })
         }

@@ -70,17 +70,16 @@ impl Node {
 
     /// Answers a line. Returns whether to go on.
     pub(crate) async fn line(&mut self, line: &str) -> bool {
+        if line.split_whitespace().eq(["leave", "--force"]) {
+            return self.leave(true).await;
+        }
         match parse(line) {
             Ok(None) => {}
             Ok(Some(Command::Quit)) => {
                 say("ok bye".to_owned()).await;
                 return false;
             }
-            Ok(Some(Command::Leave)) => {
-                self.running.leave().await;
-                say("ok left".to_owned()).await;
-                return false;
-            }
+            Ok(Some(Command::Leave)) => return self.leave(false).await,
             Ok(Some(Command::Renew)) => match self.running.renew().await {
                 Ok(left) => say(format!("ok valid for {} s", left.as_secs())).await,
                 Err(error) => say(format!("error {}", in_options(&error.to_string()))).await,
@@ -92,6 +91,16 @@ impl Node {
             Err(unclear) => say(format!("error {unclear}")).await,
         }
         true
+    }
+
+    /// Answers `leave`. Returns true if it was refused and the node keeps running.
+    async fn leave(&self, force: bool) -> bool {
+        let left = self.running.leave(force).await;
+        match &left {
+            Ok(()) => say("ok left".to_owned()).await,
+            Err(error) => say(format!("error {error}")).await,
+        }
+        left.is_err()
     }
 
     async fn run(&mut self, command: Command) -> Result<Answer, Failure> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use dd_redis::RedisServer;
-use dd_store::{Cluster, Enrolment, Member, NodeId, Store};
+use dd_store::{BarrierError, Cluster, Enrolment, Member, NodeId, Store};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -59,9 +59,25 @@ impl Running {
     }
 
     /// Leaves the cluster for good. The process is to [end](Self::end) then.
-    pub(crate) async fn leave(&self) {
+    ///
+    /// Without `force`, fails unless another member has confirmed all data of this node.
+    pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
+        if force {
+            self.end_redis();
+            self.cluster.leave().await;
+            return Ok(());
+        }
+        // Check before disconnecting Redis clients, so that a refusal leaves the node serving.
+        self.store.handed_over().await.map_err(refusal)?;
         self.end_redis();
-        self.cluster.leave().await;
+        let left = self.cluster.try_leave(&self.store).await;
+        left.map_err(|error| {
+            format!(
+                "{}. Redis clients are refused until a restart",
+                refusal(error)
+            )
+            .into()
+        })
     }
 
     /// Lets a node that is started again with this folder wait.
@@ -163,5 +179,16 @@ impl Running {
         // It may be back at once.
         let _ = timeout(REMOVAL, gone).await;
         Ok(())
+    }
+}
+
+/// Explains why the node has not left.
+fn refusal(error: BarrierError) -> String {
+    match error {
+        BarrierError::TimedOut { .. } => "no other member has confirmed all data of this node, so \
+            it has not left. Try again when one is reachable, or use `leave --force` and lose the \
+            writes that only this node has"
+            .to_owned(),
+        error => error.to_string(),
     }
 }

@@ -318,9 +318,16 @@ async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> 
     tending.abort();
     let written = match disk {
         Some(disk) => disk.stop().await,
-        None => true,
+        None => return stopped,
     };
     match written {
+        true if matches!(stopped, Err(StopError::TimedOut)) => {
+            log!(
+                warn,
+                "peers did not take everything within the stop timeout; it is on disk, and is sent when this node rejoins"
+            );
+            Ok(())
+        }
         true => stopped,
         false => stopped.and(Err(StopError::NotPersisted)),
     }

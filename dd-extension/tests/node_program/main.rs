@@ -9,6 +9,7 @@ mod certs;
 mod commands;
 mod data;
 mod enrolment;
+mod leaving;
 mod lines;
 #[cfg(unix)]
 mod outages;

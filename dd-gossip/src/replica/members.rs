@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crdt_core::holds;
+use crdt_core::{Context, holds};
 
 use crate::NodeId;
 use crate::membership::Member;
@@ -87,6 +87,13 @@ impl Replica {
     /// Returns true if a node that was removed may return.
     pub fn may_anybody_return(&self) -> bool {
         self.peers.values().any(|peer| peer.may_return)
+    }
+
+    /// Returns true if another member is connected and has reported that it has all of `events`.
+    pub fn is_held_by_member(&self, events: &Context) -> bool {
+        let members = self.peers.values().filter(|peer| peer.member);
+        let mut processes = members.filter_map(|peer| peer.process.as_ref());
+        processes.any(|process| !process.is_reader() && process.known.has_all(events))
     }
 
     pub(super) fn others(&self) -> impl Iterator<Item = &NodeId> {

@@ -276,6 +276,18 @@ impl Cluster {
         }
     }
 
+    /// Like [`leave`](Self::leave), but only if another member confirms that it has everything in
+    /// `store`, the store of this node. Stop writing first: later writes are not checked.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Store::handed_over`](crate::Store::handed_over). The node is still a member then.
+    pub async fn try_leave(&self, store: &crate::Store) -> Result<(), crate::BarrierError> {
+        store.handed_over().await?;
+        self.leave().await;
+        Ok(())
+    }
+
     /// Takes a member out of the cluster that will not come back: it counts in majorities no more. A member that is down is
     /// not removed otherwise, however long it is silent, as it may only be cut off.
     ///

@@ -340,6 +340,43 @@ impl Store {
         waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
+    /// Waits until another member has confirmed everything that this node has now, including
+    /// writes from before its last restart. Call this before [`Cluster::leave`](crate::Cluster::leave)
+    /// to learn whether leaving would lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
+    ///
+    /// Returns at once on a reader, on an empty node, and on the only member of a cluster. Waits
+    /// for [`StoreConfig::deadline`](crate::StoreConfig::deadline) at most. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`] if the
+    /// store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
+    pub async fn handed_over(&self) -> Result<(), BarrierError> {
+        let turn = self.0.pause.read().await;
+        let events = self.token()?.0;
+        drop(turn);
+        let holders = |replica: &Replica| {
+            let is_safe = replica.is_reader()
+                || replica.nodes() == 1
+                || events.is_empty()
+                || replica.is_held_by_member(&events);
+            is_safe
+                .then(|| replica.node().clone())
+                .into_iter()
+                .collect()
+        };
+        let end = self.0.now() + self.0.deadline.min(MAX_DEADLINE);
+        loop {
+            // Peers do not acknowledge what they get from third nodes, so keep asking them.
+            let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
+            let waiting = Waiting::begin(&self.0, begin, HAND_OVER_POLL).await?;
+            match waiting.reached(|_| 1, &holders).await {
+                Err(BarrierError::TimedOut { .. }) if self.0.now() < end => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// The context of this node, for [`caught_up_to`](Self::caught_up_to) on another.
     ///
     /// # Errors
@@ -394,3 +431,6 @@ impl Store {
 
 /// The longest that a barrier waits: 30 s.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(30);
+
+/// How often [`Store::handed_over`] asks the other members what they have.
+const HAND_OVER_POLL: Duration = Duration::from_millis(500);
