@@ -11,8 +11,8 @@
 //! ```
 //!
 //! Every node answers from its own replica, at once. Writes of clients on different nodes are merged by type: increments add
-//! up, sets and fields of hashes keep what was added at the same time. The page `docs/redis.md` has all commands, and what
-//! each does when others write at the same time.
+//! up, sets and fields of hashes keep what was added at the same time. The page `docs/redis-commands.md` lists all commands,
+//! and `docs/redis.md` explains how concurrent writes merge.
 //!
 //! Rust code reads and writes the same keys: strings as [`RedisString`], sets as [`RedisSet`], hashes as [`RedisHash`],
 //! sorted sets as [`RedisSortedSet`], lists as [`RedisList`] and streams as [`RedisStream`].

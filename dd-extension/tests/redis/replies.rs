@@ -112,7 +112,7 @@ async fn the_page_has_all_commands() {
         .filter(|name| !name.contains('|'))
         .map(str::to_uppercase)
         .collect();
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/redis.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/redis-commands.md");
     let page = std::fs::read_to_string(page).unwrap();
     let (_, tables) = page.split_once("## Commands").unwrap();
     let rows = tables.lines().filter(|line| line.starts_with("| `"));
