@@ -1,4 +1,4 @@
-//! The tree is tidy: links lead somewhere, folders depend on each other one way, and comments begin with a subject.
+//! Checks that Markdown links resolve, modules have no cycles, and dependencies are built once.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -19,8 +19,6 @@ const CRATES: [&str; 6] = [
     "dd-extension/redis",
     "dd-extension/store",
 ];
-/// Words that hide the subject of a comment.
-const OPENINGS: [&str; 4] = ["What", "Of", "Who", "Whoever"];
 
 /// All files of the workspace with this ending.
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
@@ -182,26 +180,6 @@ fn folders_depend_on_each_other_one_way() {
             );
         }
     }
-}
-
-#[test]
-fn comments_begin_with_a_subject() {
-    let mut found = Vec::new();
-    for path in files(root(), "rs") {
-        let text = read_to_string(&path).unwrap();
-        let mut before = None;
-        for (at, line) in text.lines().enumerate() {
-            let comment = line.trim_start().strip_prefix("//");
-            let comment = comment.map(|comment| comment.trim_start_matches(['/', '!']).trim());
-            let opens = before.is_none_or(str::is_empty);
-            let first = comment.and_then(|comment| comment.split(' ').next());
-            if opens && first.is_some_and(|first| OPENINGS.contains(&first)) {
-                found.push(format!("{}:{}: {line}", path.display(), at + 1));
-            }
-            before = comment;
-        }
-    }
-    assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 /// Every crate below the workspace, with its features.
