@@ -63,7 +63,8 @@ pub use transport::{
 };
 pub use wire::context_chunks::MAX_STATEMENT;
 pub use wire::frame::{
-    FRAME_VERSION, FrameError, MAX_SEALS, carries_data, membership_frame, membership_message,
+    FIRST_UNKNOWN_FRAME, FRAME_VERSION, FrameError, MAX_SEALS, carries_data, membership_frame,
+    membership_message,
 };
 pub use wire::message::max_message;
 pub use wire::traffic::{Traffic, TrafficByKind};

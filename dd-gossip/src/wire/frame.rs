@@ -71,6 +71,11 @@ const CONFIRM: u8 = 17;
 const REPLY: u8 = 18;
 const CLOCK: u8 = 19;
 
+/// The lowest frame kind above all kinds that this version understands. The simulator sends such
+/// frames on behalf of future versions.
+#[doc(hidden)]
+pub const FIRST_UNKNOWN_FRAME: u8 = CLOCK + 1;
+
 const NOTHING: u8 = 0;
 const EVERYTHING: u8 = 1;
 const ONE_PART: u8 = 2;
@@ -666,5 +671,15 @@ mod tests {
             asked[2] += golden.len() as u8 - 1;
             assert_eq!(Frame::decode(&asked.into()), Ok(want));
         }
+    }
+
+    #[test]
+    fn first_unknown_frame_is_above_every_known_kind() {
+        let is_unknown = |kind: u8| {
+            let decoded = Frame::decode(&Bytes::from(vec![FRAME_VERSION, kind, 0]));
+            matches!(decoded, Ok(Frame::Unknown(_)))
+        };
+        assert!(!is_unknown(FIRST_UNKNOWN_FRAME - 1));
+        assert!((FIRST_UNKNOWN_FRAME..=u8::MAX).all(is_unknown));
     }
 }

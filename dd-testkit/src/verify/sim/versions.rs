@@ -12,13 +12,11 @@ use bytes::Bytes;
 use crdt_core::codec::Writer;
 use crdt_core::kernel::{Cursor, NodeRef, Value};
 use crdt_core::{Crdt, Name};
-use dd_gossip::{FRAME_VERSION, UpdateError, membership_frame};
+use dd_gossip::{FIRST_UNKNOWN_FRAME, FRAME_VERSION, UpdateError, membership_frame};
 
 use crate::rng::Rng;
 use crate::verify::sim::world::World;
 
-/// Frames of this kind and later ones are unknown to frame version 1.
-const FIRST_UNKNOWN: u8 = 19;
 const KEYS: [&str; 3] = ["k", "l", "later"];
 const NAMES: [&str; 3] = ["x", "y", "a name that is not stored inline"];
 
@@ -135,7 +133,10 @@ impl World {
         } else {
             let mut w = Writer::new();
             w.byte(FRAME_VERSION);
-            w.byte(FIRST_UNKNOWN + rng.below(usize::from(u8::MAX - FIRST_UNKNOWN) + 1) as u8);
+            w.byte(
+                FIRST_UNKNOWN_FRAME
+                    + rng.below(usize::from(u8::MAX - FIRST_UNKNOWN_FRAME) + 1) as u8,
+            );
             w.bytes(&body);
             Bytes::from(w.finish())
         };
