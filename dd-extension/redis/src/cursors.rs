@@ -104,7 +104,7 @@ impl Default for Scans {
     /// Begins at a random number, so that no cursor of another node, or of a former process, is taken for one of this. The
     /// largest are numbers in JavaScript too.
     fn default() -> Self {
-        let last = getrandom::u64().unwrap_or_default() >> 12;
+        let last = dd_store::host::random().unwrap_or_default() >> 12;
         let places = ScanPositions {
             last,
             ..ScanPositions::default()

@@ -63,6 +63,7 @@ mod dispatch;
 mod effects;
 mod error_reply;
 mod glob;
+mod in_memory;
 mod keyspace;
 mod log_throttle;
 mod notifications;
@@ -98,6 +99,8 @@ pub use dd_redis_types::{
     RedisHash, RedisList, RedisScore, RedisSet, RedisSortedSet, RedisStream, RedisString,
 };
 pub use dd_store::by_bytes::RESERVED_FILES;
+#[doc(hidden)]
+pub use in_memory::serve_in_memory;
 pub use notifications::NoNotifications;
 pub use reply::MAX_REPLY;
 pub use requests::{MAX_ARGUMENTS, MAX_REQUEST};

@@ -6,11 +6,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crdt_core::Name;
 use dd_gossip::{Changed, View};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::arguments::{Arguments, is};
 use crate::channels::Channels;

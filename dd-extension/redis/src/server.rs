@@ -26,7 +26,7 @@ use dd_store::by_bytes::{Contribution, is_reserved};
 /// Between attempts to accept when the system has nothing left for a connection.
 const PAUSE: Duration = Duration::from_millis(100);
 /// How often what nobody used since is freed.
-const SWEEP: Duration = Duration::from_secs(30);
+pub(super) const SWEEP: Duration = Duration::from_secs(30);
 /// How often it is looked whether the certificate was replaced.
 const LOOK: Duration = Duration::from_secs(5);
 /// How long a client may take to begin an encrypted connection.
@@ -154,8 +154,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
             accepted = listener.accept() => accepted,
             _ = connections.join_next(), if !connections.is_empty() => continue,
             _ = sweep.tick() => {
-                shared.indexes.sweep();
-                shared.listen();
+                shared.sweep();
                 continue;
             }
             _ = look.tick(), if config.tls.is_some() => {

@@ -27,7 +27,7 @@ use crate::stalls::Stalls;
 use crate::subscriber_counts;
 use crate::waiting::Waiting;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
-use dd_store::{Store, StoreError};
+use dd_store::{Store, StoreError, host};
 
 /// The state that all clients share.
 pub(super) struct Shared {
@@ -71,7 +71,7 @@ struct Task(AbortHandle);
 
 impl Task {
     fn run(future: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(future).abort_handle())
+        Self(tokio::spawn(host::inherit(future)).abort_handle())
     }
 }
 
@@ -227,6 +227,12 @@ impl Shared {
             .last_message
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         least.max(last.unwrap_or_default() + 1)
+    }
+
+    /// Frees the indexes and listener tasks that no client has used since the last sweep.
+    pub(super) fn sweep(&self) {
+        self.indexes.sweep();
+        self.listen();
     }
 
     pub(super) fn wanted(&self) -> EventKinds {

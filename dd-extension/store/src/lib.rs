@@ -20,6 +20,8 @@ mod driver;
 mod error;
 mod file_system;
 mod folder;
+#[doc(hidden)]
+pub mod host;
 mod json;
 mod lifecycle;
 #[cfg(feature = "listen")]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dd_gossip::{
-    Config, ConfigError, DiskLog, DiskNotice, NodeId, OpenError, Opened, Replica, Time,
+    Config, ConfigError, DiskLog, DiskNotice, Files, NodeId, OpenError, Opened, Replica, Time,
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -16,7 +16,8 @@ use crate::cluster::{Cluster, ClusterRef};
 use crate::driver::Driver;
 use crate::driver::disk_writer::{DiskThread, DiskWriter};
 use crate::error::{NotStarted, StartError, StopError};
-use crate::folder::{DataFolder, FolderFiles};
+use crate::folder::DataFolder;
+use crate::host;
 use crate::store::Store;
 use crate::store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
 use crate::store::disk::Disk;
@@ -215,13 +216,13 @@ impl Running {
     fn start(
         cluster: &Cluster,
         config: StoreConfig,
-        opened: Option<Opened<FolderFiles>>,
+        opened: Option<Opened<Box<dyn Files>>>,
     ) -> Result<Self, StartError> {
         config.validate()?;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
         // The wall clock of a test goes with tokio's from the first write on.
         is_paused();
-        let random = || getrandom::u64().map_err(|error| StartError::Random(error.to_string()));
+        let random = || host::random().map_err(|error| StartError::Random(error.to_string()));
         let (nonce, tail) = (random()?, random()? as u16);
         let wire = cluster.take_wire()?;
         let has_state = opened
@@ -297,7 +298,7 @@ impl Running {
         });
         let disk = writer.map(DiskThread::start).transpose();
         let disk = disk.map_err(|error| StartError::Thread(error.to_string()))?;
-        let task = runtime.spawn(run(driver, disk));
+        let task = runtime.spawn(host::inherit(run(driver, disk)));
         Ok(Self {
             cluster: cluster.reference(),
             store,
@@ -313,7 +314,7 @@ impl Running {
 
 /// Runs a store, and writes it to disk until it has stopped.
 async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> {
-    let tending = tokio::spawn(tend(Arc::clone(&driver.store)));
+    let tending = tokio::spawn(host::inherit(tend(Arc::clone(&driver.store))));
     let stopped = driver.run().await;
     tending.abort();
     let written = match disk {
@@ -338,14 +339,19 @@ async fn open(
     cluster: &Cluster,
     folder: Arc<DataFolder>,
     config: StoreConfig,
-) -> Result<Opened<FolderFiles>, StartError> {
+) -> Result<Opened<Box<dyn Files>>, StartError> {
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-    let seed = getrandom::u64().map_err(|error| StartError::Random(error.to_string()))?;
+    let seed = host::random().map_err(|error| StartError::Random(error.to_string()))?;
     let (id, node) = (cluster.id().clone(), cluster.node().clone());
     let mut files = folder.files().ok_or(StartError::InUse)?;
     if let Some(keep) = config.history {
         files.keep_history(keep).map_err(StartError::History)?;
     }
+    let host = host::current();
+    let files: Box<dyn Files> = match &host {
+        Some(host) => host.files(),
+        None => Box::new(files),
+    };
     let read = move || {
         let mut opened = DiskLog::open(files, &id, &node, seed)?;
         if config.durability != Durability::Acknowledged {
@@ -354,9 +360,13 @@ async fn open(
         }
         Ok::<_, OpenError>(opened)
     };
-    // It ends early only with its runtime.
-    let opened = runtime.spawn_blocking(read).await;
-    let opened = opened.map_err(|_| StartError::NoRuntime)??;
+    let opened = if host.is_some() {
+        read()?
+    } else {
+        // The blocking task is only cancelled when the runtime shuts down.
+        let opened = runtime.spawn_blocking(read).await;
+        opened.map_err(|_| StartError::NoRuntime)??
+    };
     let damage = opened.notices.iter().find_map(|notice| match notice {
         DiskNotice::SetAside { file, reason } => Some((file.clone(), reason.clone())),
         _ => None,

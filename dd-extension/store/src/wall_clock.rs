@@ -7,6 +7,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant as TokioInstant;
 
+use crate::host;
+
 /// A moment of both clocks, from when tokio's was found paused first.
 static PAUSED: OnceLock<(SystemTime, Instant)> = OnceLock::new();
 
@@ -18,6 +20,9 @@ pub fn wall() -> u64 {
 
 /// The wall clock.
 pub(crate) fn now() -> SystemTime {
+    if let Some(host) = host::current() {
+        return host.now();
+    }
     let Some((wall, instant)) = PAUSED.get() else {
         return SystemTime::now();
     };
@@ -31,6 +36,9 @@ pub(crate) fn now() -> SystemTime {
 
 /// Returns true if the clock of tokio stands still while that of the system goes on.
 pub(crate) fn is_paused() -> bool {
+    if host::current().is_some() {
+        return true;
+    }
     let (before, instant) = (TokioInstant::now(), Instant::now());
     while instant.elapsed().is_zero() {
         spin_loop();

@@ -87,3 +87,51 @@ pub trait Files: Send + 'static {
     /// As the system says.
     fn remove(&mut self, file: &str) -> io::Result<()>;
 }
+
+// A provided method that is not forwarded would silently do nothing.
+#[warn(clippy::missing_trait_methods)]
+impl Files for Box<dyn Files> {
+    fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
+        (**self).list()
+    }
+
+    fn read(&mut self, file: &str, from: u64, into: &mut [u8]) -> io::Result<usize> {
+        (**self).read(file, from, into)
+    }
+
+    fn create(&mut self, file: &str) -> io::Result<()> {
+        (**self).create(file)
+    }
+
+    fn length(&mut self, file: &str) -> io::Result<Option<u64>> {
+        (**self).length(file)
+    }
+
+    fn append(&mut self, file: &str, bytes: &[u8]) -> io::Result<()> {
+        (**self).append(file, bytes)
+    }
+
+    fn sync(&mut self, file: &str) -> io::Result<()> {
+        (**self).sync(file)
+    }
+
+    fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
+        (**self).note_replaced(writes);
+    }
+
+    fn drop_cached(&mut self, file: &str) -> io::Result<()> {
+        (**self).drop_cached(file)
+    }
+
+    fn truncate(&mut self, file: &str, length: u64) -> io::Result<()> {
+        (**self).truncate(file, length)
+    }
+
+    fn rename(&mut self, file: &str, to: &str) -> io::Result<()> {
+        (**self).rename(file, to)
+    }
+
+    fn remove(&mut self, file: &str) -> io::Result<()> {
+        (**self).remove(file)
+    }
+}

@@ -31,6 +31,7 @@ use crate::cluster::network::{Parts, Shared, Slot, Wire};
 use crate::cluster::quic::Rejoin;
 use crate::error::{FolderError, JoinError, RemoveError, StartError};
 use crate::folder::DataFolder;
+use crate::host;
 
 /// How long connections may take to be closed.
 const CLOSE: Duration = Duration::from_secs(5);
@@ -201,7 +202,9 @@ impl Cluster {
         *slot.lock() = Some(Wire::new(parts, self.0.shared.clone()));
         // Outside of a runtime nothing happens before a store is started.
         if let Ok(runtime) = Handle::try_current() {
-            let task = runtime.spawn(network::idle(slot)).abort_handle();
+            let task = runtime
+                .spawn(host::inherit(network::idle(slot)))
+                .abort_handle();
             *self.0.idle.lock() = Some(task);
         }
     }

@@ -1,17 +1,18 @@
-//! The thread that writes a store to disk. It gives snapshots to [`DiskLog`], which appends them to the files of [`FolderFiles`].
+//! The thread that writes a store to disk. It gives snapshots to [`DiskLog`], which appends them to the files of the data directory.
 
 use std::io;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
-use dd_gossip::{DiskError, DiskLog, DiskSnapshot, Kept, Replica};
+use dd_gossip::{DiskError, DiskLog, DiskSnapshot, Files, Kept, Replica};
 use tokio::sync::oneshot;
 
 use crate::file_system::free_bytes;
-use crate::folder::{DataFolder, FolderFiles};
+use crate::folder::DataFolder;
+use crate::host;
 use crate::store::config::Durability;
-use crate::store::disk::Disk;
+use crate::store::disk::{Attempt, Disk};
 use crate::store::shared::Inner;
 
 /// The pause after an attempt that found no room.
@@ -28,8 +29,43 @@ pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) folder: Arc<DataFolder>,
-    pub(crate) log: DiskLog<FolderFiles>,
+    pub(crate) log: DiskLog<Box<dyn Files>>,
     pub(crate) durability: Durability,
+}
+
+/// When the next commit is due: after the regular interval, or with backoff after a failure.
+struct Schedule {
+    interval: Duration,
+    /// Delay before the next attempt.
+    delay: Duration,
+    /// Delay after the next failure.
+    backoff: Duration,
+    is_failing: bool,
+}
+
+impl Schedule {
+    fn new(durability: Durability) -> Self {
+        let interval = match durability {
+            Durability::Behind { interval } => interval,
+            // The driver wakes the writer when there is something to commit.
+            Durability::Acknowledged => IDLE,
+        };
+        Self {
+            interval,
+            delay: interval,
+            backoff: RETRY,
+            is_failing: false,
+        }
+    }
+
+    fn record(&mut self, result: &Result<(), DiskError>) {
+        self.is_failing = result.is_err();
+        (self.delay, self.backoff) = match result {
+            Ok(()) => (self.interval, RETRY),
+            Err(DiskError::Full) => (FULL, RETRY),
+            Err(_) => (self.backoff, MAX_RETRY.min(self.backoff * 2)),
+        };
+    }
 }
 
 /// The thread that writes. Among those that a runtime has for blocking work it would take a place for as long as the store
@@ -44,6 +80,19 @@ impl DiskThread {
     pub(crate) fn start(writer: DiskWriter) -> io::Result<Self> {
         let disk = Arc::clone(&writer.disk);
         let (ends, ended) = oneshot::channel();
+        if host::current().is_some() {
+            // A thread would not follow virtual time.
+            tokio::spawn(host::inherit(async move {
+                writer.run_as_task().await;
+                // Nobody waits if the store was dropped.
+                let _ = ends.send(());
+            }));
+            return Ok(Self {
+                disk,
+                thread: None,
+                ended,
+            });
+        }
         let run = move || {
             writer.run();
             // Nobody waits if the runtime has ended.
@@ -76,43 +125,51 @@ impl Drop for DiskThread {
 }
 
 impl DiskWriter {
-    /// Writes until the store has stopped, and then once more.
+    /// Commits until the store has stopped, and then once more.
     fn run(mut self) {
         let _ends = Ends(Arc::clone(&self.disk));
-        let interval = match self.durability {
-            Durability::Behind { interval } => interval,
-            // The driver says when there is something new.
-            Durability::Acknowledged => IDLE,
-        };
-        let (mut pause, mut retry, mut is_failing) = (interval, RETRY, false);
+        let mut schedule = Schedule::new(self.durability);
         loop {
-            let attempt = self.disk.wait(pause);
-            let votes = attempt.is_clean || self.durability == Durability::Acknowledged;
-            let is_last = attempt.is_last;
-            let attempt = if is_last { u64::MAX } else { attempt.number };
-            let Some(result) = self.commit(votes, interval) else {
-                self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
-                self.disk.finish(attempt, Some(NOT_CAUGHT_UP.to_owned()));
-                if is_last {
-                    return;
-                }
-                continue;
-            };
-            (pause, retry) = match &result {
-                Ok(()) => (interval, RETRY),
-                Err(DiskError::Full) => (FULL, RETRY),
-                Err(_) => (retry, MAX_RETRY.min(retry * 2)),
-            };
-            let error = result.err().map(|error| error.to_string());
-            let was_failing = std::mem::replace(&mut is_failing, error.is_some());
-            if let (Some(error), false) = (&error, was_failing) {
-                log!(error, node = %self.store.node, error, "the store is not on disk");
-            }
-            self.disk.finish(attempt, error);
-            if is_last {
+            let attempt = self.disk.wait(schedule.delay);
+            self.attempt(&attempt, &mut schedule);
+            if attempt.is_last {
                 return;
             }
         }
+    }
+
+    /// Like [`run`](Self::run), for a simulated host whose files never block.
+    async fn run_as_task(mut self) {
+        let _ends = Ends(Arc::clone(&self.disk));
+        let mut schedule = Schedule::new(self.durability);
+        loop {
+            let attempt = self.disk.wait_async(schedule.delay).await;
+            self.attempt(&attempt, &mut schedule);
+            if attempt.is_last {
+                return;
+            }
+        }
+    }
+
+    /// Tries one commit, reports its outcome to waiting callers and schedules the next one.
+    fn attempt(&mut self, attempt: &Attempt, schedule: &mut Schedule) {
+        let votes = attempt.is_clean || self.durability == Durability::Acknowledged;
+        let number = match attempt.is_last {
+            true => u64::MAX,
+            false => attempt.number,
+        };
+        let Some(result) = self.commit(votes, schedule.interval) else {
+            self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
+            self.disk.finish(number, Some(NOT_CAUGHT_UP.to_owned()));
+            return;
+        };
+        let was_failing = schedule.is_failing;
+        schedule.record(&result);
+        let error = result.err().map(|error| error.to_string());
+        if let (Some(error), false) = (&error, was_failing) {
+            log!(error, node = %self.store.node, error, "the store is not on disk");
+        }
+        self.disk.finish(number, error);
     }
 
     /// `None` if the replica was reset and lacks events that the disk has: they stay there until it has caught up. `votes`:

@@ -6,6 +6,7 @@ use dd_gossip::{Changed, Damage};
 use tokio::time::Instant;
 
 use crate::driver::Driver;
+use crate::host;
 use crate::store::status::Repair;
 use crate::wall_clock::wall;
 
@@ -62,7 +63,7 @@ impl Driver {
             self.repairs.waits = Some(damage);
             return;
         }
-        let nonce = match getrandom::u64() {
+        let nonce = match host::random() {
             Ok(nonce) => nonce,
             Err(error) => {
                 log!(error, %node, %error, "this replica is damaged and goes on: no random numbers");

@@ -9,7 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::{DiskLog, Files, Replica};
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::backup::Stream;
 use crate::error::{PersistError, StoreError};
@@ -63,6 +64,8 @@ pub(crate) struct Disk {
     pub(crate) folder: PathBuf,
     orders: Mutex<Orders>,
     news: Condvar,
+    /// Replaces `news` when the writer runs as a task.
+    task_news: Notify,
     outcome: watch::Sender<Outcome>,
     pub(crate) status: Mutex<DiskStatus>,
     history_begins: Arc<HistoryBegins>,
@@ -77,6 +80,18 @@ struct Orders {
     is_clean: bool,
     /// The number of the last attempt.
     attempt: u64,
+}
+
+impl Orders {
+    fn begin_attempt(&mut self) -> Attempt {
+        self.now = false;
+        self.attempt += 1;
+        Attempt {
+            number: self.attempt,
+            is_last: self.stop,
+            is_clean: self.is_clean,
+        }
+    }
 }
 
 /// An attempt to write that begins now.
@@ -108,6 +123,7 @@ impl Disk {
             history_begins,
             orders: Mutex::default(),
             news: Condvar::new(),
+            task_news: Notify::new(),
             outcome: watch::Sender::default(),
             status: Mutex::default(),
         }
@@ -124,13 +140,20 @@ impl Disk {
         if !orders.now && !orders.stop {
             self.news.wait_for(&mut orders, at_most);
         }
-        orders.now = false;
-        orders.attempt += 1;
-        Attempt {
-            number: orders.attempt,
-            is_last: orders.stop,
-            is_clean: orders.is_clean,
-        }
+        orders.begin_attempt()
+    }
+
+    /// Like [`wait`](Self::wait), for a writer that runs as a task.
+    pub(crate) async fn wait_async(&self, at_most: Duration) -> Attempt {
+        // A timeout means that the periodic commit is due.
+        let woken = timeout(at_most, self.task_news.notified());
+        woken.await.unwrap_or_default();
+        self.orders.lock().begin_attempt()
+    }
+
+    fn wake_writer(&self) {
+        self.news.notify_one();
+        self.task_news.notify_one();
     }
 
     /// Begins a commit, if somebody waits for one or it is time.
@@ -154,7 +177,7 @@ impl Disk {
     pub(crate) fn hurry(&self) {
         if self.status.lock().error.is_none() {
             self.orders.lock().now = true;
-            self.news.notify_one();
+            self.wake_writer();
         }
     }
 
@@ -189,7 +212,7 @@ impl Disk {
         orders.stop = true;
         orders.is_clean |= is_clean;
         drop(orders);
-        self.news.notify_one();
+        self.wake_writer();
     }
 }
 
@@ -222,7 +245,7 @@ impl Store {
             orders.now = true;
             orders.attempt + 1
         };
-        disk.news.notify_one();
+        disk.wake_writer();
         let done = outcome.wait_for(|outcome| outcome.attempt >= attempt).await;
         match done.map(|outcome| outcome.error.clone()) {
             Ok(None) => Ok(()),

@@ -326,6 +326,7 @@ pub(crate) async fn tend(store: Arc<Inner>) {
         }
         let is_idle = hands.all.lock().is_empty();
         tokio::select! {
+            biased;
             () = poll_fn(|cx| hands.due.poll_news(cx)) => {}
             () = progress, if !claiming.is_empty() => {}
             () = sleep_until(store.instant(next)), if !is_idle => {}

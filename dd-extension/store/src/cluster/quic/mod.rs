@@ -2,6 +2,7 @@
 
 mod advertise;
 pub(crate) mod config;
+mod simulated;
 mod validate;
 
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ use crate::cluster::network::Parts;
 use crate::cluster::quic::config::ClusterConfig;
 use crate::error::{JoinError, RenewError};
 use crate::folder::DataFolder;
+use crate::host;
 
 /// How long [`Cluster::bootstrap`] listens whether a cluster answers at its seeds.
 const LISTEN: Duration = Duration::from_secs(2);
@@ -458,7 +460,7 @@ impl Members {
                     transport.seed(seed).map_err(JoinError::Seed)?;
                 }
                 let random =
-                    getrandom::u64().map_err(|error| JoinError::Random(error.to_string()))?;
+                    host::random().map_err(|error| JoinError::Random(error.to_string()))?;
                 let address = advertise.clone();
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
                 let reader = ReaderMembership::new(own.clone(), address, random);
@@ -481,7 +483,7 @@ impl Members {
                     transport.seed(seed).map_err(JoinError::Seed)?;
                 }
                 let random =
-                    getrandom::u64().map_err(|error| JoinError::Random(error.to_string()))?;
+                    host::random().map_err(|error| JoinError::Random(error.to_string()))?;
                 let generation = incarnation::now(random);
                 let address = advertise.clone();
                 // The own address is among what is dialled already, so that it never is.

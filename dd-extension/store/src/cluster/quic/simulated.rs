@@ -1,0 +1,55 @@
+//! Joins a cluster as a QUIC node does, but over a simulated transport.
+
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
+
+use super::{Begins, Members, SAY, is_joined};
+use crate::cluster::Cluster;
+use crate::error::JoinError;
+use crate::folder::DataFolder;
+
+impl Cluster {
+    /// Like [`join_or_bootstrap`](Self::join_or_bootstrap), over a transport whose addresses are
+    /// node names. `seeds` are the initial members. This is internal and has no stable API.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the data directory is unusable or the transport rejects a seed.
+    #[doc(hidden)]
+    pub async fn join_simulated(
+        id: ClusterId,
+        node: NodeId,
+        transport: Box<dyn Transport>,
+        seeds: Vec<String>,
+        data: &Path,
+    ) -> Result<Self, JoinError> {
+        let folder = DataFolder::open(data)?;
+        let saved = folder.members()?;
+        let is_self = |member: &Member| member.node == node && member.state.is_member();
+        let resumes = saved.iter().any(is_self);
+        let members = Members::Found {
+            nodes: Some(seeds.len()),
+            seeds,
+            advertise: node.to_string(),
+            timing: SwimTiming::default(),
+            together: true,
+            region: None,
+        };
+        let begins = match resumes {
+            true => Begins::Again(&saved),
+            false => Begins::Looking,
+        };
+        let parts = members.over(transport, &node, begins)?;
+        let cluster = Self::over(id, node, None, false, None, parts.membership.as_ref());
+        cluster.keep_in(Some(folder), resumes);
+        cluster.drive(parts);
+        let mut joined = cluster.shared().joined.subscribe();
+        while !is_joined(&mut joined, SAY).await {}
+        if cluster.shared().begun.load(Ordering::Relaxed) {
+            return Ok(cluster.begun_here());
+        }
+        Ok(cluster)
+    }
+}
