@@ -1,9 +1,13 @@
 //! Messages from node to node: each node writes what is published there into keys of its own, which end by themselves.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crdt_core::{LwwMap, Name};
+use crdt_core::kernel::Node;
+use crdt_core::{Context, Crdt, LwwMap, Name, ReplicaId, Seqs, Shape};
 use dd_gossip::{Changed, View};
+use tokio::time::{Instant, timeout};
 
 use crate::channels::Channels;
 use crate::keyspace::Writer;
@@ -19,6 +23,12 @@ const SPAN: u64 = 5_000;
 const KEPT: u64 = 15_000;
 /// Keys of messages that are looked through when too many changed to name them.
 const MOST: usize = 10_000;
+/// Maximum time that a message waits for a gap to close. Older messages have expired by then.
+const MAX_HOLD: Duration = Duration::from_millis(KEPT);
+/// Maximum size of the messages that wait for gaps to close. Any excess is delivered early.
+const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
+/// Delay between two checks whether a gap has closed.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Channels and messages, by numbers that ascend.
 type Published = LwwMap<u64, (Blob, Blob)>;
@@ -42,58 +52,142 @@ pub(super) fn publish(
     }
 }
 
-/// Delivers the messages of other nodes to the subscribers of this one, from when it is made until it is dropped.
+/// Delivers the messages of other nodes to local subscribers, from its creation until it is dropped.
+///
+/// During a sync, new messages of a publisher can overtake older ones. So a message is held until
+/// all earlier events of its origin have arrived.
 pub(super) struct Relay {
     store: ByteStore,
     channels: Arc<Channels>,
     changes: KeyChanges,
     own: String,
-    /// The state after what was told last.
-    told: View,
+    shape: Shape,
+    /// The content of each key when it was last read. One view for all keys would not do: a view
+    /// can contain changes that are only reported later.
+    seen: BTreeMap<Name, Node>,
+    /// Undelivered messages by origin and event number.
+    held: BTreeMap<ReplicaId, BTreeMap<u64, Held>>,
+    held_bytes: usize,
+}
+
+/// A message that waits for the earlier events of its origin.
+struct Held {
+    channel: Vec<u8>,
+    text: Vec<u8>,
+    since: Instant,
+}
+
+impl Held {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.channel.len() + self.text.len()
+    }
 }
 
 impl Relay {
     pub(super) fn new(store: &Store, channels: &Arc<Channels>) -> Self {
         let own = format!("{PREFIX}{}/", store.node());
         let store = store.by_bytes();
+        let changes = store.changes(PREFIX.as_bytes());
+        // Messages that are already here were published before anybody subscribed.
+        let (view, shape) = (store.view(), Shape::of::<Published>());
+        let keys = view.keys(PREFIX.as_bytes(), None, MOST).into_iter();
+        let seen = keys.filter_map(|key| {
+            let content = view.value(&key, &shape, wall())?.to_node();
+            Some((key, content))
+        });
         Self {
-            changes: store.changes(PREFIX.as_bytes()),
-            // Nobody listened to what was said before.
-            told: store.view(),
+            seen: seen.collect(),
+            changes,
             store,
             channels: Arc::clone(channels),
             own,
+            shape,
+            held: BTreeMap::new(),
+            held_bytes: 0,
         }
     }
 
     /// Runs until the store is stopped.
     pub(super) async fn run(mut self) {
-        while self.changes.wait().await {
+        let mut pruned = Instant::now();
+        while self.wait().await {
             let changed = self.changes.take();
-            let now = self.store.view();
-            match &changed {
-                Changed::Keys(keys) => keys.keys().for_each(|key| self.deliver(key, &now)),
-                Changed::All => {
-                    let keys = now.keys(PREFIX.as_bytes(), None, MOST);
-                    keys.iter().for_each(|key| self.deliver(key, &now));
-                }
+            let view = self.store.view();
+            let keys = match changed {
+                Changed::Keys(keys) => keys.into_keys().collect(),
+                Changed::All => view.keys(PREFIX.as_bytes(), None, MOST),
+            };
+            for key in keys {
+                self.collect(key, &view);
             }
-            self.told = now;
+            self.deliver(view.context());
+            if pruned.elapsed() >= Duration::from_millis(SPAN) {
+                pruned = Instant::now();
+                let values = view.values(wall());
+                self.seen.retain(|key, _| values.key(key).is_some());
+            }
         }
     }
 
-    fn deliver(&self, key: &Name, now: &View) {
+    /// Waits until there may be something to deliver. Returns false if the store is stopped.
+    async fn wait(&self) -> bool {
+        if self.held.is_empty() {
+            return self.changes.wait().await;
+        }
+        // A gap can close without any change to a message key.
+        let changed = timeout(RETRY_INTERVAL, self.changes.wait());
+        changed.await.unwrap_or(true)
+    }
+
+    /// Adds the new messages under `key` to `held`.
+    fn collect(&mut self, key: Name, view: &View) {
         if key.starts_with(self.own.as_bytes()) {
             return;
         }
-        let wall = wall();
-        let [before, after] =
-            [&self.told, now].map(|view| view.values(wall).view::<Published>(key));
-        for (_, new, _) in after.differences(&before) {
-            // Another program wrote the rest.
-            if let Some(Ok(Some((Blob(channel), Blob(text))))) = new.map(|new| new.get()) {
-                self.channels.deliver(&channel, &text);
+        let Some(content) = view.value(&key, &self.shape, wall()) else {
+            self.seen.remove(&key);
+            return;
+        };
+        let seen = self.seen.insert(key, content.to_node());
+        let before = Published::view(seen.as_ref().map(Node::as_ref));
+        let since = Instant::now();
+        for (number, new, _) in Published::view(Some(content)).differences(&before) {
+            let place = content.children().get(&number.to_be_bytes());
+            let dot = place.and_then(|place| place.entries().map(|entry| entry.dot).max());
+            // Anything else is a removal, or was written by another program.
+            if let Some(dot) = dot
+                && let Some(Ok(Some((Blob(channel), Blob(text))))) = new.map(|new| new.get())
+            {
+                let message = Held {
+                    channel,
+                    text,
+                    since,
+                };
+                self.held_bytes += message.bytes();
+                let of_origin = self.held.entry(dot.replica).or_default();
+                if let Some(replaced) = of_origin.insert(dot.seq, message) {
+                    self.held_bytes -= replaced.bytes();
+                }
             }
         }
+    }
+
+    /// Delivers, in order, the messages that no older message can precede any more.
+    fn deliver(&mut self, context: &Context) {
+        for (origin, messages) in &mut self.held {
+            let gapless = context.get(*origin).map_or(0, Seqs::prefix);
+            while let Some(first) = messages.first_entry() {
+                let is_due = *first.key() <= gapless
+                    || first.get().since.elapsed() >= MAX_HOLD
+                    || self.held_bytes > MAX_HELD_BYTES;
+                if !is_due {
+                    break;
+                }
+                let message = first.remove();
+                self.held_bytes -= message.bytes();
+                self.channels.deliver(&message.channel, &message.text);
+            }
+        }
+        self.held.retain(|_, messages| !messages.is_empty());
     }
 }
