@@ -29,6 +29,7 @@ impl Shared {
         tokio::select! {
             biased;
             never = self.watch_for_outages() => match never {},
+            never = self.watch_gaps() => match never {},
             () = self.serve_until_stopped() => {}
         }
     }
@@ -138,7 +139,12 @@ impl Session {
     ) -> Result<Option<QueuePlace>, ErrorReply> {
         let shared = &self.shared;
         if let Take::Entries(reading) = &mut request.taking {
-            reading.begin(self.reader(&shared.view()), &request.names, &self.places)?;
+            reading.begin(
+                self.reader(&shared.view()),
+                &request.names,
+                &self.places,
+                &shared.recent_positions,
+            )?;
         }
         let take_now =
             |request: &Request, reply: &mut Reply| shared.take(&self.cursors, request, reply);

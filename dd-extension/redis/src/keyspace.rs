@@ -11,8 +11,10 @@ use dd_gossip::{KeyValues, Transaction, Values};
 use crate::cursors::Cursors;
 use crate::effects::Effects;
 use crate::error_reply::ErrorReply;
+use crate::gaps::StalledOrigins;
 use crate::ranks::Indexes;
 use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
+use crate::types::stream::Horizon;
 use crate::types::{Kind, RedisString, Text, TextView, bytes_of, name_of};
 
 /// Stands before names that the store has no keys for, and before those that begin with it.
@@ -52,6 +54,7 @@ pub(super) struct Reader<'a> {
     pub(super) values: Values<'a>,
     /// The causal context that belongs to `values`.
     pub(super) context: &'a Context,
+    pub(super) stalled: &'a StalledOrigins,
     pub(super) indexes: &'a Indexes,
     /// Those of the client that reads.
     pub(super) cursors: &'a Cursors,
@@ -62,6 +65,14 @@ pub(super) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    /// Returns what decides which stream entries readers may get.
+    pub(super) fn horizon(self) -> Horizon<'a> {
+        Horizon {
+            context: self.context,
+            released: self.stalled.released(self.context),
+        }
+    }
+
     fn find(self, name: &[u8]) -> Option<KeyValues<'a>> {
         let found = self.values.key(&key_of(name));
         if let Some(lookups) = self.lookups {
@@ -184,6 +195,7 @@ pub(super) enum Ends {
 /// All keys, for a command that writes. Nobody else reads or writes until it is done.
 pub(super) struct Writer<'t, 'a> {
     pub(super) tx: &'t mut Transaction<'a>,
+    pub(super) stalled: &'t StalledOrigins,
     pub(super) indexes: &'t Indexes,
     pub(super) cursors: &'t Cursors,
     /// The wall clock, in milliseconds since 1970.
@@ -223,6 +235,7 @@ impl Writer<'_, '_> {
         Reader {
             values: self.tx.values(),
             context: self.tx.context(),
+            stalled: self.stalled,
             indexes: self.indexes,
             cursors: self.cursors,
             wall: self.wall,
@@ -236,11 +249,13 @@ impl Writer<'_, '_> {
         part: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let (indexes, cursors) = (self.indexes, self.cursors);
+        let stalled = self.stalled;
         let (wall, is_alone) = (self.wall, self.is_alone);
         let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
         let done = self.tx.attempt(|tx| {
             part(&mut Writer {
                 tx,
+                stalled,
                 indexes,
                 cursors,
                 wall,

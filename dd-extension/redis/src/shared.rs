@@ -16,10 +16,12 @@ use crate::config::RedisConfig;
 use crate::cursors::{Cursors, Scans};
 use crate::effects::Effects;
 use crate::error_reply::ErrorReply;
+use crate::gaps::StalledOrigins;
 use crate::keyspace::{Reader, Writer};
 use crate::log_throttle::LogThrottle;
 use crate::notifications::{self, EventKinds, Events, Notifier};
 use crate::ranks::Indexes;
+use crate::recent_positions::RecentPositions;
 use crate::relay::Relay;
 use crate::scripts::{Scripts, may_take_long};
 use crate::slow_log::SlowLog;
@@ -50,6 +52,8 @@ pub(super) struct Shared {
     pub(super) max_clients: usize,
     pub(super) slow_log: SlowLog,
     pub(super) stalls: Stalls,
+    pub(super) stalled: StalledOrigins,
+    pub(super) recent_positions: Arc<RecentPositions>,
     /// How many clients are connected.
     pub(super) client_count: Arc<AtomicUsize>,
     last_message: AtomicU64,
@@ -106,6 +110,8 @@ impl Shared {
             max_clients: config.clients,
             slow_log: SlowLog::default(),
             stalls: Stalls::new(),
+            stalled: StalledOrigins::default(),
+            recent_positions: Arc::default(),
             last_message: AtomicU64::new(0),
             listening: Mutex::new(Listening {
                 wanted: config.notifications,
@@ -125,6 +131,7 @@ impl Shared {
         Reader {
             values: view.values(wall),
             context: view.context(),
+            stalled: &self.stalled,
             indexes: &self.indexes,
             cursors,
             wall,
@@ -156,6 +163,7 @@ impl Shared {
             effects.has_notifier = self.events.is_on();
             write(&mut Writer {
                 tx: writing.transaction,
+                stalled: &self.stalled,
                 indexes: &self.indexes,
                 cursors,
                 wall: writing.wall,

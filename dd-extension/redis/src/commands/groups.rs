@@ -9,7 +9,7 @@ use crate::keyspace::{Reader, Writer};
 use crate::reply::Reply;
 use crate::types::Blob;
 use crate::types::stream::{
-    Id, Pending, RedisStream, RedisStreamView, Seen, StreamGroupEdit, StreamGroupView,
+    Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupEdit, StreamGroupView,
 };
 
 type Done = Result<(), ErrorReply>;
@@ -177,23 +177,15 @@ fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
         .0)
 }
 
-/// Moves a group to `begin`. For `$`, a log with a gap resumes before the gap.
+/// Moves a group to `begin`. After `$`, it also gets entries with lower IDs that arrive later.
 fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> Done {
     let r = w.read();
-    let entries = r.view::<RedisStream>(args[0])?.entries();
-    let end = entries.deliverable_end(r.context);
-    let held = if args[2] == b"$" {
-        entries.held_logs(r.context)
+    let position = if args[2] == b"$" && !w.is_alone {
+        r.view::<RedisStream>(args[0])?.end_position(&r.horizon())?
     } else {
-        Vec::new()
+        Position::after(begin)
     };
-    edit(w, args[0], args[1], |mut group| {
-        group.begin_behind(begin);
-        for log in held {
-            let last = end.of_nodes.get(&log).copied().unwrap_or_default();
-            group.passed().entry(&log).raise(&last.0);
-        }
-    })
+    edit(w, args[0], args[1], |mut group| group.start_at(&position))
 }
 
 pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
@@ -214,7 +206,15 @@ pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
             "BUSYGROUP Consumer Group name already exists",
         ));
     }
-    check_room(groups.len(), MAX_GROUPS, "groups")?;
+    if groups.len() >= MAX_GROUPS {
+        let remains = groups.iter().filter(|(_, group)| !group.exists());
+        let remains: Vec<Vec<u8>> = remains.map(|(name, _)| name).collect();
+        check_room(groups.len() - remains.len(), MAX_GROUPS, "groups")?;
+        let mut stream = w.edit::<RedisStream>(name)?;
+        for destroyed in remains {
+            stream.groups().remove(&destroyed);
+        }
+    }
     // A read that was concurrent with `XGROUP DESTROY` may have left something behind.
     w.edit::<RedisStream>(name)?.groups().remove(group);
     start_at(w, args, begin)?;
@@ -498,7 +498,7 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     }
     if let Some(passed) = passed {
         let (_, group) = asked(w.read(), args)?;
-        if passed > group.had()?.last() {
+        if passed > group.position()?.last() {
             edit(w, args[0], args[1], |mut group| group.begin_behind(passed))?;
         }
     }

@@ -1,6 +1,6 @@
 //! Streams from a place on: what is new there, and what a consumer of a group gets of it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -9,8 +9,9 @@ use super::groups::{Member, group_of, room_for_pending};
 use super::streams::show;
 use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
+use crate::recent_positions::RecentPositions;
 use crate::reply::{Protocol, Reply};
-use crate::types::stream::{Had, Id, Pending, RedisStream};
+use crate::types::stream::{Id, Pending, Position, RedisStream};
 
 type Done = Result<(), ErrorReply>;
 
@@ -20,28 +21,23 @@ pub const MAX_PLACES: usize = 1000;
 /// The entries of streams that a client has had. It reads on behind the id of the last entry that it got. An entry of another node may
 /// have come since with a lesser id: by this it gets that one too.
 #[derive(Debug, Default)]
-pub(crate) struct StreamPositions(Mutex<HashMap<Vec<u8>, (Id, Had)>>);
+pub(crate) struct StreamPositions(Mutex<HashMap<Vec<u8>, (Id, Position)>>);
 
 impl StreamPositions {
-    fn note(&self, name: &[u8], last: Id, had: Had) {
+    fn note(&self, name: &[u8], last: Id, had: Position) {
         let mut places = self.0.lock();
         if places.len() >= MAX_PLACES {
-            // From then on their ids alone count.
+            // From then on the node's table stands in.
             places.clear();
         }
         places.insert(name.to_vec(), (last, had));
     }
 
-    fn behind(&self, name: &[u8], id: Id) -> Had {
+    /// Returns this connection's position if `id` is the last or the greatest ID that it received.
+    fn behind(&self, name: &[u8], id: Id) -> Option<Position> {
         let places = self.0.lock();
-        let own = places.get(name).filter(|(last, _)| *last == id);
-        own.map_or_else(
-            || Had {
-                up_to: id,
-                ..Had::default()
-            },
-            |(_, had)| had.clone(),
-        )
+        let (last, position) = places.get(name)?;
+        (*last == id || position.last() == id).then(|| position.clone())
     }
 }
 
@@ -51,8 +47,8 @@ pub(super) enum Start {
     Behind(Id),
     /// Behind everything that is there when the command comes.
     Newest,
-    /// Behind what was there then, or what the client had.
-    Had(Had),
+    /// Behind what was there then, or what the client had, with the ID that it named.
+    Had(Position, Option<Id>),
     /// Behind what the consumers of the group have had.
     New,
 }
@@ -65,6 +61,7 @@ pub(crate) struct Reading {
     pub(super) count: usize,
     pub(super) member: Option<Member>,
     pub(super) places: Arc<StreamPositions>,
+    pub(super) recent: Arc<RecentPositions>,
 }
 
 /// Begins the part of a reply that has the entries of one stream.
@@ -90,18 +87,22 @@ impl Reading {
         r: Reader<'_>,
         names: &[Vec<u8>],
         places: &Arc<StreamPositions>,
+        recent: &Arc<RecentPositions>,
     ) -> Done {
         self.places = Arc::clone(places);
+        self.recent = Arc::clone(recent);
         for (name, start) in names.iter().zip(&mut self.starts) {
-            let had = match start {
-                Start::Newest => r
-                    .view::<RedisStream>(name)?
-                    .entries()
-                    .deliverable_end(r.context),
-                Start::Behind(id) if self.member.is_none() => places.behind(name, *id),
+            *start = match *start {
+                Start::Newest => {
+                    let stream = r.view::<RedisStream>(name)?;
+                    Start::Had(stream.end_position(&r.horizon())?, None)
+                }
+                Start::Behind(id) if self.member.is_none() => {
+                    let own = places.behind(name, id);
+                    Start::Had(own.unwrap_or_else(|| recent.after(name, id)), Some(id))
+                }
                 _ => continue,
             };
-            *start = Start::Had(had);
         }
         Ok(())
     }
@@ -118,36 +119,33 @@ impl Reading {
         names: &[Vec<u8>],
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
+        let horizon = r.horizon();
         let mut found = Vec::new();
         for (name, start) in names.iter().zip(&self.starts) {
-            let entries = r.view::<RedisStream>(name)?.entries();
-            let had = match start {
-                Start::Had(had) => had.clone(),
-                Start::Behind(id) => Had {
-                    up_to: *id,
-                    ..Had::default()
-                },
+            let stream = r.view::<RedisStream>(name)?;
+            let (position, from) = match start {
+                Start::Had(position, from) => (position.clone(), *from),
+                Start::Behind(id) => (Position::after(*id), Some(*id)),
                 // Nothing is behind the last one, for who does not wait.
                 Start::Newest | Start::New => continue,
             };
-            let entries = entries.deliverable(&had, r.context);
-            if entries.count_left() > 0 {
-                found.push((name, had, entries));
+            let entries = stream.entries().deliverable(&position, &horizon);
+            let entries: Vec<_> = entries.take(self.count).collect();
+            if !entries.is_empty() {
+                found.push((name, stream, position, from, entries));
             }
         }
         if found.is_empty() {
             return Ok(false);
         }
         show_streams(found.len(), reply);
-        for (name, mut had, entries) in found {
-            show_stream(name, entries.count_left().min(self.count), reply);
-            let mut last = Id::default();
-            for entry in entries.take(self.count) {
-                show(&entry, reply)?;
-                had.note(&entry);
-                last = entry.id;
-            }
-            self.places.note(name, last, had);
+        for (name, stream, mut position, from, entries) in found {
+            show_stream(name, entries.len(), reply);
+            entries.iter().try_for_each(|entry| show(entry, reply))?;
+            position.advance(&stream, &entries, &horizon)?;
+            let last = entries.last().map_or(Id::default(), |entry| entry.id);
+            self.recent.note(name, from, last, &position);
+            self.places.note(name, last, position);
         }
         Ok(true)
     }
@@ -175,7 +173,7 @@ impl Reading {
                 Start::New => {
                     stream
                         .entries()
-                        .deliverable(&group.had()?, w.tx.context())
+                        .deliverable(&group.position()?, &w.read().horizon())
                         .count_left()
                         > 0
                 }
@@ -210,26 +208,25 @@ impl Reading {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
             return Err(ErrorReply::NO_KEY);
         };
-        let entries = stream.entries().deliverable(&group.had()?, w.tx.context());
+        let horizon = w.read().horizon();
+        let before = group.position()?;
+        let entries = stream.entries().deliverable(&before, &horizon);
         let count = if member.acknowledges {
             self.count.min(room_for_pending(&group)?)
         } else {
             self.count
         };
-        show_stream(name, entries.count_left().min(count), reply);
-        let (mut passed, mut given) = (BTreeMap::new(), Vec::new());
-        for entry in entries.take(count) {
-            show(&entry, reply)?;
-            passed.insert(entry.node, entry.id);
-            given.push(entry.id);
-        }
+        let entries: Vec<_> = entries.take(count).collect();
+        show_stream(name, entries.len(), reply);
+        entries.iter().try_for_each(|entry| show(entry, reply))?;
+        let mut after = before.clone();
+        after.advance(&stream, &entries, &horizon)?;
+        let given: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
         let at = w.wall;
         let mut stream = w.edit::<RedisStream>(name)?;
         let mut groups = stream.groups();
         let mut group = groups.entry(&member.group);
-        for (node, id) in passed {
-            group.advance(node, id)?;
-        }
+        group.advance(&before, &after)?;
         if member.acknowledges {
             for id in given {
                 group.pending().insert(
@@ -310,18 +307,14 @@ mod tests {
     #[test]
     fn places_in_so_many_streams_are_remembered() {
         let (places, id) = (StreamPositions::default(), Id::new(5, 0));
-        let had = Had {
-            up_to: Id::new(1, 0),
-            ..Had::default()
-        };
+        let had = Position::after(Id::new(1, 0));
         for stream in 0..MAX_PLACES {
             places.note(&stream.to_be_bytes(), id, had.clone());
         }
-        let place = |stream: usize, id| places.behind(&stream.to_be_bytes(), id).up_to;
-        assert_eq!(place(0, id), had.up_to);
-        // A client that reads from elsewhere has had what is before that.
-        assert_eq!(place(0, Id::new(4, 0)), Id::new(4, 0));
+        let place = |stream: usize, id| places.behind(&stream.to_be_bytes(), id);
+        assert_eq!(place(0, id), Some(had.clone()));
+        assert_eq!(place(0, Id::new(4, 0)), None);
         places.note(&MAX_PLACES.to_be_bytes(), id, had.clone());
-        assert_eq!([place(0, id), place(MAX_PLACES, id)], [id, had.up_to]);
+        assert_eq!([place(0, id), place(MAX_PLACES, id)], [None, Some(had)]);
     }
 }

@@ -90,12 +90,12 @@ fn show_progress(
     group: &StreamGroupView<'_>,
     reply: &mut Reply,
 ) -> Done {
-    let (had, (_, added)) = (group.had()?, stream.end()?);
-    let lag = stream.entries().behind(&had).count_left();
+    let (had, (_, added)) = (group.position()?, stream.end()?);
+    let lag = stream.entries().unread(&had).count_left();
     reply.text("last-delivered-id");
     reply.text(&had.last().to_string());
     reply.text("entries-read");
-    if had.of_nodes.is_empty() {
+    if had.records() == 0 {
         reply.nothing();
     } else {
         reply.number(added as i64 - lag as i64);

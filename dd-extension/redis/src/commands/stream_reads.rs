@@ -72,6 +72,7 @@ fn parse(args: Arguments<'_>, of_group: bool) -> Result<Request, ErrorReply> {
         count,
         member: member.map(|(group, name)| Member::new(group, name, acknowledges)),
         places: Arc::default(),
+        recent: Arc::default(),
     };
     Ok(Request::new(names, Take::Entries(reading), within))
 }

@@ -178,11 +178,11 @@ fn undelivered_below(
     let stream = r.view::<RedisStream>(name)?;
     let mut undelivered = BTreeSet::new();
     for group in stream.groups().values().filter(|group| group.exists()) {
-        let had = group.had()?;
+        let had = group.position()?;
         let last = had.last();
         let late = stream
             .entries()
-            .behind(&had)
+            .unread(&had)
             .take_while(|found| found.id < min_id && found.id <= last);
         undelivered.extend(late.map(|found| (found.node, found.id)));
     }
@@ -199,7 +199,17 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<
     for (node, id) in entries {
         removed += usize::from(stream.remove(*node, *id)?);
     }
+    retire_logs(w, name)?;
     Ok(removed)
+}
+
+/// Drops the records of sealed incarnations that have no entries left.
+fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> Done {
+    let r = w.read();
+    for (log, node) in r.view::<RedisStream>(name)?.finished_logs(r.context) {
+        w.edit::<RedisStream>(name)?.retire(log, node);
+    }
+    Ok(())
 }
 
 fn places(entries: impl Iterator<Item = impl std::borrow::Borrow<(u64, Id)>>) -> Vec<(u64, Id)> {
@@ -289,7 +299,9 @@ pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     let id = id.ok_or(NOT_GREATER)?;
     let fields = fields.iter().map(|field| Blob(field.to_vec()));
     stream.add_to(log, id, fields.collect())?;
-    trim(w, name, &options)?;
+    if trim(w, name, &options)? == 0 {
+        retire_logs(w, name)?;
+    }
     w.note_filled(name);
     reply.text(&id.to_string());
     Ok(())

@@ -2,7 +2,10 @@
 //!
 //! Each incarnation of a cluster node appends to its own log, and a reader's position is one ID per
 //! log. During a sync, new entries of a log can overtake older ones, so readers only advance over
-//! the gapless prefix of the causal context: see [`LogsView::deliverable`].
+//! the gapless prefix of the causal context: see [`LogsView::deliverable`] and [`Position`].
+
+mod position;
+mod retirement;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,11 +13,12 @@ use std::ops::Range;
 
 use crdt_core::kernel::{ChildrenRef, Cursor, NodeRef};
 use crdt_core::{
-    Context, Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, PayloadError, ShapeText,
-    codec, record,
+    Crdt, Element, LwwMap, LwwRegister, MaxRegister, OrMap, OrSet, PayloadError, ShapeText, codec,
+    record,
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::position::{Horizon, Position};
 use crate::Blob;
 
 /// The id of an entry: milliseconds since 1970, and a number that tells apart those of one millisecond.
@@ -83,6 +87,8 @@ record! {
         entries: Logs,
         /// The id and the number of the last entry of a node, where that entry is not there any more.
         ends: OrMap<u64, MaxRegister<(u128, u64)>>,
+        /// The node and incarnation that write each log, until the log is retired.
+        writers: OrMap<u64, MaxRegister<(u64, u64)>>,
         /// The greatest id of those that were deleted one by one.
         deleted: MaxRegister<u128>,
         /// Its groups of consumers, by name.
@@ -99,13 +105,21 @@ record! {
         passed: OrMap<u64, MaxRegister<u128>>,
         /// A copy of `passed` by epoch and log, which identifies progress that was made
         /// concurrently with `XGROUP SETID` or `XGROUP DESTROY`.
-        marks: OrMap<((u64, u128), u64), MaxRegister<u128>>,
+        marks: OrMap<(Epoch, u64), MaxRegister<u128>>,
+        /// Ranges that were delivered beyond a gap: the last ID by epoch, log and first ID.
+        ahead: OrMap<(Epoch, (u64, u128)), MaxRegister<u128>>,
+        /// The epochs that started at `$`. In these, a log without progress is read from its
+        /// first entry instead of from `begin`.
+        dollar_starts: OrSet<Epoch>,
         /// The entries that are not acknowledged.
         pending: LwwMap<u128, Pending>,
         /// Its consumers, by name.
         consumers: LwwMap<Vec<u8>, Seen>,
     }
 }
+
+/// The timestamp and value of the write that set a group's start position.
+type Epoch = (u64, u128);
 
 /// The entries of a stream: for each node a map from ids to entries.
 #[derive(Debug)]
@@ -182,36 +196,6 @@ impl<'a> LogsView<'a> {
         })
     }
 
-    /// Returns the entries after `had`, except those that may have overtaken an older entry.
-    pub fn deliverable(self, had: &Had, context: &Context) -> Entries<'a> {
-        let mut entries = self.behind(had);
-        for part in &mut entries.0 {
-            part.left.end = gapless_len(part.log, context);
-        }
-        entries
-    }
-
-    /// Returns the position after the last deliverable entry of every log. A reader that starts
-    /// there gets all entries that are held back or have yet to arrive.
-    pub fn deliverable_end(self, context: &Context) -> Had {
-        let last = |(node, log): (u64, ChildrenRef<'a>)| {
-            let index = gapless_len(log, context).checked_sub(1)?;
-            Some((node, found(node, log.nth(index)?)?.id))
-        };
-        Had {
-            up_to: Id::default(),
-            of_nodes: self.logs().filter_map(last).collect(),
-        }
-    }
-
-    /// Returns the logs whose newest entries are held back by a gap in `context`.
-    pub fn held_logs(self, context: &Context) -> Vec<u64> {
-        let held = self
-            .logs()
-            .filter(|(_, log)| gapless_len(*log, context) < log.len());
-        held.map(|(node, _)| node).collect()
-    }
-
     fn places(self, places: impl Fn(u64, ChildrenRef<'a>) -> Range<usize>) -> Entries<'a> {
         let part = |(node, log)| Part {
             node,
@@ -228,31 +212,6 @@ impl<'a> LogsView<'a> {
         let log = self.0?.children().get(&node.to_be_bytes())?.children();
         found(node, log.last()?)
     }
-}
-
-/// Counts the leading entries of `log` that lie within their origin's gapless prefix.
-fn gapless_len(log: ChildrenRef<'_>, context: &Context) -> usize {
-    let is_held = |(_, place): (&[u8], NodeRef<'_>)| {
-        place.entries().any(|entry| {
-            // Events of the running transaction are not in the context yet, and are never held.
-            context
-                .get(entry.dot.replica)
-                .is_some_and(|seen| entry.dot.seq > seen.prefix() && seen.contains(entry.dot.seq))
-        })
-    };
-    if !log.last().is_some_and(is_held) {
-        return log.len();
-    }
-    let (mut start, mut end) = (0, log.len());
-    while start < end {
-        let middle = start.midpoint(end);
-        if log.nth(middle).is_some_and(is_held) {
-            end = middle;
-        } else {
-            start = middle + 1;
-        }
-    }
-    start
 }
 
 /// Number of entries in a log with a lesser id.
@@ -493,6 +452,12 @@ impl RedisStreamEdit<'_> {
     /// [`PayloadError`] if the last entry of the log is malformed.
     pub fn add_to(&mut self, log: u64, id: Id, fields: Vec<Blob>) -> Result<(), PayloadError> {
         let (_, number) = self.view().end_of(log)?;
+        if number == 0 && log == self.entries().incarnation_log() {
+            let writer = self.entries().0.replica();
+            self.writers()
+                .entry(&log)
+                .raise(&(writer.node(), writer.incarnation()));
+        }
         let number = number + 1;
         self.entries().put(log, id, &Entry { number, fields });
         Ok(())
@@ -507,6 +472,15 @@ impl RedisStreamEdit<'_> {
         let (last, number) = self.view().end_of(node)?;
         if last == id {
             self.ends().entry(&node).ensure(&(id.0, number));
+            // If another node retires the log concurrently, this record must be retired again.
+            if let Some(writer) = self
+                .view()
+                .writers()
+                .get(&node)
+                .and_then(|writer| writer.get())
+            {
+                self.writers().entry(&node).raise(&writer);
+            }
         }
         Ok(self.entries().remove(node, id))
     }
@@ -539,6 +513,7 @@ impl RedisStreamEdit<'_> {
 pub struct Copied {
     entries: Vec<(u64, Id, Entry)>,
     ends: Vec<(u64, (u128, u64))>,
+    writers: Vec<(u64, (u64, u64))>,
     deleted: Option<u128>,
     groups: Vec<CopiedGroup>,
 }
@@ -546,7 +521,7 @@ pub struct Copied {
 #[derive(Clone, Debug)]
 struct CopiedGroup {
     name: Vec<u8>,
-    had: Had,
+    position: Position,
     pending: Vec<(u128, Pending)>,
     consumers: Vec<(Vec<u8>, Seen)>,
 }
@@ -570,7 +545,7 @@ impl RedisStreamView<'_> {
             let consumers = group.consumers().iter().map(|(name, one)| Ok((name, one?)));
             Ok(CopiedGroup {
                 name,
-                had: group.had()?,
+                position: group.position()?,
                 pending: pending.collect::<Result<_, PayloadError>>()?,
                 consumers: consumers.collect::<Result<_, PayloadError>>()?,
             })
@@ -580,6 +555,11 @@ impl RedisStreamView<'_> {
             entries: entries.map(entry).collect::<Result<_, PayloadError>>()?,
             ends: ends
                 .filter_map(|(node, end)| Some((node, end.get()?)))
+                .collect(),
+            writers: self
+                .writers()
+                .iter()
+                .filter_map(|(log, writer)| Some((log, writer.get()?)))
                 .collect(),
             deleted: self.deleted().get(),
             groups: self
@@ -601,16 +581,16 @@ impl RedisStreamEdit<'_> {
         for (node, end) in &copied.ends {
             self.ends().entry(node).raise(end);
         }
+        for (log, writer) in &copied.writers {
+            self.writers().entry(log).raise(writer);
+        }
         if let Some(deleted) = &copied.deleted {
             self.deleted().raise(deleted);
         }
         for copied in &copied.groups {
             let mut groups = self.groups();
             let mut group = groups.entry(&copied.name);
-            group.begin_behind(copied.had.up_to);
-            for (node, id) in &copied.had.of_nodes {
-                group.passed().entry(node).raise(&id.0);
-            }
+            group.start_at(&copied.position);
             for (id, pending) in &copied.pending {
                 group.pending().insert(id, pending);
             }
@@ -629,9 +609,13 @@ impl StreamGroupView<'_> {
     }
 
     /// Identifies the write that set the start position, by its timestamp and value.
-    fn epoch(&self) -> Result<(u64, u128), PayloadError> {
+    fn epoch(&self) -> Result<Epoch, PayloadError> {
+        Ok(self.epoch_of(self.begin().get()?.unwrap_or_default()))
+    }
+
+    fn epoch_of(&self, begin: u128) -> Epoch {
         let stamp = self.begin().timestamp().map_or(0, |stamp| stamp.to_bits());
-        Ok((stamp, self.begin().get()?.unwrap_or_default()))
+        (stamp, begin)
     }
 
     /// The entries that its consumers have had.
@@ -665,33 +649,12 @@ impl StreamGroupView<'_> {
 }
 
 impl StreamGroupEdit<'_> {
-    /// Records that the entries of `log` up to `id` were delivered.
-    ///
-    /// # Errors
-    ///
-    /// [`PayloadError`] if the start position is malformed.
-    pub fn advance(&mut self, log: u64, id: Id) -> Result<(), PayloadError> {
-        if self.view().begin().is_empty() {
-            self.begin().set(&0);
-        }
-        let epoch = self.view().epoch()?;
-        let marks = self.view().marks().keys();
-        let stale: Vec<_> = marks
-            .filter(|mark| mark.0 < epoch && mark.1 == log)
-            .collect();
-        for mark in stale {
-            self.marks().remove(&mark);
-            self.passed().remove(&log);
-        }
-        self.marks().entry(&(epoch, log)).ensure(&id.0);
-        self.passed().entry(&log).ensure(&id.0);
-        Ok(())
-    }
-
     /// Has it go on behind an id.
     pub fn begin_behind(&mut self, id: Id) {
         self.passed().clear();
         self.marks().clear();
+        self.ahead().clear();
+        self.dollar_starts().clear();
         self.begin().set(&id.0);
     }
 }

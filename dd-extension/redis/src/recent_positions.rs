@@ -1,0 +1,149 @@
+//! The positions of recent `XREAD` replies, for readers that change connections.
+//!
+//! A client continues from the last ID that it received, which does not say whether it has the
+//! entries with lower IDs that arrived late. Its connection knows that. A pooled client may use
+//! another connection for its next read, and then this table stands in. The table cannot tell
+//! readers apart, so it answers with what all of them have received, and entries may repeat.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::types::stream::{Id, Position};
+
+/// Maximum estimated size of a node's table of stream positions, in bytes. The oldest positions
+/// are dropped first.
+pub const MAX_POSITION_BYTES: usize = 16 * 1024 * 1024;
+/// Estimated size of a slot without its stream name and records, in bytes.
+const SLOT_BYTES: usize = 512;
+/// Estimated size of one record of a position, in bytes.
+const RECORD_BYTES: usize = 64;
+/// How long a position is kept for slower readers after another reader has passed it. Without a
+/// limit, a reader that never returns would make the others repeat entries forever.
+const SLOW_READER_GRACE: Duration = Duration::from_secs(10);
+
+/// A stream's name, and the ID from which a reader continues.
+type Key = (Arc<[u8]>, Id);
+
+/// The positions of all connections of a node.
+#[derive(Debug, Default)]
+pub(crate) struct RecentPositions(Mutex<Table>);
+
+#[derive(Debug, Default)]
+struct Table {
+    slots: BTreeMap<Key, Slot>,
+    /// The keys of `slots`, oldest first.
+    order: VecDeque<Key>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Slot {
+    position: Position,
+    /// Number of readers that stopped at this ID and have not moved on.
+    readers: usize,
+    /// When a reader with another position first stopped at this ID.
+    contested_since: Option<Instant>,
+}
+
+impl RecentPositions {
+    /// Returns the position of a reader that continues from `id` in the stream `name`.
+    pub(crate) fn after(&self, name: &[u8], id: Id) -> Position {
+        // The client may also be a new reader, which must get all entries above `id`.
+        let by_id = Position::after(id);
+        match self.0.lock().slots.get(&(name.into(), id)) {
+            Some(slot) => slot.position.intersection(&by_id),
+            None => by_id,
+        }
+    }
+
+    /// Records a reply that ended with `last`, and moved a reader from the ID `from` to `position`.
+    pub(crate) fn note(&self, name: &[u8], from: Option<Id>, last: Id, position: &Position) {
+        let name: Arc<[u8]> = name.into();
+        let mut table = self.0.lock();
+        if let Some(slot) = from.and_then(|id| table.slots.get_mut(&(Arc::clone(&name), id))) {
+            slot.readers = slot.readers.saturating_sub(1);
+        }
+        table.merge((Arc::clone(&name), last), position, true);
+        // Some clients continue from the greatest ID that they have seen.
+        if position.last() != last {
+            table.merge((name, position.last()), position, false);
+        }
+        while table.bytes > MAX_POSITION_BYTES
+            && let Some(key) = table.order.pop_front()
+        {
+            if let Some(slot) = table.slots.remove(&key) {
+                table.bytes -= slot_bytes(&key, &slot.position);
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Merges `position` into the slot `key`. `adds_reader` says that the reply ended at this ID.
+    fn merge(&mut self, key: Key, position: &Position, adds_reader: bool) {
+        let slot = self.slots.entry(key.clone()).or_insert_with(|| {
+            self.order.push_back(key.clone());
+            self.bytes += slot_bytes(&key, position);
+            Slot {
+                position: position.clone(),
+                readers: 0,
+                contested_since: None,
+            }
+        });
+        if slot.position != *position {
+            self.bytes -= slot_bytes(&key, &slot.position);
+            let since = *slot.contested_since.get_or_insert_with(Instant::now);
+            if (adds_reader && slot.readers == 0) || since.elapsed() >= SLOW_READER_GRACE {
+                slot.position = position.clone();
+                slot.contested_since = None;
+            } else {
+                slot.position = slot.position.intersection(position);
+            }
+            self.bytes += slot_bytes(&key, &slot.position);
+        }
+        slot.readers += usize::from(adds_reader);
+    }
+}
+
+fn slot_bytes(key: &Key, position: &Position) -> usize {
+    SLOT_BYTES + key.0.len() + position.records() * RECORD_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_positions_are_dropped_at_the_limit() {
+        let (table, position) = (RecentPositions::default(), Position::after(Id(1)));
+        let fitting = (MAX_POSITION_BYTES / (SLOT_BYTES + 8)) as u64;
+        let note = |stream: u64| table.note(&stream.to_be_bytes(), None, Id(1), &position);
+        let is_kept = |stream: u64| {
+            table
+                .0
+                .lock()
+                .slots
+                .contains_key(&(stream.to_be_bytes().into(), Id(1)))
+        };
+        (0..fitting).for_each(note);
+        assert!(is_kept(0));
+        note(fitting);
+        assert_eq!([0, 1, fitting].map(is_kept), [false, true, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_that_never_returns_stops_causing_repeats() {
+        let table = RecentPositions::default();
+        let [slow, fast] = [Id(1), Id(9)].map(Position::after);
+        table.note(b"s", None, Id(9), &slow);
+        table.note(b"s", None, Id(9), &fast);
+        assert_eq!(table.after(b"s", Id(9)), slow);
+        tokio::time::advance(SLOW_READER_GRACE).await;
+        table.note(b"s", None, Id(9), &fast);
+        assert_eq!(table.after(b"s", Id(9)), fast);
+    }
+}

@@ -1,0 +1,342 @@
+//! The exact position of a reader in a stream.
+//!
+//! Normally this is one ID per log. If a gap in a log stays open, the entries beyond it are
+//! released, and the position lists them as ranges so that the gap can still be filled later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use crdt_core::kernel::{ChildrenRef, NodeRef};
+use crdt_core::{Context, PayloadError, ReplicaId};
+
+use super::{
+    Entries, Epoch, Found, Had, Id, LogsView, Part, RedisStreamView, StreamGroupEdit,
+    StreamGroupView, below, found,
+};
+
+/// Decides which entries readers may get.
+#[derive(Clone, Debug)]
+pub struct Horizon<'a> {
+    /// The causal context of the state that is read.
+    pub context: &'a Context,
+    /// The origins whose entries are delivered in spite of a gap.
+    pub released: BTreeSet<ReplicaId>,
+}
+
+impl Horizon<'_> {
+    /// Counts the leading entries of `log` that lie within their origin's gapless prefix.
+    fn gapless_len(&self, log: ChildrenRef<'_>) -> usize {
+        self.len_before_gap(log, |_| true)
+    }
+
+    /// Counts the leading entries of `log` that may be delivered.
+    fn deliverable_len(&self, log: ChildrenRef<'_>) -> usize {
+        self.len_before_gap(log, |origin| !self.released.contains(&origin))
+    }
+
+    fn len_before_gap(&self, log: ChildrenRef<'_>, counts: impl Fn(ReplicaId) -> bool) -> usize {
+        let is_beyond = |(_, place): (&[u8], NodeRef<'_>)| {
+            place.entries().any(|entry| {
+                let dot = entry.dot;
+                // Events of the running transaction are not in the context yet, and are never held.
+                let seen = self.context.get(dot.replica);
+                seen.is_some_and(|seen| dot.seq > seen.prefix() && seen.contains(dot.seq))
+                    && counts(dot.replica)
+            })
+        };
+        if !log.last().is_some_and(is_beyond) {
+            return log.len();
+        }
+        let (mut start, mut end) = (0, log.len());
+        while start < end {
+            let middle = start.midpoint(end);
+            if log.nth(middle).is_some_and(is_beyond) {
+                end = middle;
+            } else {
+                start = middle + 1;
+            }
+        }
+        start
+    }
+}
+
+/// The entries of a stream that a reader has received.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    had: Had,
+    /// Ranges that were delivered beyond a gap: the last ID by log and first ID. The entries of a
+    /// range have consecutive numbers, so no late entry can fall into it.
+    ahead: BTreeMap<(u64, Id), Id>,
+    /// The stream's last ID when the reader started at `$`, which is only reported to clients.
+    started_at: Option<Id>,
+}
+
+impl Position {
+    /// Returns the position of a reader that has received all entries up to `id`.
+    pub fn after(id: Id) -> Self {
+        let mut position = Self::default();
+        position.had.up_to = id;
+        position
+    }
+
+    /// Returns the greatest ID that the reader has passed.
+    pub fn last(&self) -> Id {
+        let others = self.ahead.values().copied().chain(self.started_at);
+        others.fold(self.had.last(), Id::max)
+    }
+
+    /// Returns the number of logs and ranges that this position lists.
+    pub fn records(&self) -> usize {
+        self.had.of_nodes.len() + self.ahead.len()
+    }
+
+    /// Returns the position that contains only what both `self` and `other` contain.
+    #[must_use]
+    pub fn intersection(&self, other: &Self) -> Self {
+        let mut both = Self::after(self.had.up_to.min(other.had.up_to));
+        for (one, other) in [(self, other), (other, self)] {
+            for (&log, &id) in &one.had.of_nodes {
+                both.had.of_nodes.insert(log, id.min(other.had.of(log)));
+            }
+            for (&(log, first), &last) in &one.ahead {
+                let ranges = other.ranges(log).filter(|range| range.0 <= first);
+                let covered = ranges.map(|range| range.1).fold(other.had.of(log), Id::max);
+                if covered >= first {
+                    both.ahead.insert((log, first), last.min(covered));
+                }
+            }
+        }
+        both
+    }
+
+    /// Records that `delivered`, which are in the order of their IDs, were read from `stream`.
+    /// Forgets the logs that the stream has retired.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if an entry is malformed.
+    pub fn advance(
+        &mut self,
+        stream: &RedisStreamView<'_>,
+        delivered: &[Found<'_>],
+        horizon: &Horizon<'_>,
+    ) -> Result<(), PayloadError> {
+        for (key, log) in stream.entries().logs() {
+            let mut entries = delivered
+                .iter()
+                .filter(|entry| entry.node == key)
+                .peekable();
+            if entries.peek().is_none() {
+                continue;
+            }
+            let beyond = log.nth(horizon.gapless_len(log));
+            let gap = beyond.and_then(|entry| found(key, entry));
+            for entry in entries {
+                if gap.is_some_and(|gap| entry.id >= gap.id) {
+                    self.note_ahead(log, entry)?;
+                } else {
+                    self.had.note(entry);
+                }
+            }
+        }
+        self.ahead
+            .retain(|(log, _), last| *last > self.had.of(*log));
+        // During a sync, a log may be unknown only because it has yet to arrive.
+        if horizon.context.iter().all(|(_, seen)| seen.gaps() == 0) {
+            let last = self.last();
+            let is_needed = |log: u64, id: Id| id == last || stream.has_log(log);
+            self.had.of_nodes.retain(|log, id| is_needed(*log, *id));
+            self.ahead.retain(|(log, _), id| is_needed(*log, *id));
+        }
+        Ok(())
+    }
+
+    /// Adds `entry` to the range of its direct predecessor, or starts a new range.
+    fn note_ahead(&mut self, log: ChildrenRef<'_>, entry: &Found<'_>) -> Result<(), PayloadError> {
+        let key = entry.node;
+        let index = below(log, entry.id.0).checked_sub(1);
+        let previous = index.and_then(|index| found(key, log.nth(index)?));
+        let mut before = self.ahead.range_mut((key, Id(0))..(key, entry.id));
+        if let (Some(previous), Some((_, last))) = (previous, before.next_back())
+            && *last == previous.id
+            && previous.number()?.checked_add(1) == Some(entry.number()?)
+        {
+            *last = entry.id;
+        } else {
+            self.ahead.insert((key, entry.id), entry.id);
+        }
+        Ok(())
+    }
+
+    /// Returns the first and last ID of each range in `log`, in ascending order.
+    fn ranges(&self, log: u64) -> impl Iterator<Item = (Id, Id)> {
+        let ranges = self.ahead.range((log, Id(0))..=(log, Id::MAX));
+        ranges.map(|((_, first), last)| (*first, *last))
+    }
+}
+
+/// Counts the entries of `log` up to and including `id`.
+fn through(log: ChildrenRef<'_>, id: Id) -> usize {
+    let next = id.0.checked_add(1);
+    next.map_or(log.len(), |next| below(log, next))
+}
+
+impl<'a> LogsView<'a> {
+    /// Returns the entries that a reader at `position` has not received, including held ones.
+    pub fn unread(self, position: &Position) -> Entries<'a> {
+        self.unread_within(position, ChildrenRef::len)
+    }
+
+    /// Returns the entries that a reader at `position` may get now.
+    pub fn deliverable(self, position: &Position, horizon: &Horizon<'_>) -> Entries<'a> {
+        self.unread_within(position, |log| horizon.deliverable_len(log))
+    }
+
+    fn unread_within(
+        self,
+        position: &Position,
+        len: impl Fn(ChildrenRef<'a>) -> usize,
+    ) -> Entries<'a> {
+        let mut parts = Vec::new();
+        for (node, log) in self.logs() {
+            let mut add = |left: Range<usize>| {
+                if !left.is_empty() {
+                    parts.push(Part {
+                        node,
+                        log,
+                        left,
+                        first: None,
+                        last: None,
+                    });
+                }
+            };
+            let end = len(log);
+            let mut start = through(log, position.had.of(node));
+            for (first, last) in position.ranges(node) {
+                add(start..below(log, first.0).min(end));
+                start = start.max(through(log, last));
+            }
+            add(start..end);
+        }
+        Entries(parts)
+    }
+}
+
+impl RedisStreamView<'_> {
+    /// Returns the position after all deliverable entries. A reader that starts there gets the
+    /// entries that are held back or have yet to arrive, whatever their IDs are.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if an entry is malformed.
+    pub fn end_position(&self, horizon: &Horizon<'_>) -> Result<Position, PayloadError> {
+        let mut position = Position {
+            started_at: Some(self.end()?.0),
+            ..Position::default()
+        };
+        for (key, log) in self.entries().logs() {
+            let entry = |index| found(key, log.nth(index)?);
+            let gapless = horizon.gapless_len(log);
+            let last = gapless.checked_sub(1).and_then(entry);
+            position
+                .had
+                .of_nodes
+                .insert(key, last.map_or(Id(0), |last| last.id));
+            for released in (gapless..horizon.deliverable_len(log)).filter_map(entry) {
+                position.note_ahead(log, &released)?;
+            }
+        }
+        Ok(position)
+    }
+}
+
+impl StreamGroupView<'_> {
+    /// Returns the entries that the group's consumers have received.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the start position is malformed.
+    pub fn position(&self) -> Result<Position, PayloadError> {
+        let (mut had, epoch) = (self.had()?, self.epoch()?);
+        let started_at = self
+            .dollar_starts()
+            .contains(&epoch)
+            .then(|| std::mem::take(&mut had.up_to));
+        let ahead = self.ahead().iter().filter(|(key, _)| key.0 == epoch);
+        let ahead =
+            ahead.filter_map(|((_, (log, first)), last)| Some(((log, Id(first)), Id(last.get()?))));
+        Ok(Position {
+            had,
+            ahead: ahead.collect(),
+            started_at,
+        })
+    }
+}
+
+impl StreamGroupEdit<'_> {
+    /// Discards the group's progress, and restarts it at `position`.
+    pub fn start_at(&mut self, position: &Position) {
+        let begin = position.started_at.unwrap_or(position.had.up_to);
+        self.begin_behind(begin);
+        let epoch = self.view().epoch_of(begin.0);
+        if position.started_at.is_some() {
+            self.dollar_starts().insert(&epoch);
+        }
+        self.store(epoch, &Position::default(), position);
+    }
+
+    /// Moves the group from its current position `from` to `to`.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if the start position is malformed.
+    pub fn advance(&mut self, from: &Position, to: &Position) -> Result<(), PayloadError> {
+        if self.view().begin().is_empty() {
+            self.begin().set(&0);
+        }
+        let epoch = self.view().epoch()?;
+        self.store(epoch, from, to);
+        Ok(())
+    }
+
+    /// Writes the difference between `from` and `to`, and removes the progress of earlier epochs.
+    fn store(&mut self, epoch: Epoch, from: &Position, to: &Position) {
+        let logs = &to.had.of_nodes;
+        let has_moved = |log: &u64| from.had.of_nodes.get(log) != logs.get(log);
+        let marks = self.view().marks().keys();
+        let stale: Vec<_> = marks
+            .filter(|(of, log)| *of < epoch && (has_moved(log) || !logs.contains_key(log)))
+            .collect();
+        for mark in stale {
+            self.marks().remove(&mark);
+            self.passed().remove(&mark.1);
+        }
+        for log in from
+            .had
+            .of_nodes
+            .keys()
+            .filter(|log| !logs.contains_key(log))
+        {
+            self.marks().remove(&(epoch, *log));
+            self.passed().remove(log);
+        }
+        for (log, id) in logs.iter().filter(|(log, _)| has_moved(log)) {
+            self.marks().entry(&(epoch, *log)).ensure(&id.0);
+            self.passed().entry(log).ensure(&id.0);
+        }
+        let ranges = self.view().ahead().keys();
+        let obsolete: Vec<_> = ranges
+            .filter(|(of, (log, first))| {
+                *of < epoch || *of == epoch && !to.ahead.contains_key(&(*log, Id(*first)))
+            })
+            .collect();
+        for range in obsolete {
+            self.ahead().remove(&range);
+        }
+        for ((log, first), last) in &to.ahead {
+            self.ahead()
+                .entry(&(epoch, (*log, first.0)))
+                .ensure(&last.0);
+        }
+    }
+}
