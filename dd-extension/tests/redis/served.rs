@@ -10,7 +10,7 @@ use dd_extension::{
 
 use crate::client::Client;
 
-fn dev(name: &str) -> ClusterConfig {
+pub(crate) fn dev(name: &str) -> ClusterConfig {
     let identity = Identity::dev(&"shop".parse().unwrap(), &name.parse().unwrap(), "secret");
     ClusterConfig::new("127.0.0.1:0".parse().unwrap()).identity(identity.unwrap())
 }

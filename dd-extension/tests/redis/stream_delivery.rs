@@ -1,6 +1,6 @@
 //! Stream readers get every entry, even if entries arrive out of order.
 
-use dd_extension::redis::RedisConfig;
+use dd_extension::redis::{MAX_GROUPS, RedisConfig};
 use dd_extension::{Cluster, NodeId, StoreConfig};
 use dd_testkit::MemoryNetwork;
 
@@ -138,4 +138,70 @@ async fn trimming_to_the_last_delivered_id_spares_late_entries() {
     pair.heal();
     assert_eq!(pair.a.ask("XTRIM s MINID 9"), ":1");
     assert_eq!(ids(&pair.a.ask(read)), [(5, 0)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_created_at_the_end_gets_late_entries_with_lower_ids() {
+    let mut pair = Pair::start().await;
+    pair.a.ask("XADD s 1 n 1");
+    pair.partition();
+    pair.b.ask("XADD s 5 n 1");
+    pair.a.ask("XADD s 9 n 1");
+    pair.a.ask("XGROUP CREATE s g $");
+    pair.a.ask("XGROUP CREATE s explicit 9");
+    pair.heal();
+    assert!(pair.a.ask("XINFO GROUPS s").contains("\"9-0\""));
+    let read = "XREADGROUP GROUP g c STREAMS s >";
+    assert_eq!(ids(&pair.a.ask(read)), [(5, 0)]);
+    let explicit = "XREADGROUP GROUP explicit c STREAMS s >";
+    assert_eq!(pair.a.ask(explicit), "*nothing");
+    pair.a.ask("XGROUP SETID s g 9");
+    assert_eq!(pair.a.ask(read), "*nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_changes_connections_gets_late_entries() {
+    let mut pair = Pair::start().await;
+    pair.partition();
+    pair.b.ask("XADD s 5 n 1");
+    pair.a.ask("XADD s 9 n 1");
+    assert_eq!(ids(&pair.a.ask("XREAD STREAMS s 0")), [(9, 0)]);
+    pair.heal();
+    let read_after = |id: u64| {
+        let mut connection = pair.nodes[0].connect();
+        ids(&connection.ask(&format!("XREAD STREAMS s {id}")))
+    };
+    assert_eq!(read_after(9), [(5, 0)]);
+    // The node cannot tell this reader from one that starts at 5, so it repeats an entry.
+    assert_eq!(read_after(5), [(9, 0)]);
+    assert_eq!(read_after(9), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_faster_reader_does_not_hide_late_entries_from_a_pooled_one() {
+    let mut pair = Pair::start().await;
+    pair.partition();
+    pair.b.ask("XADD s 5 n 1");
+    pair.a.ask("XADD s 9 n 1");
+    assert_eq!(ids(&pair.a.ask("XREAD STREAMS s 0")), [(9, 0)]);
+    pair.heal();
+    let [mut faster, mut pooled] = [(); 2].map(|()| pair.nodes[0].connect());
+    assert_eq!(ids(&faster.ask("XREAD STREAMS s 0")), [(5, 0), (9, 0)]);
+    assert_eq!(faster.ask("XREAD STREAMS s 9"), "*nothing");
+    assert_eq!(ids(&pooled.ask("XREAD STREAMS s 9")), [(5, 0)]);
+    // A client may also continue from the greatest ID that it has seen.
+    assert_eq!(pooled.ask("XREAD STREAMS s 9"), "*nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_remains_of_a_destroyed_group_do_not_count_towards_the_limit() {
+    let mut pair = concurrently_with_a_read(&["XGROUP DESTROY s g"]).await;
+    for group in 0..MAX_GROUPS {
+        assert_eq!(pair.a.ask(&format!("XGROUP CREATE s {group} 0")), "+OK");
+    }
+    assert!(
+        pair.a
+            .ask("XGROUP CREATE s g 0")
+            .starts_with("-ERR there are")
+    );
 }
