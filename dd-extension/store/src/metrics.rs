@@ -221,6 +221,16 @@ impl Families {
             "1 when the store has caught up",
             [([], i64::from(replica.caught_up))],
         );
+        self.gauge(
+            "dd_syncing",
+            "1 while a long sync is applied only in part",
+            [([], i64::from(replica.syncing))],
+        );
+        self.counter(
+            "dd_syncs_started",
+            "Times that a long sync began to be applied in parts",
+            [([], replica.syncs_started)],
+        );
         self.gauge("dd_keys", "Keys in the store", [([], replica.keys as u64)]);
         self.gauge(
             "dd_values",

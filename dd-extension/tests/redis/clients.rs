@@ -91,6 +91,8 @@ async fn monitoring_finds_its_fields() {
     let fields = info(&mut client);
     assert_eq!(fields["db0"], "keys=2,expires=1");
     assert_eq!(fields["maxmemory_policy"], "noeviction");
+    assert_eq!(fields["syncing"], "0");
+    assert_eq!(fields["syncs_started"], "0");
     assert_eq!(
         fields["connected_clients"].parse::<u32>().unwrap().max(2),
         2

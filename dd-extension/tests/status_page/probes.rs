@@ -27,6 +27,8 @@ async fn a_store_is_ready_when_it_has_caught_up() {
     let answer = a.get("/readyz").await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     assert_eq!(a.metric("dd_ready").await, "1");
+    assert_eq!(a.metric("dd_syncing").await, "0");
+    assert_eq!(a.metric("dd_syncs_started_total").await, "0");
 }
 
 #[tokio::test]

@@ -159,6 +159,7 @@ impl Replica {
         config.bootstrap |= restored.votes;
         let mut replica = Self::over(config, restored.keys, Role::Member, now);
         replica.start.has_resumed = true;
+        replica.resume_syncing();
         replica
     }
 

@@ -82,6 +82,7 @@ impl Replica {
             received.of(&decoded).count(frame.len());
             self.accept(now, node, decoded)
         });
+        self.publish_unsettled();
         match &result {
             Ok(()) => {
                 self.settle_owned(now);
@@ -131,9 +132,10 @@ impl Replica {
         // A late frame of a former process would otherwise speak for the present one, which may have less.
         let is_bound = bind == process.bind_in || !holds!("process");
         let (is_reader, reads_here) = (process.is_reader(), self.is_reader());
-        if let Body::Features(features) = body {
+        if let Body::Features(features, state) = body {
             if is_bound {
                 self.note_features(node, features);
+                self.note_unsettled(node, state.unsettled);
             }
             return Ok(());
         }
@@ -152,7 +154,7 @@ impl Replica {
             Body::Answer { .. } if is_reader => {}
             // From or for another incarnation.
             _ if !is_bound => {}
-            Body::Features(_) => {}
+            Body::Features(..) => {}
             Body::Digest {
                 hash,
                 fingerprint,
@@ -167,6 +169,7 @@ impl Replica {
                 if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {
                     process.set_equal(&context);
                     process.catch_up.asked = None;
+                    self.settle_events(node, &context);
                     self.note_caught_up(node);
                     self.schedule_forgetting(now);
                 }
@@ -253,6 +256,10 @@ impl Replica {
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
         process.is_far = peer.is_far;
+        process.outgoing.unsettled = self.syncing.published.clone();
+        process
+            .due
+            .add_if(!self.syncing.published.is_empty(), Due::Features);
         // The gateway fetches the events of another region, once this replica has something.
         let compares = !peer.is_far || !is_caught_up || !holds!("farask");
         let begins = compares && (initiates || peer.is_far);
@@ -310,6 +317,7 @@ impl Replica {
             if is_reader {
                 return Ok(());
             }
+            self.settle_events(node, &context);
             self.compare_sums(node, fingerprint);
             self.compare_with_source(now, node);
             if reads_here && holds!("current") {

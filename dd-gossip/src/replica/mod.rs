@@ -29,6 +29,7 @@ mod regions;
 mod scrub;
 mod sealing;
 mod status;
+mod syncing;
 mod timers;
 mod tombstone_gc;
 mod transaction;
@@ -60,6 +61,7 @@ use crate::replica::readers::Role;
 use crate::replica::regions::Regions;
 use crate::replica::scrub::Scrub;
 use crate::replica::sealing::Sealing;
+use crate::replica::syncing::Syncing;
 use crate::replica::tombstone_gc::TombstoneGc;
 use crate::rng::Rng;
 use crate::sync::sender::SharedPush;
@@ -107,6 +109,7 @@ pub struct Replica {
     rng: Rng,
     role: Role,
     start: Start,
+    syncing: Syncing,
     disk: Disk,
     peers: Peers,
     anti_entropy: AntiEntropy,
@@ -241,6 +244,7 @@ impl Replica {
             role,
             start: Start::new(peers.is_empty() && is_member, now + timing.retry * 2),
             disk: Disk::default(),
+            syncing: Syncing::default(),
             peers,
             anti_entropy: AntiEntropy::new(now, timing.exchange, &mut rng),
             rng,
@@ -305,7 +309,7 @@ impl Replica {
         let peers = (&self.peers, self.peers.marked(Mark::Fed), &self.regions);
         let timers = (&self.anti_entropy, &self.tombstone_gc, &self.sealing);
         let rest = (&self.quorum, &self.gate, &self.owned, &self.expiry);
-        let (scrub, events) = (&self.scrub, &self.events);
+        let (scrub, events) = ((&self.scrub, &self.syncing.unsettled), &self.events);
         write!(
             out,
             "{process:?}{start:?}{peers:?}{timers:?}{rest:?}{scrub:?}{events:?}"

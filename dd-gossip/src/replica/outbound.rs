@@ -13,6 +13,7 @@ use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
+use crate::wire::node_state::NodeState;
 
 /// With more origins or peers than this, peers say what they can do: it makes pushes and answers shorter.
 const FEW: usize = 8;
@@ -62,6 +63,7 @@ impl Replica {
             return self.next_for_stranger(node);
         }
         loop {
+            self.announce_settled(node);
             let due = self.take_due(node)?;
             if let Some(frame) = self.due_frame(now, node, due) {
                 return Some(frame);
@@ -96,7 +98,10 @@ impl Replica {
         let votes = self.votes();
         Some(match due {
             Due::Ack(sync) => Body::Ack(sync),
-            Due::Features => Body::Features(self.features_for(node)),
+            Due::Features => {
+                let unsettled = self.peers.process(node)?.outgoing.unsettled.clone();
+                Body::Features(self.features_for(node), NodeState { unsettled })
+            }
             Due::Clock => match self.stated_wall(now, node) {
                 0 => return None,
                 wall => Body::Clock(wall),
@@ -261,6 +266,7 @@ impl Replica {
             }
             // Writes during the sync go with the next push.
             self.schedule_push(now, node);
+            self.announce_settled(node);
         }
         Some(data)
     }

@@ -23,6 +23,7 @@ use crate::replica::peers::Mark;
 use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Ask, Body, FrameError};
+use crate::wire::node_state::NodeState;
 
 /// How long a reader may have events that its source lacks. They are mostly on their way to the source.
 const AHEAD: Duration = Duration::from_secs(60);
@@ -112,7 +113,7 @@ impl Replica {
         let features = self.features_for(node);
         let process = self.process(node).ok()?;
         let is_told = std::mem::replace(&mut process.knows_features, true) || !holds!("stranger");
-        (!is_told).then_some(Body::Features(features))
+        (!is_told).then_some(Body::Features(features, NodeState::default()))
     }
 
     /// Returns true if readers may take everything from here.

@@ -169,6 +169,7 @@ impl Replica {
         let teacher = self.scrub.sealed_by.clone().filter(|_| holds!("teacher"));
         reborn.scrub.teacher = teacher.map(|node| (node, until));
         reborn.accepted = self.accepted;
+        reborn.syncing.started = self.syncing.started;
         // The process goes on, and so do its own keys.
         reborn.take_own_keys_over(now, &self.owned);
         reborn.keys.take_stale_views_over(self.keys.stale_views());

@@ -31,6 +31,12 @@ pub struct Status {
     pub transactions: usize,
     /// Whether the first catch-up is done.
     pub caught_up: bool,
+    /// Whether a long sync has been applied only in part, so that reads may see an effect without
+    /// its cause.
+    pub syncing: bool,
+    /// How often `syncing` has turned on. A read saw a causally consistent state if `syncing` was
+    /// off before it and this counter is unchanged after it.
+    pub syncs_started: u64,
     /// Whether this process has a vote in reads of a majority: it began the cluster, or has caught up with enough others.
     pub votes: bool,
     /// The peers.
@@ -83,6 +89,7 @@ impl Replica {
                 brought: process.map_or(0, |process| process.catch_up.brought),
             }
         });
+        let (syncing, syncs_started) = self.syncing();
         Status {
             node: self.config.node.clone(),
             replica: self.config.replica,
@@ -94,6 +101,8 @@ impl Replica {
             records: self.keys.store().tombstone_count(),
             transactions: self.keys.store().atomic_group_count(),
             caught_up: self.is_caught_up(),
+            syncing,
+            syncs_started,
             votes: self.votes(),
             peers: peers.collect(),
             counts: self.counts,

@@ -58,6 +58,7 @@ impl Replica {
         }
         self.scrub(now);
         self.forget_if_due(now);
+        self.publish_unsettled();
     }
 
     /// When [`handle_timeout`](Self::handle_timeout) is due, or a frame will be.

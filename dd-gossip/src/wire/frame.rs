@@ -21,7 +21,7 @@
 //! differs   = bind sync number bits                  "of the ranges you asked about these differ"
 //! membership = message                               "of a membership service"; see `membership`
 //! features  = bind bits                              "this is what I can do"; once there are seals. What follows the
-//!                                                    bits is passed over
+//!                                                    bits and the fields of `node_state.rs` is passed over
 //! clock     = bind wall                              "this is my clock": to each process first, and when it was set
 //! kept      = bind context                           "these of your events are on my disk"; where disks acknowledge
 //! confirm   = bind number newest                     "have you my events up to this one?"
@@ -41,6 +41,7 @@ use crdt_core::{Context, ReplicaId, holds};
 use crate::MAX_FRAME;
 use crate::keyspace::event_range::MAX_COMPARED;
 use crate::wire::moved::Moved;
+use crate::wire::node_state::NodeState;
 
 /// The version of the frame format that this crate writes.
 pub const FRAME_VERSION: u8 = 1;
@@ -197,7 +198,7 @@ pub(crate) enum Body {
         bits: Vec<bool>,
     },
     /// Abilities of the process beyond the first release of frame version 1, as bits.
-    Features(u64),
+    Features(u64, NodeState),
     /// The sender's clock, in milliseconds since 1970.
     Clock(u64),
     /// The events of the receiver that are on the sender's disk.
@@ -403,8 +404,8 @@ impl Body {
                 write_bits(bits, w);
                 DIFFERS
             }
-            Body::Features(features) => {
-                w.varint(*features);
+            Body::Features(features, state) => {
+                state.encode(*features, w);
                 FEATURES
             }
             Body::Clock(wall) => {
@@ -479,7 +480,8 @@ impl Body {
             },
             FEATURES => {
                 let features = r.varint()?;
-                return Ok(Some(Body::Features(features)));
+                let state = NodeState::decode(features, &mut r)?;
+                return Ok(Some(Body::Features(features, state)));
             }
             CLOCK => Body::Clock(r.varint()?),
             KEPT => Body::Kept(Context::decode(&mut r)?),

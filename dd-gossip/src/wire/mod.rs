@@ -4,4 +4,5 @@ pub(crate) mod context_chunks;
 pub(crate) mod frame;
 pub(crate) mod message;
 pub(crate) mod moved;
+pub(crate) mod node_state;
 pub(crate) mod traffic;

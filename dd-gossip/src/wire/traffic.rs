@@ -74,7 +74,7 @@ impl TrafficByKind {
             Frame::Bound { body, .. } => body,
         };
         match body {
-            Body::Features(_) | Body::Clock(_) => &mut self.hello,
+            Body::Features(..) | Body::Clock(_) => &mut self.hello,
             Body::Digest { .. } => &mut self.digest,
             Body::Same(_) => &mut self.same,
             Body::Want { .. } => &mut self.want,

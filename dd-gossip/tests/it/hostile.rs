@@ -320,10 +320,11 @@ fn frames_for_or_from_another_process_are_passed_over() {
 }
 
 /// Three units of a sync and its end, as frames.
-fn exchange(stranger: &mut Stranger) -> Vec<Bytes> {
+fn exchange(stranger: &mut Stranger, padding: usize) -> Vec<Bytes> {
     let a = stranger.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
-    let mut messages = Vec::new();
+    // Enough empty units in front make the sync long, so that it is applied piece by piece.
+    let mut messages = vec![craft::unit(&Default::default()); padding];
     for n in 1..=3 {
         let path = craft::path(&[b"key", set.name().as_bytes(), &[b'0' + n as u8]]);
         messages.push(craft::unit(&craft::add(&path, Dot::new(a, n))));
@@ -338,7 +339,7 @@ fn exchange(stranger: &mut Stranger) -> Vec<Bytes> {
 fn repeated_frames_are_passed_over() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-    let frames = exchange(&mut stranger);
+    let frames = exchange(&mut stranger, 0);
     for at in 0..frames.len() {
         for repeated in frames[..=at].iter().rev() {
             assert_eq!(stranger.say(&mut b, repeated), Ok(()));
@@ -383,44 +384,53 @@ fn repeated_parts_of_a_message_are_passed_over() {
 
 #[test]
 fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
-    for lost in 0..3 {
+    let cases = [0, craft::SHORT_SYNC_FRAMES].map(|padding| [0, 1, 2].map(|lost| (padding, lost)));
+    for (padding, lost) in cases.into_iter().flatten() {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
         let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-        let mut frames = exchange(&mut stranger);
-        let late = frames.remove(lost);
+        let mut frames = exchange(&mut stranger, padding);
+        let late = frames.remove(padding + lost);
         for frame in frames.iter().chain([&late]) {
             assert_eq!(stranger.say(&mut b, frame), Ok(()));
         }
         assert_eq!(b.counts().sessions_broken, 1);
         assert_eq!(b.counts().exchanges_received, 0);
-        // The events before the gap are here, and nothing else is claimed.
-        assert_eq!(b.view::<OrSet<String>>(b"key").len(), lost);
-        assert_eq!(b.state().context().len(), lost as u64);
+        // Only a long sync leaves the events before the gap here, and nothing else is claimed.
+        let applied = if padding > 0 { lost } else { 0 };
+        assert_eq!(b.view::<OrSet<String>>(b"key").len(), applied);
+        assert_eq!(b.state().context().len(), applied as u64);
         let kinds: Vec<u8> = stranger
             .hear(&mut b)
             .iter()
             .map(|f| craft::kind(f))
             .collect();
-        assert_eq!(kinds, [craft::WANT], "it asks anew");
+        let expected: &[u8] = match applied {
+            0 => &[craft::WANT],
+            _ => &[craft::FEATURES, craft::WANT],
+        };
+        assert_eq!(kinds, expected, "it asks anew");
         assert_sound(&mut b);
     }
 }
 
 #[test]
 fn an_end_without_its_sync_is_not_taken_over() {
-    let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-    let old = exchange(&mut stranger);
-    let new = exchange(&mut stranger);
-    assert_eq!(stranger.say(&mut b, &old[0]), Ok(()));
-    assert_eq!(stranger.say(&mut b, &new[0]), Ok(()));
-    // The last frame of the older sync comes late.
-    assert_eq!(stranger.say(&mut b, &old[3]), Ok(()));
-    assert_eq!(b.counts().exchanges_received, 0);
-    assert_eq!(b.state().context().len(), 1);
-    for frame in &new[1..] {
-        assert_eq!(stranger.say(&mut b, frame), Ok(()));
+    for (padding, applied) in [(0, 0), (craft::SHORT_SYNC_FRAMES, 1)] {
+        let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
+        let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+        let old = exchange(&mut stranger, padding);
+        let new = exchange(&mut stranger, padding);
+        for frame in old[..=padding].iter().chain(&new[..=padding]) {
+            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+        }
+        // The last frame of the older sync comes late.
+        assert_eq!(stranger.say(&mut b, &old[padding + 3]), Ok(()));
+        assert_eq!(b.counts().exchanges_received, 0);
+        assert_eq!(b.state().context().len(), applied);
+        for frame in &new[padding + 1..] {
+            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+        }
+        assert_eq!(b.counts().exchanges_received, 1);
+        assert_eq!(b.state().context().len(), 5);
     }
-    assert_eq!(b.counts().exchanges_received, 1);
-    assert_eq!(b.state().context().len(), 5);
 }

@@ -28,6 +28,7 @@ mod situations;
 mod support;
 mod surplus;
 mod sync;
+mod syncing;
 mod tombstone_gc;
 mod transactions;
 mod untrue;

@@ -230,7 +230,7 @@ fn the_longer_a_sync_takes_the_less_often_it_is_renewed() {
     net.carry_one();
     net.now = net.now + Duration::from_secs(1024);
     count(&mut net);
-    net.carry_one();
+    assert!(carry_until(&mut net, 2) < 4);
     let before = net["a"].counts().exchanges_renewed;
     for _ in 0..100 {
         net.now = net.now + Duration::from_millis(8);

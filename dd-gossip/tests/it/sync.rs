@@ -137,9 +137,9 @@ fn small_frames(name: &str, peers: &[&str]) -> Config {
 fn apart() -> Net {
     let names = ["a", "b"];
     let mut net = Net::with(names.map(|name| small_frames(name, &names)).to_vec());
-    for n in 0..15 {
+    for n in 0..30 {
         let key = format!("key-{n}");
-        insert(&mut net, "a", &key, &"x".repeat(20 * n));
+        insert(&mut net, "a", &key, &"x".repeat(20 * (n % 15)));
         insert(&mut net, "a", &key, "gone");
         net.write::<OrSet<String>>("a", &key, |set| {
             set.remove("gone");
@@ -161,7 +161,7 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
     let (all, state) = (whole.sent.len(), whole["a"].state());
     let bytes_whole = craft::data_bytes(&whole.frames(0, "a", "b"));
     assert!(all > 40, "{all} frames");
-    let mut cut = 0;
+    let (mut cut, mut resumed) = (0, 0);
     for after in 1..all {
         let mut net = apart();
         net.connect("a", "b");
@@ -172,6 +172,14 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
         assert_sound(&mut net["a"]);
         assert_sound(&mut net["b"]);
         cut += net["a"].counts().exchanges_cut + net["b"].counts().exchanges_cut;
+        // A sync that is cut while it may still be short is discarded, and sent again.
+        let mut sent = net.frames(0, "a", "b");
+        sent.retain(|frame| craft::kind(frame) == craft::DATA);
+        let discarded = match sent.len() < craft::SHORT_SYNC_FRAMES {
+            true => craft::data_bytes(&sent),
+            false => 0,
+        };
+        resumed += usize::from(discarded == 0 && net["b"].syncing().0);
         net.connect("a", "b");
         net.settle();
         net.assert_equal();
@@ -179,11 +187,12 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
         // Received events are not sent again: at most one unit, which is about a frame, and the end.
         let bytes = craft::data_bytes(&net.frames(0, "a", "b"));
         assert!(
-            bytes < bytes_whole + 1_200,
+            bytes < bytes_whole + discarded + 1_200,
             "{bytes} bytes, {bytes_whole} in one go"
         );
     }
     assert!(cut > 20, "{cut} of {all} were cut midway");
+    assert!(resumed > 20, "{resumed} of {all} were applied in part");
 }
 
 /// c had a's keys and was away; a has changed and removed some, and forgotten the removals.

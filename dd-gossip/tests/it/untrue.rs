@@ -361,10 +361,13 @@ fn values_beyond_the_limits() {
         })
     };
     let within = [at(&[b"x", b"y"], 0), at(&[&[b'x'; 40]], 0), at(&[], 50)];
+    // The end claims no events, so only an applied unit adds one to the context.
+    let end = craft::end(&VersionVector::new(), &Context::new());
     for message in within {
-        let (mut b, stranger) = scene_of(config.clone());
-        let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &message);
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        let (mut b, mut stranger) = scene_of(config.clone());
+        for frame in stranger.sync(SYNC, &[message, end.clone()]) {
+            assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        }
         assert!(b.state().context().contains(theirs(1)));
     }
     let beyond = [
@@ -399,6 +402,8 @@ fn values_beyond_the_limits() {
         let stranger = Stranger::meet(stranger.node.as_str(), &mut b, config.nonce);
         let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &message);
         assert_eq!(stranger.say(&mut b, &frame).is_ok(), taken);
+        let frame = stranger.data(1, 1, craft::ENDS_SESSION, &end);
+        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
         assert_eq!(b.state().context().contains(theirs(1)), taken);
         assert_sound(&mut b);
     }

@@ -17,16 +17,16 @@ fn the_trace_of_a_seed_is_always_the_same() {
             Err(failure) => panic!("{failure}"),
         });
     let expected = [
-        "0: 190899a126c3a860",
-        "1: cdebed61babb61ee",
-        "2: 475f63fbf7cde0cc",
-        "8: 2d9ba1f94286600b",
-        "77: 483d201829b26185",
-        "4096: f2a51a03f57021cb",
-        "6: 0668ce8dfb57c877",
-        "4: 993ca809db0110ea",
-        "14: f5adbb080ca2644b",
-        "7: 227a62a43483e293",
+        "0: c9de7e368428488d",
+        "1: d8d8e13f682deb7a",
+        "2: 07f8f728cf2b757e",
+        "8: 39f4cf52070165e1",
+        "77: 9ac948a686f79e2a",
+        "4096: c4f2da86aac3ffdb",
+        "6: 47b3a9ee44211456",
+        "4: 56368d2f39adbf14",
+        "14: 33339ad0ec65f930",
+        "7: c32b55679bd19ecf",
     ];
     assert_eq!(traces, expected);
 }
@@ -87,6 +87,6 @@ fn every_kind_of_run_comes_in_its_turn() {
 /// when traces change, look for others among every eighth from 6 on.
 #[test]
 fn who_holds_more_than_was_sealed_does_not_keep_what_that_removed() {
-    let made_anew = run_all(&[246, 1_190]).into_iter();
+    let made_anew = run_all(&[8_270, 8_310]).into_iter();
     assert!(made_anew.map(|(_, tally)| tally.made_anew).sum::<u64>() > 0);
 }

@@ -145,7 +145,11 @@ fn replication(s: &Session) -> Result<Section, ErrorReply> {
             .with("slave_read_only", 1),
     };
     let others = s.shared.store.by_bytes().followers();
-    Ok(replication.with("connected_slaves", others))
+    let (syncing, syncs_started) = s.shared.store.by_bytes().syncing();
+    Ok(replication
+        .with("connected_slaves", others)
+        .with("syncing", u8::from(syncing))
+        .with("syncs_started", syncs_started))
 }
 
 fn keyspace(s: &Session) -> Result<Section, ErrorReply> {

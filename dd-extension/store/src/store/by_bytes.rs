@@ -326,6 +326,11 @@ impl ByteStore {
         self.0.0.replica.read().nodes().saturating_sub(1)
     }
 
+    /// Returns whether a long sync is applied only in part, and how often that has begun.
+    pub fn syncing(&self) -> (bool, u64) {
+        self.0.0.replica.read().syncing()
+    }
+
     /// How many keys have ended by their deadlines since the start, as this node saw it.
     pub fn expired_keys(&self) -> u64 {
         self.0.0.replica.read().counts().keys_expired

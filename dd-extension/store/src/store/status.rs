@@ -64,6 +64,7 @@ pub struct Repair {
 /// | `standstill` | the last time in which this process stood still: `ended_ms`, and how long it `lasted_ms`; null for never |
 /// | `context`, `fingerprint` | hashes of what was seen and of what is held, as hexadecimal texts |
 /// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
+/// | `syncing`, `syncs_started` | whether a long sync is applied only in part, and how often that began |
 /// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
 /// | `version`, `memory_bytes` | of this process; the latter null where the system does not say |
 /// | `memory_in_use_bytes`, `memory_limit_bytes` | how much of its memory this process uses, and how much it [may](crate::StoreConfig::max_memory) use, null without a limit |

@@ -124,6 +124,8 @@ fn as_json(status: &StoreStatus) -> Value {
         "context": format!("{:032x}", replica.context_hash),
         "fingerprint": format!("{:032x}", replica.fingerprint),
         "caught_up": replica.caught_up,
+        "syncing": replica.syncing,
+        "syncs_started": replica.syncs_started,
         "votes": replica.votes,
         "subscriptions": status.subscriptions,
         "subscriptions_behind": status.subscriptions_behind,

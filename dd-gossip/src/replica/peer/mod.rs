@@ -17,6 +17,7 @@ use crate::replica::peer::due::DueFrames;
 use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
 use crate::sync::sender::OutgoingSync;
+use crate::sync::unsettled::Unsettled;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
@@ -69,6 +70,8 @@ pub(crate) struct Peer {
     pub(crate) process: Option<Process>,
     /// The context of its process when it was last heard. Only for people: its next process may have nothing.
     pub(crate) left_with: Context,
+    /// Number of syncs from this peer that began since the last complete one, on any connection.
+    pub(crate) sync_attempts: u8,
 }
 
 /// One process of a peer.
@@ -119,6 +122,8 @@ pub(crate) struct Outgoing {
     pub(crate) last_end: Option<Context>,
     /// This replica's floor as the last one stated it.
     pub(crate) floor: VersionVector,
+    /// The unsettled events that the peer is told of. Only grows while a sync is being sent.
+    pub(crate) unsettled: Unsettled,
 }
 
 impl Peer {
@@ -137,6 +142,7 @@ impl Peer {
             hello_sent: None,
             process: None,
             left_with: Context::new(),
+            sync_attempts: 0,
         }
     }
 

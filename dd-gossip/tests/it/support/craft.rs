@@ -27,6 +27,9 @@ pub(crate) const FEATURES: u8 = 13;
 pub(crate) const CONFIRM: u8 = 17;
 pub(crate) const REPLY: u8 = 18;
 
+/// Maximum number of frames of a sync that is applied in one step.
+pub(crate) const SHORT_SYNC_FRAMES: usize = 16;
+
 pub(crate) const SYNC: u8 = 0;
 pub(crate) const PUSH: u8 = 1;
 pub(crate) const COMPARISON: u8 = 2;

@@ -1,0 +1,75 @@
+//! Tracks events that may have arrived ahead of their causes.
+//!
+//! A sync sends one origin after another and skips overwritten values, so its pieces are not in
+//! causal order. An event is *settled* once everything that its writer had seen is present. The
+//! settled events of an origin form a prefix, so one number per origin describes them. Peers tell
+//! each other these numbers, because a node that syncs from a partial state inherits its gaps.
+
+use std::collections::BTreeMap;
+
+use crdt_core::{Context, Dot, ReplicaId};
+
+/// The origins that have unsettled events, each with the end of its settled prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Unsettled(pub(crate) BTreeMap<ReplicaId, u64>);
+
+impl Unsettled {
+    /// Marks the origins that have gaps in `context`, which only an unfinished sync leaves behind.
+    pub(crate) fn with_gaps(context: &Context) -> Self {
+        let gapped = context
+            .iter()
+            .filter(|(origin, seqs)| seqs.len() < context.max(*origin));
+        Self(gapped.map(|(origin, _)| (origin, 0)).collect())
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Marks the `events` that are new to `here` as unsettled.
+    pub(crate) fn add(&mut self, events: &[Dot], here: &Context) {
+        for events in events.chunk_by(|a, b| a.replica == b.replica) {
+            if let Some(new) = events.iter().find(|dot| !here.contains(**dot)) {
+                let settled = here.max(new.replica).min(new.seq.saturating_sub(1));
+                self.lower(new.replica, settled);
+            }
+        }
+    }
+
+    /// Prepares for taking over a peer's state, of which `theirs` is unsettled.
+    pub(crate) fn inherit(&mut self, theirs: &Self, here: &Context) {
+        for origin in theirs.0.keys() {
+            self.lower(*origin, here.max(*origin));
+        }
+    }
+
+    /// Marks everything as unsettled that is unsettled in `other`.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (origin, settled) in &other.0 {
+            self.lower(*origin, *settled);
+        }
+    }
+
+    /// Settles what a peer had settled, now that its whole `context` is present.
+    pub(crate) fn settle(&mut self, context: &Context, theirs: &Self) {
+        for (origin, settled) in &mut self.0 {
+            let limit = theirs.0.get(origin).copied().unwrap_or(u64::MAX);
+            *settled = context.max(*origin).min(limit).max(*settled);
+        }
+    }
+
+    /// Drops the origins that have nothing left to wait for.
+    ///
+    /// That includes sealed origins, whose missing events can no longer arrive, and `own`: a replica
+    /// has everything that it had seen, and no peer could settle its events for it.
+    pub(crate) fn prune(&mut self, here: &Context, own: ReplicaId) {
+        self.0.retain(|origin, settled| {
+            *origin != own && *settled < here.max(*origin) && !here.is_sealed(*origin)
+        });
+    }
+
+    fn lower(&mut self, origin: ReplicaId, settled: u64) {
+        let known = self.0.entry(origin).or_insert(settled);
+        *known = settled.min(*known);
+    }
+}
