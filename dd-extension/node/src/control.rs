@@ -255,12 +255,21 @@ async fn catch_up(node: &Running) {
     let _ = timeout(PATIENCE, node.store.ready()).await;
 }
 
-/// The error with the time from which on there is a history.
+/// Adds the closest times that the history covers to `error`.
 fn with_begin(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {
             let begins = humantime::format_rfc3339_seconds(begins);
             format!("the history of this node begins at {begins}").into()
+        }
+        RestoreKeysError::NotCovered { earlier, later } => {
+            let mut message = error.to_string();
+            for (words, time) in [("covered until", earlier), ("covered from", later)] {
+                if let Some(time) = time {
+                    message += &format!("; {words} {}", humantime::format_rfc3339_millis(time));
+                }
+            }
+            message.into()
         }
         error => error.into(),
     }

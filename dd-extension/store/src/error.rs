@@ -467,6 +467,17 @@ pub enum RestoreKeysError {
         /// When.
         begins: std::time::SystemTime,
     },
+    /// The history has no record of that time. Nothing was changed.
+    #[error(
+        "the history of this node does not cover that time, because the node was down, catching \
+         up or unable to write, or the time is in the future: choose another time or another node"
+    )]
+    NotCovered {
+        /// The closest earlier time that is covered.
+        earlier: Option<std::time::SystemTime>,
+        /// The closest later time that is covered.
+        later: Option<std::time::SystemTime>,
+    },
     /// The store refused a key, or was stopped. Keys before it are back: do the same again.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -15,6 +15,7 @@ mod disk;
 mod executors;
 mod expiry;
 mod history;
+mod history_limits;
 mod hostile;
 mod joining;
 mod keys;

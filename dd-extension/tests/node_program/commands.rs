@@ -198,6 +198,46 @@ fn a_node_with_a_history_goes_back_to_a_time() {
     }
 }
 
+#[test]
+fn a_time_between_a_crash_and_the_restart_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let data = folder.path().join("a");
+    let history = ["--bootstrap", "--history", "7d", "--data"];
+    let start = || fast("a", &[&history[..], &[data.to_str().unwrap()]].concat());
+    // `--at` counts back from when the command starts, so leave room around each moment.
+    let moment = || {
+        std::thread::sleep(Duration::from_secs(2));
+        let moment = Instant::now();
+        std::thread::sleep(Duration::from_secs(2));
+        moment
+    };
+    let mut a = start();
+    a.ask("set motd hello");
+    assert_eq!(a.ask("persist"), "ok persisted");
+    let idle = moment();
+    assert_eq!(a.ask("persist"), "ok persisted");
+    a.kill();
+    let down = moment();
+    let mut a = start();
+    a.ask("set motd oops");
+    assert_eq!(a.ask("persist"), "ok persisted");
+
+    let restore = |at: Instant| {
+        let ago = format!("{}ms", at.elapsed().as_millis());
+        ask(&data, &["restore-keys", "", "--at", &ago])
+    };
+    let refused = restore(down);
+    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success(), "{said}");
+    assert!(
+        said.contains("covered until 20") && said.contains("from 20"),
+        "{said}"
+    );
+    assert_eq!(text(&data, &["get", "motd"]), "lww_register oops\n");
+    assert!(restore(idle).status.success());
+    assert_eq!(text(&data, &["get", "motd"]), "lww_register hello\n");
+}
+
 /// Runs the program beside the node of a folder, at a terminal where somebody types a line.
 fn ask_at_terminal(folder: &Path, words: &[&str], line: &str) -> Output {
     let (mut keys, input) = terminal();

@@ -1,6 +1,7 @@
 //! The trait [`Files`], by which a store writes to a file system.
 
 use std::io;
+use std::time::Duration;
 
 use crdt_core::{Name, ReplicaId};
 
@@ -58,6 +59,17 @@ pub trait Files: Send + 'static {
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         let _ = writes;
     }
+
+    /// Reports that the files are up to date with a replica that has caught up, and that the next
+    /// report is due within `interval`. Storage that keeps a history learns from this which times
+    /// it covers. Does nothing by default.
+    fn note_current(&mut self, interval: Duration) {
+        let _ = interval;
+    }
+
+    /// Reports that the replica is catching up, so that the files don't show the current state.
+    /// Does nothing by default.
+    fn note_stale(&mut self) {}
 
     /// Lets the next calls of [`read`](Self::read) return what the disk has of a file that was synced. A system may go on to
     /// show content that a sync failed to write. Does nothing by default, for files that are not kept in memory.
@@ -117,6 +129,14 @@ impl Files for Box<dyn Files> {
 
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         (**self).note_replaced(writes);
+    }
+
+    fn note_current(&mut self, interval: Duration) {
+        (**self).note_current(interval);
+    }
+
+    fn note_stale(&mut self) {
+        (**self).note_stale();
     }
 
     fn drop_cached(&mut self, file: &str) -> io::Result<()> {

@@ -1,6 +1,7 @@
 //! The files of a store: one base with the commits behind it, and its replacement when it has grown.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
@@ -383,6 +384,16 @@ impl<F: Files> DiskLog<F> {
     /// Bytes of the file that counts.
     pub fn size(&self) -> u64 {
         self.current.as_ref().map_or(0, |current| current.length)
+    }
+
+    /// Calls [`Files::note_current`].
+    pub fn note_current(&mut self, interval: Duration) {
+        self.files.note_current(interval);
+    }
+
+    /// Calls [`Files::note_stale`].
+    pub fn note_stale(&mut self) {
+        self.files.note_stale();
     }
 
     /// Brings the disk up to date with a snapshot. All of it survives a loss of power once this returns.

@@ -129,6 +129,10 @@ impl DiskWriter {
     fn run(mut self) {
         let _ends = Ends(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
+        // The history of a lone node covers its first moment, without waiting for a commit.
+        if self.store.replica.read().is_caught_up() {
+            self.log.note_current(schedule.interval);
+        }
         loop {
             let attempt = self.disk.wait(schedule.delay);
             self.attempt(&attempt, &mut schedule);
@@ -187,6 +191,9 @@ impl DiskWriter {
             self.disk.status.lock().error = Some(error.to_string());
             return Some(Err(error));
         }
+        if !caught_up {
+            self.log.note_stale();
+        }
         let members = self.store.members.lock().clone();
         let saved = if members.is_empty() || is_reader {
             Ok(())
@@ -224,6 +231,9 @@ impl DiskWriter {
             self.store.replica.write().handle_kept(now, kept);
             self.store.work.notify_one();
             self.store.progress.notify_waiters();
+        }
+        if caught_up && committed.is_ok() {
+            self.log.note_current(interval);
         }
         let result = committed.and(saved);
         let mut status = self.disk.status.lock();

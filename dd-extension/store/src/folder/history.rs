@@ -5,10 +5,15 @@
 //!
 //! Before the line of a commit there is one for each key with a write that others replaced before it came to the disk:
 //! `replaced`, the number of the node that wrote, and the key in hexadecimal digits.
+//!
+//! When a file moves to the history, a line `retired` records the node's total running time (see
+//! `uptime.rs`). The file is kept until the node has run for the whole retention period since, so a
+//! wall clock that is ahead can't delete it early.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,11 +22,13 @@ use crdt_core::{Name, ReplicaId};
 use crate::error::{FolderError, RestoreKeysError, VerifyError};
 use crate::file_system::{explain, explained, make_folder, open_private, sync_folder};
 use crate::folder::STORE;
+use crate::folder::uptime::{Coverage, Span, Uptime, as_millis};
 use crate::wall_clock::wall;
 
 const FOLDER: &str = "history";
 const TIMES: &str = "times";
 const REPLACED: &str = "replaced ";
+const RETIRED: &str = "retired ";
 /// A file that is moved from the store to the history and removed, to see whether that works. A start of the store removes one
 /// that is left.
 const PROBE: &str = "00000000.new";
@@ -35,6 +42,9 @@ pub(crate) struct History {
     times: Option<(String, File)>,
     /// Writes that the next commit does not show.
     replaced: Vec<(Name, ReplicaId)>,
+    uptime: Uptime,
+    /// Whether the last heartbeat failed, so that a lasting error is logged only once.
+    heartbeat_fails: bool,
 }
 
 impl History {
@@ -54,12 +64,56 @@ impl History {
             }
             tried => tried.and(removed).map_err(|error| explain(&moved, error))?,
         }
-        Ok(Self {
+        let coverage = load_coverage(&folder).map_err(|error| explain(&folder, error))?;
+        let mut history = Self {
             folder,
             keep,
             times: None,
             replaced: Vec::new(),
-        })
+            uptime: Uptime::new(coverage),
+            heartbeat_fails: false,
+        };
+        history.end_coverage();
+        Ok(history)
+    }
+
+    /// Records that the files in `store` are up to date with a replica that has caught up. The next
+    /// call is expected within `interval`.
+    pub(crate) fn heartbeat(&mut self, store: &Path, interval: Duration) {
+        let now = wall();
+        let covered = match self.uptime.extend(now) {
+            true => Ok(()),
+            false => self.begin_span(store, now, interval),
+        };
+        let stored = self.uptime.store(&self.folder);
+        self.report_heartbeat(covered.and(stored));
+    }
+
+    /// Records that the history covers nothing after the last heartbeat.
+    pub(crate) fn end_coverage(&mut self) {
+        self.uptime.end_span();
+        let stored = self.uptime.store(&self.folder);
+        self.report_heartbeat(stored);
+    }
+
+    /// Starts a span with a commit line of its own, so that no time in it resolves to a commit that
+    /// was dated by another clock.
+    fn begin_span(&mut self, store: &Path, now: u64, interval: Duration) -> io::Result<()> {
+        let newest = numbers(store, &[STORE])?.pop_last();
+        if let Some((_, path)) = newest
+            && let Some(file) = path.file_name().and_then(|name| name.to_str())
+            && let Some((_, times)) = self.paths(file)
+        {
+            self.write_time(file, &times, now, fs::metadata(&path)?.len())?;
+            self.uptime.begin_span(now, interval);
+        }
+        Ok(())
+    }
+
+    fn report_heartbeat(&mut self, result: io::Result<()>) {
+        if !std::mem::replace(&mut self.heartbeat_fails, result.is_err()) {
+            self.warn(result, "uptime");
+        }
     }
 
     /// The next commit does not show these writes, which others replaced. They take the place of those that were told before:
@@ -80,6 +134,9 @@ impl History {
 
     /// A commit ends where the file does now. Returns false if another program deleted what was noted before.
     pub(crate) fn note(&mut self, folder: &Path, file: &str) -> bool {
+        // Writing a large snapshot delays the heartbeat, but is no stall.
+        let now = wall();
+        self.uptime.extend(now);
         let Some((_, times)) = self.paths(file) else {
             return true;
         };
@@ -89,12 +146,12 @@ impl History {
             log!(warn, folder = %self.folder.display(), "another program deleted the history: it begins anew");
         }
         let length = fs::metadata(folder.join(file)).map(|file| file.len());
-        let noted = length.and_then(|length| self.write_time(file, &times, length));
+        let noted = length.and_then(|length| self.write_time(file, &times, now, length));
         self.warn(noted, file);
         is_whole
     }
 
-    fn write_time(&mut self, file: &str, path: &Path, length: u64) -> io::Result<()> {
+    fn write_time(&mut self, file: &str, path: &Path, now: u64, length: u64) -> io::Result<()> {
         let open = self.times.take().filter(|(open, _)| open == file);
         let (name, mut times) = match open {
             Some(open) => open,
@@ -106,7 +163,7 @@ impl History {
         };
         let replaced = std::mem::take(&mut self.replaced);
         let mut lines: String = replaced.iter().map(write_replaced).collect();
-        lines += &format!("{} {length}\n", wall());
+        lines += &format!("{now} {length}\n");
         times.write_all(lines.as_bytes())?;
         self.times = Some((name, times));
         Ok(())
@@ -114,20 +171,33 @@ impl History {
 
     /// Takes a file that the store does not need any more. Returns whether it did.
     pub(crate) fn take(&mut self, folder: &Path, file: &str) -> bool {
-        let Some((store, _)) = self.paths(file) else {
+        let Some((store, times)) = self.paths(file) else {
             return false;
         };
         let moved = fs::rename(folder.join(file), store).and_then(|()| sync_folder(&self.folder));
         let has_moved = moved.is_ok();
         self.warn(moved, file);
-        let oldest = SystemTime::now().checked_sub(self.keep).map_or(0, millis);
-        let forgotten = self.forget(oldest);
+        let retired = open_private(&times, OpenOptions::new().append(true))
+            .and_then(|mut times| writeln!(times, "{RETIRED}{}", self.uptime.running()));
+        self.warn(retired, file);
+        let oldest = wall().saturating_sub(as_millis(self.keep));
+        let forgotten = self.outlived().and_then(|most| self.forget(oldest, most));
         self.warn(forgotten, file);
         has_moved
     }
 
-    /// Removes the files before the last one that ended before a time.
-    fn forget(&self, oldest: u64) -> io::Result<()> {
+    /// Counts the oldest files since whose retirement the node has run for the retention period.
+    fn outlived(&self) -> io::Result<usize> {
+        let Some(limit) = self.uptime.running().checked_sub(as_millis(self.keep)) else {
+            return Ok(0);
+        };
+        let is_outlived = |file: &Noted| file.retired.is_some_and(|retired| retired <= limit);
+        let last = files(&self.folder)?.iter().rposition(is_outlived);
+        Ok(last.map_or(0, |last| last + 1))
+    }
+
+    /// Removes up to `most` of the files before the last one that ended before `oldest`.
+    fn forget(&self, oldest: u64, most: usize) -> io::Result<()> {
         let files = files(&self.folder)?;
         let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
         let is_old = |at: &usize| {
@@ -135,7 +205,7 @@ impl History {
             ended(*at).is_some_and(|at| at < oldest) && ended(*at - 1) <= ended(*at)
         };
         let kept = (1..files.len()).rev().find(is_old).unwrap_or(0);
-        files[..kept].iter().try_for_each(Noted::remove)
+        files[..kept.min(most)].iter().try_for_each(Noted::remove)
     }
 
     /// Removes the oldest file, because the disk is full. Returns whether it did.
@@ -189,6 +259,8 @@ struct Noted {
     /// Keys and the numbers of nodes that wrote them, of writes that others replaced; each with the number of the commit in
     /// which it would have been.
     replaced: Vec<(usize, Name, u64)>,
+    /// The node's running time when the file moved to the history. Older versions don't record it.
+    retired: Option<u64>,
 }
 
 impl Noted {
@@ -200,6 +272,7 @@ impl Noted {
             text => text?,
         };
         let (mut commits, mut replaced) = (Vec::new(), Vec::new());
+        let mut retired = None;
         for line in text.split_inclusive('\n') {
             let Some(line) = line.strip_suffix('\n') else {
                 break;
@@ -208,6 +281,8 @@ impl Noted {
                 commits.push(commit);
             } else if let Some((key, node)) = read_replaced(line) {
                 replaced.push((commits.len(), key, node));
+            } else if let Some(running) = line.strip_prefix(RETIRED) {
+                retired = running.parse().ok();
             }
         }
         Ok(Self {
@@ -215,6 +290,7 @@ impl Noted {
             times,
             commits,
             replaced,
+            retired,
         })
     }
 
@@ -226,6 +302,27 @@ impl Noted {
         remove(&self.store)?;
         remove(&self.times)
     }
+}
+
+/// Reads the uptime file in `folder`. Without one, as after an upgrade, the history is assumed to
+/// cover everything between its first and last commit.
+fn load_coverage(folder: &Path) -> io::Result<Coverage> {
+    if let Some(coverage) = Coverage::read(folder)? {
+        return Ok(coverage);
+    }
+    let files = files(folder)?;
+    let times = files
+        .iter()
+        .flat_map(|file| &file.commits)
+        .map(|(at, _)| *at);
+    let span = times.clone().min().zip(times.max());
+    // A commit that is dated in the future must not cover the gaps that are still to come.
+    let span = span.map(|(from, to)| Span {
+        from,
+        to: to.min(wall()),
+    });
+    let running = files.iter().filter_map(|file| file.retired).max();
+    Ok(Coverage::assumed(span, running.unwrap_or(0)))
 }
 
 /// The numbers of the files in a folder that end so.
@@ -298,14 +395,26 @@ pub(crate) struct Past {
 }
 
 impl Past {
-    /// Finds the last commit before a time, for the store in a folder.
+    /// Finds the state at time `at` of the store in a folder, if the history covers that time.
     pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, RestoreKeysError> {
+        let folder = store.join(FOLDER);
+        let at = millis(at);
+        let coverage =
+            Coverage::read(&folder).map_err(|error| VerifyError::from(explain(&folder, error)))?;
+        match coverage.map_or(Ok(0), |coverage| coverage.start_of_span(at)) {
+            Ok(from) => Self::last_commit(store, from..=at),
+            // A time before the whole history has an error of its own.
+            Err(error) => Self::last_commit(store, 0..=at).and(Err(error)),
+        }
+    }
+
+    /// Finds the last commit whose time is in `times`.
+    fn last_commit(store: &Path, times: RangeInclusive<u64>) -> Result<Self, RestoreKeysError> {
         let folder = store.join(FOLDER);
         let noted = match files(&folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             noted => noted.map_err(|error| VerifyError::from(explain(&folder, error)))?,
         };
-        let at = millis(at);
         let (mut files, mut replaced, mut begins) = (VecDeque::new(), Vec::new(), None);
         for file in noted.into_iter().rev() {
             // The newest is where the store has it, until another one takes its place.
@@ -316,7 +425,7 @@ impl Past {
                 continue;
             }
             files.push_front(path);
-            let last = file.commits.iter().rposition(|(noted, _)| *noted <= at);
+            let last = file.commits.iter().rposition(|(at, _)| times.contains(at));
             let later = file.replaced.into_iter();
             let later = later.filter(|(commit, ..)| last.is_none_or(|last| *commit > last));
             replaced.extend(later.map(|(_, key, node)| (key, node)));
@@ -339,8 +448,7 @@ impl Past {
 }
 
 fn millis(at: SystemTime) -> u64 {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    as_millis(at.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -440,9 +548,9 @@ mod tests {
             fs::write(path(&format!("0000000{file}.times")), format!("{at} 4\n")).unwrap();
         }
         let history = History::open(place.path(), KEEP).unwrap();
-        history.forget(200).unwrap();
+        history.forget(200, usize::MAX).unwrap();
         assert!(kept("00000001.dd"), "it is what was there before 200");
-        history.forget(201).unwrap();
+        history.forget(201, usize::MAX).unwrap();
         assert!(!kept("00000001.dd") && !kept("00000001.times"));
         assert!(kept("00000002.dd"), "it is what was there at 201");
         // A folder whose files were taken away begins with the same names.
@@ -483,9 +591,9 @@ mod tests {
         assert_eq!((past.length, past.files.len()), (4, 1));
         assert_eq!(find(950).files.len(), 1, "it is the newest");
         let history = History::open(place.path(), KEEP).unwrap();
-        history.forget(150).unwrap();
+        history.forget(150, usize::MAX).unwrap();
         assert!(path("00000001.dd").exists() && path("00000002.dd").exists());
-        history.forget(250).unwrap();
+        history.forget(250, usize::MAX).unwrap();
         assert!(!path("00000001.dd").exists() && path("00000002.dd").exists());
     }
 

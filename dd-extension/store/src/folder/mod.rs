@@ -15,6 +15,7 @@ use crate::error::FolderError;
 use crate::file_system::{drop_cached, explain, explained, make_folder, open_private, sync_folder};
 
 pub(crate) mod history;
+mod uptime;
 
 use history::History;
 
@@ -449,6 +450,18 @@ impl Files for FolderFiles {
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         if let Some(history) = &mut self.history {
             history.note_replaced(writes);
+        }
+    }
+
+    fn note_current(&mut self, interval: Duration) {
+        if let Some(history) = &mut self.history {
+            history.heartbeat(&self.path, interval);
+        }
+    }
+
+    fn note_stale(&mut self) {
+        if let Some(history) = &mut self.history {
+            history.end_coverage();
         }
     }
 
