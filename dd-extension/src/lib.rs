@@ -117,6 +117,8 @@ pub use {disk::*, status::*, transport::*};
 mod pages {
     #[doc = include_str!("../docs/readme.md")]
     struct Project;
+    #[doc = include_str!("../docs/tutorial.md")]
+    struct Tutorial;
     #[doc = include_str!("../docs/payloads.md")]
     struct Payloads;
     #[doc = include_str!("../docs/budgets.md")]
