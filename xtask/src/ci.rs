@@ -139,6 +139,8 @@ fn packages() -> Result<()> {
         "--exclude",
         "offline-list-module",
         "--exclude",
+        "dd-fault-test",
+        "--exclude",
         "lab",
         "--exclude",
         "xtask",

@@ -53,7 +53,7 @@ enum Command {
 
 const LAB: &str = "\
 Long checks and measurements, built for speed at their first use (`cargo xtask lab --help` has them all):
-  sim, sabotage, exhaust, laws, mutants, conformance, no-std, experiment, bench";
+  sim, faults, sabotage, exhaust, laws, mutants, conformance, no-std, experiment, bench";
 
 fn main() -> ExitCode {
     let result = match Args::parse().command {

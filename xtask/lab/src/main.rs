@@ -23,6 +23,7 @@ struct Args {
 #[derive(Debug, Subcommand)]
 enum Command {
     Sim(check::sim::Sim),
+    Faults(check::faults::Faults),
     Exhaust(check::exhaust::Exhaust),
     Sabotage(check::sabotage::Sabotage),
     Conformance(check::conformance::Conformance),
@@ -37,6 +38,7 @@ enum Command {
 fn main() -> ExitCode {
     let result = match Args::parse().command {
         Command::Sim(sim) => sim.run(),
+        Command::Faults(faults) => faults.run(),
         Command::Exhaust(exhaust) => exhaust.run(),
         Command::Sabotage(sabotage) => sabotage.run(),
         Command::Conformance(conformance) => conformance.run(),

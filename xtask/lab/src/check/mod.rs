@@ -2,6 +2,7 @@
 
 pub(crate) mod conformance;
 pub(crate) mod exhaust;
+pub(crate) mod faults;
 pub(crate) mod laws;
 pub(crate) mod mutants;
 pub(crate) mod no_std;

@@ -1,0 +1,188 @@
+//! The client of one workload on one node.
+
+use std::fmt::{Debug, Display};
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_store::Store;
+use dd_testkit::Rng;
+use tokio::time::timeout;
+
+use crate::history::{History, Write};
+use crate::process::Process;
+use crate::resp::{Connection, Value};
+use crate::world::World;
+
+/// Time after which a client gives up on a command and closes its connection.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of latest writes from which [`Client::recent`] picks.
+const RECENT_WRITES: usize = 100;
+
+/// The reason why a step ended early.
+#[derive(Debug)]
+pub(crate) enum Interrupted {
+    /// The node replied with an error, so the command had no effect.
+    Refused(String),
+    /// The connection failed or timed out.
+    Disconnected,
+}
+
+pub(crate) type Step<T = ()> = Result<T, Interrupted>;
+
+pub(crate) struct Client {
+    pub(crate) node: usize,
+    pub(crate) rng: Rng,
+    pub(crate) history: Rc<History>,
+    connection: Option<(Rc<Process>, Connection)>,
+}
+
+impl Client {
+    pub(crate) fn new(history: Rc<History>, node: usize, rng: Rng) -> Self {
+        Self {
+            node,
+            rng,
+            history,
+            connection: None,
+        }
+    }
+
+    pub(crate) fn world(&self) -> &World {
+        &self.history.world
+    }
+
+    /// Returns an item number that no earlier write has used.
+    pub(crate) fn new_item(&self) -> u64 {
+        self.history.writes.borrow().len() as u64 + 1
+    }
+
+    /// Picks one of the latest writes of any node, if it is of `kind`.
+    pub(crate) fn recent(&mut self, kind: &str) -> Option<Write> {
+        let writes = self.history.writes.borrow();
+        let latest = &writes[writes.len().saturating_sub(RECENT_WRITES)..];
+        let picked = self.rng.pick(latest);
+        picked.filter(|write| write.kind == kind).cloned()
+    }
+
+    /// Records a violation of `promise` unless `holds`.
+    pub(crate) fn expect(&self, holds: bool, promise: &str, example: impl Debug) {
+        if !holds {
+            self.violation(promise, format!("{example:?}"));
+        }
+    }
+
+    /// Records a violation of `promise` if there are any `offenders`.
+    pub(crate) fn expect_none(&self, promise: &str, offenders: impl IntoIterator<Item: Debug>) {
+        let mut offenders = offenders.into_iter();
+        if let Some(first) = offenders.next() {
+            let more = offenders.count();
+            self.violation(promise, format!("{first:?} and {more} more"));
+        }
+    }
+
+    fn violation(&self, promise: &str, example: impl Display) {
+        let promise = format!("{}: {promise}", self.history.name);
+        self.world()
+            .violation(&promise, format!("n{}: {example}", self.node));
+    }
+
+    /// Opens another connection to the client's node.
+    pub(crate) fn connect(&self) -> Step<(Rc<Process>, Connection)> {
+        let process = self.world().process(self.node);
+        let process = process.ok_or(Interrupted::Disconnected)?;
+        let stream = process.connect().ok_or(Interrupted::Disconnected)?;
+        Ok((process, Connection::new(stream)))
+    }
+
+    /// Sends each line of `commands` in one pipeline, and returns all replies.
+    pub(crate) async fn pipeline(&mut self, commands: &str) -> Step<Vec<Value>> {
+        let (process, mut connection) = match self.connection.take() {
+            Some(open) => open,
+            None => self.connect()?,
+        };
+        let outcome = timeout(TIMEOUT, connection.pipeline(commands)).await;
+        let Ok(Ok(replies)) = outcome else {
+            let is_excused = process.was_disturbed.get();
+            let example = (commands.lines().next(), outcome);
+            self.expect(is_excused, "a running node did not reply", example);
+            return Err(Interrupted::Disconnected);
+        };
+        self.world().count("commands", replies.len() as u64);
+        let error = replies.iter().find_map(|reply| match reply {
+            Value::Error(error) => Some(error.clone()),
+            _ => None,
+        });
+        self.connection = Some((process, connection));
+        match error {
+            Some(error) => Err(Interrupted::Refused(error)),
+            None => Ok(replies),
+        }
+    }
+
+    /// Sends `commands` without recording them, and returns the last reply.
+    pub(crate) async fn call(&mut self, commands: &str) -> Step<Value> {
+        let reply = self.pipeline(commands).await?.pop();
+        self.world().trace((self.node, &reply));
+        Ok(reply.unwrap_or(Value::Null))
+    }
+
+    /// Sends `commands` and records them as one write of `kind` to `item`. Some writes are then
+    /// confirmed with `WAIT` or `SAVE`, which obliges them to survive more kinds of crashes.
+    pub(crate) async fn write(
+        &mut self,
+        kind: &'static str,
+        item: u64,
+        commands: &str,
+    ) -> Step<Value> {
+        if self.connection.is_none() {
+            self.connection = Some(self.connect()?);
+        }
+        let history = Rc::clone(&self.history);
+        let start = history.world.now();
+        let index = history.writes.borrow().len();
+        history.writes.borrow_mut().push(Write {
+            node: self.node,
+            kind,
+            item,
+            during: start..=Duration::MAX,
+            reply: None,
+            is_replicated: false,
+            is_saved: false,
+        });
+        let update = |change: &dyn Fn(&mut Write)| change(&mut history.writes.borrow_mut()[index]);
+
+        let reply = self.call(commands).await;
+        if let Err(Interrupted::Refused(_)) = reply {
+            update(&|write| write.kind = "refused");
+        }
+        let reply = reply?;
+        update(&|write| {
+            write.during = start..=history.world.now();
+            write.reply = Some(reply.clone());
+        });
+        history.world.count("writes", 1);
+
+        if self.rng.chance(20) {
+            let peers = history.world.size / 2;
+            let confirmed = self.call(&format!("WAIT {peers} 200")).await?.item();
+            update(&|write| write.is_replicated = confirmed >= peers as u64);
+        } else if self.rng.chance(2) {
+            match self.call("SAVE").await {
+                Ok(_) => update(&|write| write.is_saved = true),
+                // The nemesis makes disks fail.
+                Err(Interrupted::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(reply)
+    }
+
+    /// Calls the Rust API of the client's node, from inside its process.
+    pub(crate) async fn with_store<T>(&self, call: impl AsyncFnOnce(&Store) -> T) -> Step<T> {
+        let process = self.world().process(self.node);
+        let process = process.ok_or(Interrupted::Disconnected)?;
+        let store = process.store().filter(|store| store.is_ready());
+        let store = store.ok_or(Interrupted::Disconnected)?;
+        let outcome = timeout(TIMEOUT, process.run(call(store))).await;
+        outcome.map_err(|_| Interrupted::Disconnected)
+    }
+}

@@ -1,0 +1,86 @@
+//! The simulated operating system of one process: clock, randomness, disk and scheduling.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dd_gossip::Files;
+use dd_store::host::Host;
+use dd_testkit::{FaultyDisk, Rng};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+/// The true time at the start of every run, in seconds since 1970. It is one minute past a full
+/// hour, so a run stays within one window of an hourly rate limit.
+const START_SECS: u64 = 1_800_000_060;
+
+pub(crate) struct SimHost {
+    /// The start of the run.
+    epoch: Instant,
+    disk: FaultyDisk,
+    state: Mutex<State>,
+}
+
+struct State {
+    rng: Rng,
+    /// Error of the wall clock, in seconds.
+    clock_offset: i64,
+    is_frozen: bool,
+    /// Tasks to wake when the process resumes.
+    waiting: Vec<Waker>,
+}
+
+impl SimHost {
+    pub(crate) fn new(epoch: Instant, seed: u64, disk: FaultyDisk) -> Arc<Self> {
+        let state = State {
+            rng: Rng::new(seed),
+            clock_offset: 0,
+            is_frozen: false,
+            waiting: Vec::new(),
+        };
+        Arc::new(Self {
+            epoch,
+            disk,
+            state: Mutex::new(state),
+        })
+    }
+
+    pub(crate) fn set_clock_offset(&self, seconds: i64) {
+        self.state.lock().clock_offset = seconds;
+    }
+
+    /// Stops polling the tasks of this process. A crash is a freeze that never ends.
+    pub(crate) fn freeze(&self) {
+        self.state.lock().is_frozen = true;
+    }
+
+    pub(crate) fn resume(&self) {
+        let mut state = self.state.lock();
+        state.is_frozen = false;
+        state.waiting.drain(..).for_each(Waker::wake);
+    }
+}
+
+impl Host for SimHost {
+    fn now(&self) -> SystemTime {
+        let start = START_SECS.saturating_add_signed(self.state.lock().clock_offset);
+        UNIX_EPOCH + Duration::from_secs(start) + self.epoch.elapsed()
+    }
+
+    fn random(&self) -> u64 {
+        self.state.lock().rng.next_u64()
+    }
+
+    fn files(&self) -> Box<dyn Files> {
+        Box::new(self.disk.clone())
+    }
+
+    fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.state.lock();
+        if !state.is_frozen {
+            return Poll::Ready(());
+        }
+        state.waiting.push(cx.waker().clone());
+        Poll::Pending
+    }
+}

@@ -1,0 +1,138 @@
+//! The end-to-end fault test. This crate is internal and has no stable API.
+//!
+//! [`run`] starts real stores, each with the real Redis command layer, on simulated hosts and an
+//! in-memory network. Clients keep reading and writing on every node while the nemesis injects
+//! faults. The workloads check what the manual promises, as clients see it: during the faults, and
+//! again once the cluster has converged.
+//!
+//! Everything runs on one thread in virtual time, and every choice derives from the seed, so a
+//! failing seed replays exactly.
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `workloads` | what clients do and check; **add one for every new feature** |
+//! | `client`, `resp` | a Redis client that records its writes |
+//! | `history` | which acknowledged writes must have survived |
+//! | `nemesis` | picks and injects the faults |
+//! | `world`, `process`, `host`, `network` | the simulated cluster |
+
+mod client;
+mod history;
+mod host;
+mod nemesis;
+mod network;
+mod process;
+mod resp;
+mod workloads;
+mod world;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_testkit::Rng;
+use tokio::runtime::Builder;
+use tokio::task::{LocalSet, spawn_local};
+use tokio::time::sleep;
+
+use crate::nemesis::Nemesis;
+use crate::workloads::WORKLOADS;
+use crate::world::{Phase, World};
+
+/// Number of workloads that run together in one seed. A few per seed keep a seed cheap, so a
+/// campaign covers more combinations of faults.
+const WORKLOADS_PER_SEED: usize = 2;
+/// Time for the last short TTLs to run out before the final checks.
+const SETTLE_TIME: Duration = Duration::from_secs(workloads::SESSION_TTL_SECS + 3);
+
+/// What happened in one run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The seed of the run.
+    pub seed: u64,
+    /// Hash of every frame, command and reply, with its time.
+    pub trace: u64,
+    /// Number of faults, workloads and operations, by name.
+    pub counts: BTreeMap<String, u64>,
+    /// The setup and the faults, in order.
+    pub log: Vec<String>,
+    /// The first violation of each promise. Empty if the run passed.
+    pub violations: BTreeMap<String, String>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "seed {}", self.seed)?;
+        for line in &self.log {
+            writeln!(f, "  {line}")?;
+        }
+        for (promise, example) in &self.violations {
+            writeln!(f, "  VIOLATION {promise}: {example}")?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the names of all workloads. Consecutive seeds cycle through them.
+pub fn workload_names() -> impl Iterator<Item = &'static str> {
+    WORKLOADS.iter().map(|(name, _)| *name)
+}
+
+/// Runs one seed: at least 60 virtual seconds and three faults.
+///
+/// # Errors
+///
+/// Returns the report as an error if a promise was violated.
+///
+/// # Panics
+///
+/// Panics if no runtime or temporary directory can be created.
+pub fn run(seed: u64) -> Result<Report, Report> {
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .start_paused(true)
+        .build()
+        .expect("failed to create a runtime");
+    let report = LocalSet::new().block_on(&runtime, play(seed));
+    match report.violations.is_empty() {
+        true => Ok(report),
+        false => Err(report),
+    }
+}
+
+async fn play(seed: u64) -> Report {
+    let mut rng = Rng::new(seed);
+    let world = World::new(seed, &mut rng);
+    let mut nemesis = Nemesis::new(Rc::clone(&world), Rng::new(rng.next_u64()));
+    nemesis.start_cluster().await;
+
+    let mut chosen = WORKLOADS.to_vec();
+    chosen.rotate_left((seed % WORKLOADS.len() as u64) as usize);
+    rng.shuffle(&mut chosen[1..]);
+    let mut tasks = Vec::new();
+    for (index, (name, start)) in chosen.into_iter().take(WORKLOADS_PER_SEED).enumerate() {
+        world.log(format!("workload {name}"));
+        world.count(&format!("workload {name}"), 1);
+        let setup = workloads::Setup {
+            name,
+            world: Rc::clone(&world),
+            rng: Rng::new(rng.next_u64()),
+            writes_bursts: index == 0,
+        };
+        tasks.push((name, spawn_local(start(setup))));
+    }
+
+    nemesis.run().await;
+    world.phase.set(Phase::Settling);
+    sleep(SETTLE_TIME).await;
+    nemesis.converge().await;
+    world.compare_replicas();
+    world.phase.set(Phase::Checking);
+    for (name, task) in tasks {
+        if let Err(error) = task.await {
+            world.violation(&format!("{name}: the workload panicked"), error);
+        }
+    }
+    world.report()
+}

@@ -1,0 +1,323 @@
+//! Adds the timing of QUIC to a [`MemoryNetwork`]: latency, bandwidth, retransmission of lost
+//! packets, and an idle timeout.
+//!
+//! A partition does not close connections at once. Frames stall, and the peers only learn of the
+//! partition when the idle timeout expires. The same holds for a paused or killed process.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
+use dd_testkit::{MemoryNetwork, MemoryTransport, Rng};
+use parking_lot::Mutex;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+const LATENCY: Duration = Duration::from_millis(1);
+/// Delay before a lost or blocked frame is sent again.
+const RETRANSMIT_DELAY: Duration = Duration::from_millis(100);
+/// Silence after which a connection is closed: the default of `QuicConfig::idle_timeout`.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of bytes queued for one peer.
+const SEND_WINDOW: usize = 64 * 1024;
+
+/// The network between all nodes. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Network {
+    memory: MemoryNetwork,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    nodes: Vec<NodeId>,
+    epoch: Instant,
+    rng: Rng,
+    bytes_per_sec: u64,
+    loss_percent: usize,
+    /// Directions that drop every packet, as (sender, receiver).
+    blocked: BTreeSet<(NodeId, NodeId)>,
+    /// Nodes whose process is running and not paused.
+    awake: BTreeSet<NodeId>,
+    /// The time at which each silent pair loses its connection; `None` once it has.
+    silent: BTreeMap<(NodeId, NodeId), Option<Instant>>,
+    /// Number of datagrams delivered so far.
+    datagrams: u64,
+    trace: DefaultHasher,
+}
+
+impl State {
+    fn is_blocked(&self, from: &NodeId, to: &NodeId) -> bool {
+        !self.blocked.is_empty() && self.blocked.contains(&(from.clone(), to.clone()))
+    }
+
+    /// Decides whether a packet that is sent now arrives.
+    fn delivers(&mut self, from: &NodeId, to: &NodeId) -> bool {
+        !self.is_blocked(from, to) && !self.rng.chance(self.loss_percent)
+    }
+
+    fn carries(&self, a: &NodeId, b: &NodeId) -> bool {
+        let are_awake = self.awake.contains(a) && self.awake.contains(b);
+        are_awake && !self.is_blocked(a, b) && !self.is_blocked(b, a)
+    }
+}
+
+impl Network {
+    pub(crate) fn new(nodes: Vec<NodeId>, bytes_per_sec: u64, rng: Rng) -> Self {
+        let state = State {
+            nodes,
+            epoch: Instant::now(),
+            rng,
+            bytes_per_sec,
+            loss_percent: 0,
+            blocked: BTreeSet::new(),
+            awake: BTreeSet::new(),
+            silent: BTreeMap::new(),
+            datagrams: 0,
+            trace: DefaultHasher::new(),
+        };
+        Self {
+            memory: MemoryNetwork::new(),
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// Drops every packet from `from` to `to`.
+    pub(crate) fn block(&self, from: &NodeId, to: &NodeId) {
+        self.state.lock().blocked.insert((from.clone(), to.clone()));
+    }
+
+    pub(crate) fn set_loss(&self, percent: usize) {
+        self.state.lock().loss_percent = percent;
+    }
+
+    pub(crate) fn heal(&self) {
+        let mut state = self.state.lock();
+        state.blocked.clear();
+        state.loss_percent = 0;
+    }
+
+    pub(crate) fn set_awake(&self, node: &NodeId, is_awake: bool) {
+        let mut state = self.state.lock();
+        match is_awake {
+            true => state.awake.insert(node.clone()),
+            false => state.awake.remove(node),
+        };
+    }
+
+    /// Closes connections that have been silent for too long, and allows new ones between nodes
+    /// that can reach each other again.
+    pub(crate) fn update_connections(&self) {
+        let mut state = self.state.lock();
+        let now = Instant::now();
+        for b in 0..state.nodes.len() {
+            for a in 0..b {
+                let pair = (state.nodes[a].clone(), state.nodes[b].clone());
+                if state.carries(&pair.0, &pair.1) {
+                    if state.silent.remove(&pair).is_some() {
+                        self.memory.heal(&pair.0, &pair.1);
+                    }
+                    continue;
+                }
+                let closes = state.silent.entry(pair.clone());
+                let closes = closes.or_insert(Some(now + IDLE_TIMEOUT));
+                if closes.take_if(|at| *at <= now).is_some() {
+                    self.memory.cut(&pair.0, &pair.1);
+                }
+            }
+        }
+    }
+
+    /// Returns the transport of a process that starts now.
+    pub(crate) fn transport(&self, node: &NodeId) -> Box<dyn Transport> {
+        self.set_awake(node, true);
+        let mut state = self.state.lock();
+        for other in state.nodes.clone() {
+            if other != *node && !state.carries(node, &other) {
+                self.memory.cut(node, &other);
+                let pair = (node.min(&other).clone(), node.max(&other).clone());
+                state.silent.insert(pair, None);
+            }
+        }
+        Box::new(SlowTransport {
+            inner: self.memory.transport(node.clone()),
+            state: Arc::clone(&self.state),
+            seeds: BTreeSet::new(),
+            queues: BTreeMap::new(),
+            datagrams: VecDeque::new(),
+            timer: Box::pin(sleep_until(Instant::now())),
+        })
+    }
+
+    pub(crate) fn datagrams(&self) -> u64 {
+        self.state.lock().datagrams
+    }
+
+    /// Returns a hash of all frames that were delivered, with their times.
+    pub(crate) fn trace(&self) -> u64 {
+        self.state.lock().trace.finish()
+    }
+}
+
+/// Frames that were accepted for one peer and have not arrived yet.
+#[derive(Default)]
+struct SendQueue {
+    /// Each frame with the time at which it arrives.
+    frames: VecDeque<(Instant, Bytes)>,
+    bytes: usize,
+    /// Whether the sender is waiting for `Writable`.
+    was_full: bool,
+}
+
+struct SlowTransport {
+    inner: MemoryTransport,
+    state: Arc<Mutex<State>>,
+    seeds: BTreeSet<String>,
+    /// One queue for each connected peer.
+    queues: BTreeMap<NodeId, SendQueue>,
+    /// Datagrams in flight, each with the time at which it arrives.
+    datagrams: VecDeque<(Instant, NodeId, Bytes)>,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl SlowTransport {
+    /// Delivers the frames that are due, and arranges a wake-up for the next one.
+    fn deliver(&mut self, cx: &mut Context<'_>) {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        while let Some((_, peer, frame)) = self.datagrams.pop_front_if(|(due, ..)| *due <= now) {
+            // A datagram for a peer that is gone or has a full buffer is lost.
+            state.datagrams += u64::from(self.inner.send(&peer, frame).is_ok());
+        }
+        for (peer, queue) in &mut self.queues {
+            while let Some((due, frame)) = queue.frames.front_mut()
+                && *due <= now
+            {
+                let is_delivered = state.delivers(self.inner.node(), peer)
+                    && self.inner.send(peer, frame.clone()).is_ok();
+                if !is_delivered {
+                    *due = now + RETRANSMIT_DELAY;
+                    break;
+                }
+                (now - state.epoch, &*frame).hash(&mut state.trace);
+                queue.bytes -= frame.len();
+                queue.frames.pop_front();
+            }
+        }
+        let fronts = self
+            .queues
+            .values()
+            .filter_map(|queue| queue.frames.front());
+        let next_datagram = self.datagrams.front().map(|(due, ..)| *due);
+        if let Some(due) = fronts.map(|(due, _)| *due).chain(next_datagram).min() {
+            if self.timer.deadline() != due {
+                self.timer.as_mut().reset(due);
+            }
+            if self.timer.as_mut().poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+        }
+    }
+}
+
+impl Transport for SlowTransport {
+    fn connect(&mut self, node: &NodeId, address: &str) -> Result<(), AddressError> {
+        self.inner.connect(node, address)
+    }
+
+    fn seed(&mut self, address: &str) -> Result<(), AddressError> {
+        self.seeds.insert(address.to_owned());
+        self.inner.seed(address)
+    }
+
+    fn forget(&mut self, node: &NodeId) {
+        self.inner.forget(node);
+        // Unlike the in-memory transport, QUIC keeps dialling its seeds.
+        if self.seeds.contains(node.as_str()) {
+            let dialled = self.inner.seed(node.as_str());
+            dialled.expect("the seed was accepted before");
+        }
+    }
+
+    fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
+        let queue = self.queues.get_mut(peer).ok_or(SendError::NotConnected)?;
+        if queue.bytes >= SEND_WINDOW {
+            queue.was_full = true;
+            return Err(SendError::Full);
+        }
+        let micros = frame.len() as u64 * 1_000_000 / self.state.lock().bytes_per_sec;
+        let earliest = Instant::now() + LATENCY;
+        let start = queue
+            .frames
+            .back()
+            .map_or(earliest, |(due, _)| earliest.max(*due));
+        queue.bytes += frame.len();
+        let due = start + Duration::from_micros(micros);
+        queue.frames.push_back((due, frame));
+        Ok(())
+    }
+
+    fn send_lossy(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
+        let delivers = self.state.lock().delivers(self.inner.node(), peer);
+        if delivers {
+            let due = Instant::now() + LATENCY;
+            self.datagrams.push_back((due, peer.clone(), frame));
+        }
+        Ok(())
+    }
+
+    fn disconnect(&mut self, peer: &NodeId, reason: &str) {
+        self.inner.disconnect(peer, reason);
+    }
+
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
+        self.deliver(cx);
+        for (peer, queue) in &mut self.queues {
+            if queue.was_full && queue.bytes <= SEND_WINDOW / 2 {
+                queue.was_full = false;
+                return Poll::Ready(TransportEvent::Writable { peer: peer.clone() });
+            }
+        }
+        loop {
+            let event = std::task::ready!(self.inner.poll_event(cx));
+            match &event {
+                TransportEvent::Connected { peer } => {
+                    self.queues.insert(peer.clone(), SendQueue::default());
+                }
+                TransportEvent::Disconnected { peer, .. } => {
+                    self.queues.remove(peer);
+                }
+                // `deliver` retries on its own timer.
+                TransportEvent::Writable { .. } => continue,
+                _ => {}
+            }
+            return Poll::Ready(event);
+        }
+    }
+
+    /// Does nothing: `poll_closed` closes the connections once the queues are empty.
+    fn close(&mut self) {}
+
+    fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.deliver(cx);
+        if self.queues.values().any(|queue| queue.bytes > 0) {
+            return Poll::Pending;
+        }
+        self.inner.close();
+        self.inner.poll_closed(cx)
+    }
+
+    fn stats(&self) -> TransportStats {
+        self.inner.stats()
+    }
+}
+
+impl fmt::Debug for SlowTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.inner.fmt(f)
+    }
+}

@@ -1,0 +1,101 @@
+//! One run of a node, from its start until it stops or crashes.
+
+use std::cell::{Cell, OnceCell};
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+
+use dd_gossip::Transport;
+use dd_redis::serve_in_memory;
+use dd_store::host::{inherit, run_on};
+use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
+use tokio::io::{DuplexStream, duplex};
+use tokio::sync::mpsc::{Sender, channel};
+
+use crate::host::SimHost;
+
+/// Maximum number of connections that the server has not accepted yet.
+const LISTEN_BACKLOG: usize = 64;
+/// Buffer of a connection, in bytes. It holds a whole burst, so a client can finish writing a
+/// pipeline before it reads the replies.
+const SOCKET_BUFFER: usize = 16 * 1024 * 1024;
+
+pub(crate) struct Process {
+    pub(crate) host: Arc<SimHost>,
+    /// Set once the nemesis has paused, stopped or killed the process. Until then, every command
+    /// must get a reply.
+    pub(crate) was_disturbed: Cell<bool>,
+    data: DistributedData,
+    /// Set once the node has joined the cluster and started its store.
+    started: OnceCell<Started>,
+}
+
+struct Started {
+    cluster: Cluster,
+    store: Store,
+    listener: Sender<DuplexStream>,
+}
+
+impl Process {
+    pub(crate) fn new(host: Arc<SimHost>) -> Self {
+        Self {
+            host,
+            was_disturbed: Cell::new(false),
+            data: DistributedData::new(),
+            started: OnceCell::new(),
+        }
+    }
+
+    /// Runs `future` as part of this process. It makes no progress while the process is frozen.
+    pub(crate) async fn run<F: Future>(&self, future: F) -> F::Output {
+        run_on(Some(self.host.clone()), future).await
+    }
+
+    /// Joins the cluster, starts the store and serves Redis clients, as `dd-node` does.
+    pub(crate) async fn boot(
+        &self,
+        node: NodeId,
+        transport: Box<dyn Transport>,
+        seeds: Vec<String>,
+        directory: &Path,
+        config: StoreConfig,
+    ) -> Result<(), Box<dyn Error>> {
+        let boot = async {
+            let id = "faults".parse()?;
+            let cluster = Cluster::join_simulated(id, node, transport, seeds, directory).await?;
+            let store = self.data.start(&cluster, config).await?;
+            let (listener, incoming) = channel(LISTEN_BACKLOG);
+            tokio::spawn(inherit(serve_in_memory(store.clone(), incoming)));
+            self.started.get_or_init(|| Started {
+                cluster,
+                store,
+                listener,
+            });
+            Ok(())
+        };
+        self.run(boot).await
+    }
+
+    pub(crate) fn store(&self) -> Option<&Store> {
+        self.started.get().map(|started| &started.store)
+    }
+
+    /// Opens a Redis connection. Returns `None` if the process is not listening.
+    pub(crate) fn connect(&self) -> Option<DuplexStream> {
+        let (client, server) = duplex(SOCKET_BUFFER);
+        self.started.get()?.listener.try_send(server).ok()?;
+        Some(client)
+    }
+
+    pub(crate) async fn leave(&self) {
+        if let Some(started) = self.started.get() {
+            self.run(started.cluster.leave()).await;
+        }
+    }
+
+    /// Shuts down gracefully. Returns `true` if the peers and the disk received everything.
+    pub(crate) async fn stop(&self) -> bool {
+        self.was_disturbed.set(true);
+        self.run(self.data.stop()).await.is_ok()
+    }
+}

@@ -1,0 +1,107 @@
+//! A minimal RESP2 connection.
+
+use std::io;
+
+use dd_testkit::redis::request;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexStream};
+
+/// A reply. The accessors panic on a reply of another type, which fails the run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Value {
+    Null,
+    Integer(i64),
+    Text(String),
+    Array(Vec<Value>),
+    Error(String),
+}
+
+impl Value {
+    /// Returns the reply as a number. A missing key counts as 0.
+    pub(crate) fn integer(&self) -> i64 {
+        match self {
+            Self::Null => 0,
+            Self::Integer(number) => *number,
+            other => other.text().parse().expect("expected a number"),
+        }
+    }
+
+    /// Returns the reply as an item number.
+    pub(crate) fn item(&self) -> u64 {
+        self.integer().unsigned_abs()
+    }
+
+    /// Returns the reply as a string. A missing key counts as empty.
+    pub(crate) fn text(&self) -> &str {
+        match self {
+            Self::Null => "",
+            Self::Text(text) => text,
+            other => panic!("expected a string, got {other:?}"),
+        }
+    }
+
+    /// Returns the elements of an array. A null reply has none.
+    pub(crate) fn array(&self) -> &[Value] {
+        match self {
+            Self::Null => &[],
+            Self::Array(elements) => elements,
+            other => panic!("expected an array, got {other:?}"),
+        }
+    }
+}
+
+pub(crate) struct Connection(BufReader<DuplexStream>);
+
+impl Connection {
+    pub(crate) fn new(stream: DuplexStream) -> Self {
+        Self(BufReader::new(stream))
+    }
+
+    /// Sends each line of `commands` as one command, in one pipeline, and reads the replies.
+    pub(crate) async fn pipeline(&mut self, commands: &str) -> io::Result<Vec<Value>> {
+        let mut bytes = Vec::new();
+        for line in commands.lines() {
+            let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+            bytes.extend(request(&words));
+        }
+        self.0.write_all(&bytes).await?;
+        let mut replies = Vec::new();
+        for _ in commands.lines() {
+            replies.push(self.read().await?);
+        }
+        Ok(replies)
+    }
+
+    /// Waits until a reply or the end of the stream has arrived. Cancel-safe.
+    pub(crate) async fn readable(&mut self) -> io::Result<()> {
+        self.0.fill_buf().await.map(drop)
+    }
+
+    pub(crate) async fn read(&mut self) -> io::Result<Value> {
+        let mut line = String::new();
+        self.0.read_line(&mut line).await?;
+        let (kind, rest) = line
+            .strip_suffix("\r\n")
+            .and_then(|line| line.split_at_checked(1))
+            .ok_or(io::ErrorKind::UnexpectedEof)?;
+        let length = || rest.parse::<usize>().map_err(io::Error::other);
+        Ok(match kind {
+            "+" => Value::Text(rest.to_owned()),
+            "-" => Value::Error(rest.to_owned()),
+            ":" => Value::Integer(rest.parse().map_err(io::Error::other)?),
+            "$" | "*" if rest == "-1" => Value::Null,
+            "$" => {
+                let mut bytes = vec![0; length()? + 2];
+                self.0.read_exact(&mut bytes).await?;
+                Value::Text(String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned())
+            }
+            "*" => {
+                let mut elements = Vec::new();
+                for _ in 0..length()? {
+                    elements.push(Box::pin(self.read()).await?);
+                }
+                Value::Array(elements)
+            }
+            _ => return Err(io::ErrorKind::InvalidData.into()),
+        })
+    }
+}

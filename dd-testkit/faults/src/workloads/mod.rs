@@ -1,0 +1,156 @@
+//! The workloads. To add one, implement [`Workload`] and list it in [`WORKLOADS`].
+
+mod atomic;
+mod causal;
+mod collections;
+mod counters;
+mod hyper_log_log;
+mod pub_sub;
+mod queue;
+mod quorum;
+mod sessions;
+mod stream;
+mod throttle;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_testkit::Rng;
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+
+use crate::client::{Client, Interrupted, Step};
+use crate::history::History;
+use crate::world::{Phase, World};
+
+pub(crate) use sessions::SESSION_TTL_SECS;
+
+/// Number of writes in a burst. It exceeds what one push carries, which forces a sync.
+const BURST_SIZE: u64 = dd_gossip::MAX_PUSH_EVENTS + 900;
+/// Maximum pause between two steps of a client, in milliseconds.
+const MAX_THINK_MILLIS: usize = 500;
+/// Prefixes of the errors that a node may return during a fault.
+const EXPECTED_ERRORS: [&str; 1] = ["LOADING"];
+
+type Start = fn(Setup) -> Pin<Box<dyn Future<Output = ()>>>;
+
+pub(crate) const WORKLOADS: [(&str, Start); 16] = [
+    ("set", |setup| start(collections::SET, setup)),
+    ("hash", |setup| start(collections::HASH, setup)),
+    ("sorted set", |setup| start(collections::SORTED_SET, setup)),
+    ("list", |setup| start(collections::LIST, setup)),
+    ("keys", |setup| start(collections::KEYS, setup)),
+    ("bits", |setup| start(collections::BITS, setup)),
+    ("counters", |setup| start(counters::Counters, setup)),
+    ("atomic", |setup| start(atomic::Atomic, setup)),
+    ("causal", |setup| start(causal::Causal, setup)),
+    ("sessions", |setup| start(sessions::Sessions, setup)),
+    ("queue", |setup| start(queue::Queue, setup)),
+    ("stream", |setup| start(stream::Stream, setup)),
+    ("pub/sub", |setup| start(pub_sub::PubSub, setup)),
+    ("hyperloglog", |setup| {
+        start(hyper_log_log::HyperLogLog, setup)
+    }),
+    ("throttle", |setup| start(throttle::Throttle, setup)),
+    ("quorum", |setup| start(quorum::Quorum::default(), setup)),
+];
+
+/// A use of the store, with the checks of what the manual promises for it. One client per node
+/// calls `step` a few times per second, throughout the faults.
+trait Workload: 'static {
+    /// State of one client. It is reset whenever the client loses its connection.
+    type Session: Default;
+
+    /// Sends a few commands, and checks the replies.
+    async fn step(&self, client: &mut Client, session: &mut Self::Session) -> Step;
+
+    /// Checks the final state against the history. Runs for each regular member's client, after
+    /// the cluster has converged.
+    async fn check(&self, _client: &mut Client, _session: &mut Self::Session) -> Step {
+        Ok(())
+    }
+
+    /// Writes enough at once to force a sync. By default it sets keys to 100-byte values.
+    async fn burst(&self, client: &mut Client, _session: &mut Self::Session) -> Step {
+        let value = format!("{:0100}", client.rng.next_u64());
+        let commands = (0..BURST_SIZE).map(|key| format!("SET m:burst:{key} {value}\n"));
+        client.call(&commands.collect::<String>()).await.map(drop)
+    }
+}
+
+pub(crate) struct Setup {
+    pub(crate) name: &'static str,
+    pub(crate) world: Rc<World>,
+    pub(crate) rng: Rng,
+    /// Whether this workload writes the bursts that the nemesis requests.
+    pub(crate) writes_bursts: bool,
+}
+
+fn start<W: Workload>(workload: W, mut setup: Setup) -> Pin<Box<dyn Future<Output = ()>>> {
+    let workload = Rc::new(workload);
+    let history = Rc::new(History {
+        name: setup.name,
+        world: Rc::clone(&setup.world),
+        writes: RefCell::default(),
+    });
+    let clients: Vec<_> = (0..setup.world.machines.len())
+        .map(|node| {
+            let client = Client::new(Rc::clone(&history), node, Rng::new(setup.rng.next_u64()));
+            spawn_local(drive(Rc::clone(&workload), client, setup.writes_bursts))
+        })
+        .collect();
+    Box::pin(async move {
+        for client in clients {
+            client.await.expect("a client panicked");
+        }
+    })
+}
+
+/// Runs one client until the faults are over, and then its final check.
+async fn drive<W: Workload>(workload: Rc<W>, mut client: Client, writes_bursts: bool) {
+    let world = Rc::clone(&client.history.world);
+    let mut session = W::Session::default();
+    let mut bursts_seen = 0;
+    while world.phase.get() == Phase::Running {
+        let burst = world.bursts.borrow().get(bursts_seen).copied();
+        bursts_seen += usize::from(burst.is_some());
+        let outcome = match writes_bursts && burst == Some(client.node) {
+            true => workload.burst(&mut client, &mut session).await,
+            false => workload.step(&mut client, &mut session).await,
+        };
+        match outcome {
+            Ok(()) => {}
+            Err(Interrupted::Disconnected) => session = W::Session::default(),
+            Err(Interrupted::Refused(error)) => {
+                let is_expected = EXPECTED_ERRORS.iter().any(|start| error.starts_with(start));
+                client.expect(is_expected, "unexpected error", error);
+            }
+        }
+        let pause = client.rng.range(1, MAX_THINK_MILLIS);
+        sleep(Duration::from_millis(pause as u64)).await;
+    }
+    if client.node >= world.size {
+        return;
+    }
+    while world.phase.get() != Phase::Checking {
+        sleep(Duration::from_secs(1)).await;
+    }
+    // The connection may belong to a process that has crashed since the last step.
+    if client.call("PING").await.is_err() {
+        session = W::Session::default();
+    }
+    let outcome = workload.check(&mut client, &mut session).await;
+    client.expect(outcome.is_ok(), "the final check did not finish", outcome);
+}
+
+/// Returns the items that occur more than once.
+fn duplicates(items: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    let mut seen = BTreeSet::new();
+    items
+        .into_iter()
+        .filter(|item| !seen.insert(*item))
+        .collect()
+}

@@ -1,0 +1,93 @@
+//! Through the Rust API: a majority read sees every write that a majority confirmed before it.
+
+use std::cell::RefCell;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use dd_store::types::OrSet;
+use dd_store::{Consistency, Key, Store};
+
+use super::Workload;
+use crate::client::{Client, Step};
+
+const ITEMS: Key<OrSet<u64>> = Key::new("quorum");
+/// Number of latest confirmed writes that a read during the faults looks for.
+const CHECKED_WRITES: usize = 40;
+
+#[derive(Default)]
+pub(super) struct Quorum {
+    /// Each confirmed item, with the time from its write to its confirmation.
+    confirmed: RefCell<Vec<(u64, RangeInclusive<Duration>)>>,
+}
+
+impl Quorum {
+    /// Does a majority read, and looks for the last `count` confirmed items. Returns `false` if no
+    /// majority answered.
+    async fn read(&self, client: &Client, count: usize) -> Step<bool> {
+        let expected: Vec<_> = self
+            .confirmed
+            .borrow()
+            .iter()
+            .rev()
+            .take(count)
+            .cloned()
+            .collect();
+        let read = async |store: &Store| {
+            store.refreshed(Consistency::majority()).await.ok()?;
+            let mut missing = expected;
+            store
+                .read(&ITEMS, |items| {
+                    missing.retain(|(item, _)| !items.contains(item))
+                })
+                .ok()?;
+            Some(missing)
+        };
+        let Some(mut missing) = client.with_store(read).await? else {
+            return Ok(false);
+        };
+        // A power loss may erase writes that a majority only had in memory.
+        for loss in client
+            .world()
+            .losses
+            .borrow()
+            .iter()
+            .filter(|loss| !loss.keeps_replicated)
+        {
+            missing.retain(|(_, during)| {
+                during.end() < loss.during.start() || during.start() > loss.during.end()
+            });
+        }
+        client.expect_none("a majority read missed a confirmed write", missing);
+        client.world().count("majority reads", 1);
+        Ok(true)
+    }
+}
+
+impl Workload for Quorum {
+    type Session = ();
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        if client.rng.chance(50) {
+            return self.read(client, CHECKED_WRITES).await.map(drop);
+        }
+        let item = client.rng.next_u64();
+        let start = client.world().now();
+        let write = async |store: &Store| {
+            store.update(&ITEMS, |items| items.insert(&item)).is_ok()
+                && store.confirmed(Consistency::majority()).await.is_ok()
+        };
+        if client.with_store(write).await? {
+            self.confirmed
+                .borrow_mut()
+                .push((item, start..=client.world().now()));
+            client.world().count("majority writes", 1);
+        }
+        Ok(())
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        let has_majority = self.read(client, usize::MAX).await?;
+        client.expect(has_majority, "a healthy cluster has no majority", ());
+        Ok(())
+    }
+}

@@ -1,0 +1,67 @@
+//! Sessions expire after a short TTL, and not earlier, unless any node extends them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Workload;
+use crate::client::{Client, Step};
+use crate::history::items;
+
+pub(crate) const SESSION_TTL_SECS: u64 = 10;
+/// Nodes only correct a clock that is off by more than a second.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(2);
+
+pub(super) struct Sessions;
+
+impl Workload for Sessions {
+    type Session = ();
+
+    async fn step(&self, client: &mut Client, (): &mut ()) -> Step {
+        let Some(added) = client.recent("add").filter(|_| client.rng.chance(70)) else {
+            // The marker never expires. It shows that the session has reached a node.
+            let item = client.new_item();
+            let session = format!("SET session:{item} value EX {SESSION_TTL_SECS}");
+            let commands = format!("MULTI\n{session}\nSET marker:{item} value\nEXEC");
+            return client.write("add", item, &commands).await.map(drop);
+        };
+        let item = added.item;
+        let found = client
+            .pipeline(&format!("EXISTS marker:{item}\nEXISTS session:{item}"))
+            .await?;
+        let created = *added.during.start();
+        let age = client.world().now() - created;
+        let is_fresh = age + CLOCK_TOLERANCE < Duration::from_secs(SESSION_TTL_SECS);
+        if is_fresh && client.world().clocks_agree_since(created) {
+            client.expect(found[0] == found[1], "expired early", (&added, age));
+        }
+        if client.rng.chance(20) {
+            client
+                .write("extend", item, &format!("EXPIRE session:{item} 864000"))
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn check(&self, client: &mut Client, (): &mut ()) -> Step {
+        let keys = client.call("KEYS session:*").await?;
+        let numbers = keys
+            .array()
+            .iter()
+            .map(|key| &key.text()["session:".len()..]);
+        let present: BTreeSet<u64> = numbers.flat_map(str::parse).collect();
+        let history = client.history.clone();
+        client.expect_none("lost", &history.surely_changed("extend") - &present);
+
+        // A TTL that was set by an uncorrected clock may be too long.
+        let wrong_clocks = client.world().wrong_clocks.borrow().clone();
+        let mut added = history.attempted("add");
+        added.retain(|add| {
+            !wrong_clocks
+                .iter()
+                .any(|period| period.contains(add.during.start()))
+        });
+        let expired = &items(added) - &history.maybe_changed("extend");
+        client.expect_none("did not expire", &expired & &present);
+        Ok(())
+    }
+}

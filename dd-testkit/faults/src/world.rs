@@ -1,0 +1,245 @@
+//! The simulated cluster, and the record of what happened to it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use dd_store::{Durability, NodeId, StoreConfig};
+use dd_testkit::{FaultyDisk, Rng};
+use tempfile::TempDir;
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep};
+
+use crate::Report;
+use crate::history::Loss;
+use crate::host::SimHost;
+use crate::network::Network;
+use crate::process::Process;
+
+/// Number of extra nodes that can join the cluster during a fault.
+const SPARE_NODES: usize = 2;
+/// Interval at which the network opens and closes connections.
+const CONNECTION_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of membership datagrams per second, averaged over a run. A healthy cluster sends
+/// two per node and probe.
+const MAX_DATAGRAM_RATE: u64 = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Clients run and faults are injected.
+    Running,
+    /// Clients have stopped and the cluster converges.
+    Settling,
+    /// Workloads check the final state.
+    Checking,
+}
+
+/// A node's name and storage, which outlive its processes.
+pub(crate) struct Machine {
+    pub(crate) name: NodeId,
+    pub(crate) disk: FaultyDisk,
+    directory: PathBuf,
+    process: RefCell<Option<Rc<Process>>>,
+}
+
+pub(crate) struct World {
+    /// Number of regular members. They come first in `machines`, and the spare nodes follow.
+    pub(crate) size: usize,
+    pub(crate) machines: Vec<Machine>,
+    pub(crate) network: Network,
+    pub(crate) config: StoreConfig,
+    pub(crate) phase: Cell<Phase>,
+    /// The node of each burst that the nemesis has requested so far.
+    pub(crate) bursts: RefCell<Vec<usize>>,
+    /// Crashes that may have lost acknowledged writes.
+    pub(crate) losses: RefCell<Vec<Loss>>,
+    /// Periods in which a node may be using a wrong clock that it could not correct yet.
+    pub(crate) wrong_clocks: RefCell<Vec<Range<Duration>>>,
+    epoch: Instant,
+    /// Seeds the random numbers of each new process.
+    rng: RefCell<Rng>,
+    trace: RefCell<DefaultHasher>,
+    report: RefCell<Report>,
+    _directory: TempDir,
+}
+
+impl World {
+    pub(crate) fn new(seed: u64, rng: &mut Rng) -> Rc<Self> {
+        // The member list is a real file. On tmpfs its fsync is free.
+        let directory = tempfile::tempdir_in("/dev/shm")
+            .or_else(|_| tempfile::tempdir())
+            .expect("failed to create a temporary directory");
+        let size = if rng.chance(75) { 3 } else { 5 };
+        let machine = |index| Machine {
+            name: format!("n{index}").parse().expect("the name is valid"),
+            disk: FaultyDisk::new(),
+            directory: directory.path().join(format!("n{index}")),
+            process: RefCell::default(),
+        };
+        let machines: Vec<_> = (0..size + SPARE_NODES).map(machine).collect();
+        let names = machines.iter().map(|machine| machine.name.clone());
+        let bytes_per_sec = [200_000, 1_000_000, 20_000_000][rng.below(3)];
+        let mut config = StoreConfig::default();
+        if rng.chance(15) {
+            config.durability = Durability::Acknowledged;
+        }
+        let world = Rc::new(Self {
+            size,
+            network: Network::new(names.collect(), bytes_per_sec, Rng::new(rng.next_u64())),
+            machines,
+            config,
+            phase: Cell::new(Phase::Running),
+            bursts: RefCell::default(),
+            losses: RefCell::default(),
+            wrong_clocks: RefCell::default(),
+            epoch: Instant::now(),
+            rng: RefCell::new(Rng::new(rng.next_u64())),
+            trace: RefCell::default(),
+            report: RefCell::new(Report {
+                seed,
+                ..Report::default()
+            }),
+            _directory: directory,
+        });
+        let durability = config.durability;
+        world.log(format!("{size} nodes, {bytes_per_sec} B/s, {durability:?}"));
+        let network = world.network.clone();
+        spawn_local(async move {
+            loop {
+                network.update_connections();
+                sleep(CONNECTION_INTERVAL).await;
+            }
+        });
+        world
+    }
+
+    /// Returns the virtual time since the start of the run.
+    pub(crate) fn now(&self) -> Duration {
+        self.epoch.elapsed()
+    }
+
+    pub(crate) fn process(&self, node: usize) -> Option<Rc<Process>> {
+        self.machines[node].process.borrow().clone()
+    }
+
+    pub(crate) fn running_nodes(&self) -> Vec<usize> {
+        let nodes = 0..self.machines.len();
+        nodes.filter(|node| self.process(*node).is_some()).collect()
+    }
+
+    /// Starts a process on `node`, with a wall clock that is off by `clock_offset` seconds.
+    pub(crate) fn start(self: &Rc<Self>, node: usize, clock_offset: i64) {
+        let machine = &self.machines[node];
+        let seed = self.rng.borrow_mut().next_u64();
+        let host = SimHost::new(self.epoch, seed, machine.disk.clone());
+        host.set_clock_offset(clock_offset);
+        let process = Rc::new(Process::new(host));
+        machine.process.replace(Some(Rc::clone(&process)));
+        let transport = self.network.transport(&machine.name);
+        let world = Rc::clone(self);
+        spawn_local(async move {
+            let members = world.machines[..world.size].iter();
+            let seeds = members.map(|machine| machine.name.to_string()).collect();
+            let Machine {
+                name, directory, ..
+            } = &world.machines[node];
+            let boot = process.boot(name.clone(), transport, seeds, directory, world.config);
+            if let Err(error) = boot.await {
+                world.violation("a node failed to start", format!("n{node}: {error}"));
+            }
+        });
+    }
+
+    /// Ends the process of `node` at once, and loses whatever its disk has not synced.
+    pub(crate) fn kill(&self, node: usize) {
+        let machine = &self.machines[node];
+        let Some(process) = machine.process.take() else {
+            return;
+        };
+        process.was_disturbed.set(true);
+        process.host.freeze();
+        self.network.set_awake(&machine.name, false);
+        machine.disk.crash(&mut self.rng.borrow_mut());
+        machine.disk.repair();
+        // The frozen tasks still hold the file lock, which a real crash would release.
+        fs::remove_file(machine.directory.join("lock")).expect("failed to remove the lock file");
+    }
+
+    /// Deletes the data directory of a node that is not running.
+    pub(crate) fn wipe(&self, node: usize) {
+        let machine = &self.machines[node];
+        machine.disk.put_back([].into());
+        fs::remove_dir_all(&machine.directory).expect("failed to remove the data directory");
+    }
+
+    /// Returns `true` if every node had the right time, or knew its error, since `since`.
+    pub(crate) fn clocks_agree_since(&self, since: Duration) -> bool {
+        let periods = self.wrong_clocks.borrow();
+        periods.iter().all(|period| period.end < since)
+    }
+
+    /// Checks that all running nodes hold the same data and never had to reset a replica.
+    pub(crate) fn compare_replicas(&self) {
+        let mut states = BTreeSet::new();
+        for node in self.running_nodes() {
+            let process = self.process(node);
+            let store = process.as_ref().and_then(|process| process.store());
+            let Some(Ok(status)) = store.map(|store| store.status()) else {
+                self.violation("a store is not running", format!("n{node}"));
+                continue;
+            };
+            if !status.repairs.is_empty() || !status.diverged.is_empty() {
+                self.violation("a replica was damaged", format!("n{node}"));
+            }
+            states.insert((status.replica.context_hash, status.replica.fingerprint));
+        }
+        if states.len() != 1 {
+            self.violation("the replicas differ", format!("{states:x?}"));
+        }
+    }
+
+    pub(crate) fn log(&self, line: impl Display) {
+        let line = format!("{:7.3} s  {line}", self.now().as_secs_f64());
+        self.report.borrow_mut().log.push(line);
+    }
+
+    pub(crate) fn count(&self, name: &str, amount: u64) {
+        let counts = &mut self.report.borrow_mut().counts;
+        match counts.get_mut(name) {
+            Some(count) => *count += amount,
+            None => drop(counts.insert(name.to_owned(), amount)),
+        }
+    }
+
+    /// Records that `promise` was violated. Only the first example is kept.
+    pub(crate) fn violation(&self, promise: &str, example: impl Display) {
+        let mut report = self.report.borrow_mut();
+        let entry = report.violations.entry(promise.to_owned());
+        entry.or_insert_with(|| format!("at {:.3} s, {example}", self.now().as_secs_f64()));
+    }
+
+    /// Adds `event` and the current time to the trace.
+    pub(crate) fn trace(&self, event: impl Hash) {
+        (self.now(), event).hash(&mut *self.trace.borrow_mut());
+    }
+
+    pub(crate) fn report(&self) -> Report {
+        self.count("virtual seconds", self.now().as_secs());
+        let datagrams = self.network.datagrams();
+        self.count("membership datagrams", datagrams);
+        if datagrams > MAX_DATAGRAM_RATE * self.now().as_secs() {
+            self.violation("membership flooded the network", datagrams);
+        }
+        self.trace(self.network.trace());
+        Report {
+            trace: self.trace.borrow().finish(),
+            ..self.report.take()
+        }
+    }
+}

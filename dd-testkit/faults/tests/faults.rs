@@ -1,0 +1,59 @@
+//! A short campaign. `FAULT_SEEDS=17..18` runs other seeds without a release build.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use dd_fault_test::{run, workload_names};
+
+fn seeds() -> Range<u64> {
+    let Ok(range) = std::env::var("FAULT_SEEDS") else {
+        return 0..2 * workload_names().count() as u64;
+    };
+    let parse = |number: &str| number.parse().expect("FAULT_SEEDS looks like 17..18");
+    let (from, to) = range.split_once("..").unwrap_or_default();
+    parse(from)..parse(to)
+}
+
+#[test]
+fn promises_hold_under_faults() {
+    let mut counts = BTreeMap::<String, u64>::new();
+    let mut failures = Vec::new();
+    for seed in seeds() {
+        let report = run(seed).unwrap_or_else(|report| {
+            failures.push(report.to_string());
+            report
+        });
+        let faults = report
+            .counts
+            .iter()
+            .filter(|(name, _)| name.starts_with("fault"));
+        assert!(faults.map(|(_, count)| count).sum::<u64>() >= 3, "{report}");
+        assert!(report.counts["virtual seconds"] >= 60, "{report}");
+        for (name, count) in report.counts {
+            *counts.entry(name).or_default() += count;
+        }
+    }
+    println!("{counts:#?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+
+    if std::env::var_os("FAULT_SEEDS").is_none() {
+        // These checks would pass trivially if the operations never succeeded.
+        for name in [
+            "writes",
+            "causal reads",
+            "majority reads",
+            "majority writes",
+            "messages received",
+            "throttle grants",
+        ] {
+            assert!(counts.get(name) > Some(&100), "too few {name}");
+        }
+    }
+}
+
+#[test]
+fn a_seed_replays_identically() {
+    for seed in [9, 11, 12, 14, 15] {
+        assert_eq!(run(seed), run(seed));
+    }
+}

@@ -1,0 +1,56 @@
+//! `cargo xtask faults`: the end-to-end fault test over many seeds.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Instant;
+
+use anyhow::{Result, bail};
+use clap::Args;
+
+use crate::check::seeds;
+
+/// Runs real stores and Redis servers under faults in virtual time, and checks what clients see
+#[derive(Debug, Args)]
+pub(crate) struct Faults {
+    /// The seeds, as FROM..TO. To replay one seed: 17..18
+    #[arg(long, default_value = "0..1000", value_parser = seeds::parse)]
+    seeds: Range<u64>,
+    /// Stop after this many seeds have failed
+    #[arg(long, default_value_t = 5)]
+    max_failures: usize,
+}
+
+impl Faults {
+    pub(crate) fn run(&self) -> Result<()> {
+        let start = Instant::now();
+        let outcomes = seeds::run(self.seeds.clone(), self.max_failures, dd_fault_test::run);
+        let mut counts = BTreeMap::<&str, u64>::new();
+        let mut failed = Vec::new();
+        for (seed, outcome) in &outcomes {
+            let (Ok(report) | Err(report)) = outcome;
+            for (name, count) in &report.counts {
+                *counts.entry(name).or_default() += count;
+            }
+            if outcome.is_err() {
+                println!("{report}");
+                failed.push(*seed);
+            }
+        }
+        for (name, count) in counts {
+            println!("{name:<28} {count:>12}");
+        }
+        let seconds = start.elapsed().as_secs_f64();
+        println!(
+            "{} seeds, {} failures, {seconds:.1} s",
+            outcomes.len(),
+            failed.len()
+        );
+        match failed.first() {
+            None => Ok(()),
+            Some(seed) => bail!(
+                "replay the first failure with: cargo xtask faults --seeds {seed}..{}",
+                seed + 1
+            ),
+        }
+    }
+}
