@@ -189,6 +189,8 @@ fn features(edges: &str) -> BTreeSet<String> {
         .current_dir(root())
         .args(tree)
         .args(xtask::cargo::FEATURES)
+        // Without a target, cargo merges a build dependency with a normal one of the same name.
+        .args(["--target", "host-tuple"])
         .args(["--edges", edges, "--format", "{p} {f}"])
         .output()
         .unwrap();

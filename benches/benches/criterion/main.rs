@@ -1,0 +1,20 @@
+//! Criterion benchmarks of each layer, from the data types up to the network.
+//!
+//! `cargo bench` measures all of them, and `cargo bench -p benches -- store` those whose names
+//! contain `store`. `cargo test` runs each one once.
+
+mod quic;
+mod replication;
+mod store;
+mod types;
+
+use criterion::Criterion;
+
+fn main() {
+    let mut criterion = Criterion::default().configure_from_args();
+    types::bench(&mut criterion);
+    store::bench(&mut criterion);
+    replication::bench(&mut criterion);
+    quic::bench(&mut criterion);
+    criterion.final_summary();
+}
