@@ -1,4 +1,4 @@
-//! Copies of a value: the same content, with events of its own.
+//! Copying values by writing the same content as new events, and comparing values by content.
 
 use alloc::collections::BTreeSet;
 
@@ -7,10 +7,12 @@ use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
 use crate::types::counter::{is_counter, sum, write_amount};
 
 impl Cursor<'_> {
-    /// Events that put here what stands at a place, maybe of another store. What is here already stays beside it.
+    /// Copies the subtree `from`, which may belong to another store, to this path as new events.
+    /// Existing entries are kept.
     ///
-    /// A copy that several replicas make at the same time reads as one: equal elements and payloads are one, and of the
-    /// amounts of a counter the newest counts.
+    /// If several replicas make the same copy concurrently, the result reads like a single copy:
+    /// equal elements and payloads collapse into one, and only the latest copy of a counter's total
+    /// counts.
     pub fn copy(&mut self, from: NodeRef<'_>) {
         for entry in from.entries() {
             match entry.value {
@@ -29,7 +31,7 @@ impl Cursor<'_> {
 }
 
 impl NodeRef<'_> {
-    /// Returns true if the same stands at both places, whichever events wrote it.
+    /// Returns `true` if both subtrees hold the same values, regardless of which events wrote them.
     pub fn has_same_values(self, other: NodeRef<'_>) -> bool {
         if self.values_here() != other.values_here() {
             return false;
@@ -45,7 +47,7 @@ impl NodeRef<'_> {
             })
     }
 
-    /// The values here but for counts, once each.
+    /// Returns the distinct values at this node, excluding counter runs.
     fn values_here(&self) -> BTreeSet<Option<&[u8]>> {
         let values = self.entries().filter_map(|entry| match entry.value {
             ValueRef::Unit => Some(None),

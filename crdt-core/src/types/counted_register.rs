@@ -1,4 +1,4 @@
-//! A register with a counter on it: a leaf that holds payloads and runs.
+//! A register combined with a counter, stored as one leaf with both payloads and counter runs.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,16 +15,19 @@ use crate::types::counter::sum;
 use crate::types::iter::{copies, shows_its_view};
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww_set_parts};
 
-/// One value that is set, and a number that is added to it.
+/// A last-writer-wins value combined with a counter.
 ///
-/// [`set`](CountedRegisterEdit::set) replaces the value and takes away what it saw of the number; of concurrent ones the
-/// newest is read, as of an [`LwwRegister`]. [`add`](CountedRegisterEdit::add) counts, as that of a
-/// [`PnCounter`](crate::PnCounter), and survives a concurrent `set`. The reader decides what both make together: a price
-/// that is set and then counted up and down, or a string that holds a number.
+/// [`set`](CountedRegisterEdit::set) replaces the value and discards the increments it has seen. As
+/// in an [`LwwRegister`], the latest of several concurrent writes wins.
+/// [`add`](CountedRegisterEdit::add) works as in a [`PnCounter`](crate::PnCounter), and survives a
+/// concurrent `set`.
+///
+/// It is up to the reader to combine the two parts. Typical uses are a price that is set and then
+/// adjusted, or a string that holds a number.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then: value, added | not |
+/// | initial state | A | B | after merging: value, added | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | 5 | `add(1)` | `add(2)` | 5, 3 | 5, 2 |
 /// | 5 | `set(9)` | `add(2)` | 9, 2 | 9, 0 |
@@ -34,7 +37,8 @@ use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww
 ///
 /// # Costs
 ///
-/// Those of an [`LwwRegister`] while nothing is added, and then those of a [`PnCounter`](crate::PnCounter) too.
+/// Same as an [`LwwRegister`], plus the costs of a [`PnCounter`](crate::PnCounter) once something
+/// has been added.
 ///
 /// # Example
 ///
@@ -56,13 +60,13 @@ use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww
 #[derive(Debug)]
 pub struct CountedRegister<V>(PhantomData<V>);
 
-/// Reads a [`CountedRegister`].
+/// A read-only view of a [`CountedRegister`].
 pub struct CountedRegisterView<'a, V> {
     node: Option<NodeRef<'a>>,
     value: PhantomData<V>,
 }
 
-/// Changes a [`CountedRegister`].
+/// A handle for modifying a [`CountedRegister`] during an update.
 pub struct CountedRegisterEdit<'a, V> {
     cursor: Cursor<'a>,
     value: PhantomData<V>,
@@ -92,11 +96,11 @@ impl<V: Payload> Crdt for CountedRegister<V> {
 }
 
 impl<'a, V: Payload> CountedRegisterView<'a, V> {
-    /// The value, if one was set. O(concurrent writes).
+    /// Returns the value, or `None` if it has not been set. O(concurrent writes).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the stored bytes cannot be decoded as a `V`.
     pub fn get(&self) -> Result<Option<V>, PayloadError> {
         if self.register().is_empty() {
             return Ok(None);
@@ -104,31 +108,33 @@ impl<'a, V: Payload> CountedRegisterView<'a, V> {
         lww_get(self.node)
     }
 
-    /// The sum of what was added since the value was set. O(replicas that added).
+    /// Returns the sum of the increments since the value was set. O(replicas that added).
     pub fn added(&self) -> i128 {
         sum(self.node)
     }
 
-    /// The value as a register, which knows its timestamp and the values that lost.
+    /// Returns the value as a register, which gives access to its timestamp and the losing writes.
     pub fn register(&self) -> LwwRegisterView<'a, V> {
         LwwRegister::view(self.node)
     }
 
-    /// Returns true if nothing was set and nothing added.
+    /// Returns `true` if there is no value and there are no increments.
     pub fn is_empty(&self) -> bool {
         self.node.is_none_or(NodeRef::is_empty)
     }
 }
 
 impl CountedRegisterEdit<'_, Vec<u8>> {
-    /// As [`set`](Self::set), for the bytes of several parts one after the other. Copies them once, however many they are.
+    /// Like [`set`](Self::set), but writes the concatenation of `parts`. The bytes are copied only
+    /// once.
     pub fn set_parts(&mut self, parts: &[&[u8]]) {
         lww_set_parts(&mut self.cursor, parts);
     }
 }
 
 impl<V: Payload> CountedRegisterEdit<'_, V> {
-    /// Writes a value over everything seen, what was added too. Takes what [`LwwRegisterEdit::set`] takes.
+    /// Replaces the value and all increments seen so far. Accepts the same arguments as
+    /// [`LwwRegisterEdit::set`].
     ///
     /// [`LwwRegisterEdit::set`]: crate::LwwRegisterEdit::set
     pub fn set<Q: ?Sized>(&mut self, value: &Q)
@@ -138,18 +144,20 @@ impl<V: Payload> CountedRegisterEdit<'_, V> {
         lww_set::<V, Q>(&mut self.cursor, value);
     }
 
-    /// Adds `n`, which may be negative. One event, also where `n` is 0. A replica's own share stays within plus and minus
-    /// 2^96.
+    /// Adds `n`, which may be negative. Always generates one event, even if `n` is 0.
+    ///
+    /// Each replica's total saturates at ±2^96.
     pub fn add(&mut self, n: i128) {
         self.cursor.count(n);
     }
 
-    /// Takes away the value and what was added, as far as it was seen. Returns whether there was anything.
+    /// Removes the value and all increments seen so far. Returns `true` if there was anything to
+    /// remove.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
     }
 
-    /// The register, with what this update did so far.
+    /// Returns a view of the register that includes this update's changes so far.
     pub fn view(&self) -> CountedRegisterView<'_, V> {
         CountedRegister::view(self.cursor.node())
     }
@@ -164,7 +172,8 @@ impl<V: Payload + fmt::Debug> fmt::Debug for CountedRegisterView<'_, V> {
 copies!(CountedRegisterView<'_, V>);
 shows_its_view!(CountedRegisterEdit<'_, V> where V: Payload + fmt::Debug);
 
-/// The same value and the same sum, whoever wrote them. Values that can't be decoded are equal to none.
+/// Compares the value and the sum, regardless of which replicas wrote them. A value that cannot be
+/// decoded is not equal to anything.
 impl<V: Payload + PartialEq> PartialEq for CountedRegisterView<'_, V> {
     fn eq(&self, other: &Self) -> bool {
         self.added() == other.added()
@@ -172,7 +181,8 @@ impl<V: Payload + PartialEq> PartialEq for CountedRegisterView<'_, V> {
     }
 }
 
-/// The value, which is an option, and the sum. An error if what is stored is not a `V`.
+/// Serializes as a tuple of the optional value and the sum. Fails if the value cannot be decoded as
+/// a `V`.
 impl<V: Payload> Serialize for CountedRegisterView<'_, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut both = serializer.serialize_tuple(2)?;

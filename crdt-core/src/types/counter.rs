@@ -1,9 +1,8 @@
-//! Counters. State: at most one run per replica that counted.
+//! Counters. A counter holds at most one *run* per replica: the running total of its increments.
 //!
-//! The rules for reset and removal under concurrent increments go beyond Weidner and Almeida, *An
-//! Oblivious Observed-Reset Embeddable Replicated Counter* (PaPoC 2022): a removal names the runs that
-//! it saw with their totals, so that what is counted on concurrently survives with exactly its own
-//! amount.
+//! The handling of resets and removals under concurrent increments extends Weidner and Almeida, *An
+//! Oblivious Observed-Reset Embeddable Replicated Counter* (PaPoC 2022). A removal records the runs
+//! it saw along with their totals, so a concurrent increment survives with exactly its own amount.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,25 +17,31 @@ use crate::types::Crdt;
 use crate::types::iter::{children, shows_its_view};
 use crate::types::register::{payloads, stamped, stamped_writes};
 
-/// Where an amount stands, under its counter, that was copied from another state. Shares are added up: a copy of them by
-/// each of three nodes would count three times. Of amounts the newest counts, as in a register.
+/// Name of the child node that holds a total copied from another state.
+///
+/// Runs are summed, so if three nodes each copied the total into their own run, it would count
+/// three times. Copied totals are stored like register writes instead, and only the latest one
+/// counts.
 const AMOUNT: &[u8] = b"amount";
 
-/// A counter that only grows, between removals of the key that it stands under.
+/// A grow-only counter. It can only be reset by removing the key that holds it.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then |
+/// | initial state | A | B | after merging |
 /// | --- | --- | --- | --- |
 /// | 5 | `add(3)` | `add(4)` | 12 |
 /// | 5, under a key | the key is removed | `add(3)` | 3 |
 ///
 /// # Costs
 ///
-/// [`add`](GCounterEdit::add) and [`value`](GCounterView::value) are O(r) in the number r of replicas
-/// that ever counted. A run of 48 bytes in memory, and some 40 in the whole value, for each of them,
-/// which stays; in a replicated store, one for each node, however often it was restarted. On the wire an event is that replica's run, some 20 bytes beside siblings; one that
-/// follows another in the same update takes its place.
+/// [`add`](GCounterEdit::add) and [`value`](GCounterView::value) are O(r), where r is the number of
+/// replicas that have ever incremented the counter. Each of them permanently adds a running total,
+/// which takes 48 bytes in memory and about 40 bytes in the encoded value. A replicated store keeps
+/// one total per node, no matter how often the node restarts.
+///
+/// On the wire, an increment is the replica's new total, about 20 bytes when sent with siblings.
+/// Multiple increments in one update are sent as a single total.
 ///
 /// # Example
 ///
@@ -57,15 +62,18 @@ const AMOUNT: &[u8] = b"amount";
 #[derive(Debug)]
 pub struct GCounter(());
 
-/// A counter that goes up and down and can be reset.
+/// A counter that can be incremented, decremented and reset.
 ///
-/// `reset` takes away every increment that it saw. A concurrent one survives with exactly its own
-/// amount. There is no `set`: whoever wants the value to be n resets and adds n, and of two who do so at
-/// once both add. No limit is kept: two who each take the last one leave it at -1.
+/// `reset` discards all the increments it has seen. A concurrent increment survives with exactly
+/// its own amount.
+///
+/// There is no `set` method. You can reset the counter and add n, but if two replicas do so
+/// concurrently, both additions count. The counter also cannot enforce a bound: if two replicas
+/// concurrently decrement it from 1, the result is -1.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | 5 | `add(3)` | `add(-4)` | 4 | |
 /// | 5 | `reset` | `add(3)` | 3 | 8 or 0 |
@@ -75,8 +83,8 @@ pub struct GCounter(());
 ///
 /// # Costs
 ///
-/// As [`GCounter`]. A [`reset`](PnCounterEdit::reset) is O(r); its tombstone names the runs that it saw,
-/// some 40 bytes for each replica that had counted, until all have it.
+/// Same as [`GCounter`]. [`reset`](PnCounterEdit::reset) is O(r). Its tombstone records the totals
+/// it saw, about 40 bytes per replica, and is kept until all replicas have seen it.
 ///
 /// # Example
 ///
@@ -101,18 +109,18 @@ pub struct GCounter(());
 #[derive(Debug)]
 pub struct PnCounter(());
 
-/// Reads a [`GCounter`].
+/// A read-only view of a [`GCounter`].
 #[derive(Clone, Copy)]
 pub struct GCounterView<'a>(Option<NodeRef<'a>>);
 
-/// Reads a [`PnCounter`].
+/// A read-only view of a [`PnCounter`].
 #[derive(Clone, Copy)]
 pub struct PnCounterView<'a>(Option<NodeRef<'a>>);
 
-/// Changes a [`GCounter`].
+/// A handle for modifying a [`GCounter`] during an update.
 pub struct GCounterEdit<'a>(Cursor<'a>);
 
-/// Changes a [`PnCounter`].
+/// A handle for modifying a [`PnCounter`] during an update.
 pub struct PnCounterEdit<'a>(Cursor<'a>);
 
 impl Crdt for GCounter {
@@ -149,7 +157,8 @@ impl Crdt for PnCounter {
     }
 }
 
-/// The sum of all runs, at most 2^31 of at most 2^96 each, and of the amount that was copied here.
+/// Returns the sum of all runs and the copied total. There are at most 2^31 runs of at most 2^96
+/// each.
 pub(super) fn sum(node: Option<NodeRef<'_>>) -> i128 {
     let entries = node.into_iter().flat_map(NodeRef::entries);
     entries.fold(amount(node), |sum: i128, entry| match entry.value {
@@ -158,19 +167,20 @@ pub(super) fn sum(node: Option<NodeRef<'_>>) -> i128 {
     })
 }
 
-/// Returns true if something was counted at a place.
+/// Returns `true` if `node` holds at least one counter run.
 pub(super) fn is_counter(node: NodeRef<'_>) -> bool {
     node.entries()
         .any(|entry| matches!(entry.value, ValueRef::Run(_)))
 }
 
-/// When the value was set on which is counted here; zero for a counter without a register.
+/// Returns the timestamp of the register value that the counter adds to, or zero for a plain
+/// counter.
 fn value_set(node: Option<NodeRef<'_>>) -> Timestamp {
     let stamps = stamped_writes(node).map(|(stamp, ..)| stamp);
     stamps.max().unwrap_or(Timestamp::ZERO)
 }
 
-/// Writes the sum at a place, maybe of another store, as the amount of this counter.
+/// Stores the sum of `from`, which may belong to another store, as the copied total of `counter`.
 pub(super) fn write_amount(counter: &mut Cursor<'_>, from: NodeRef<'_>) {
     let stamps = [counter.clock(), value_set(Some(from))];
     let mut bytes: Vec<u8> = stamps
@@ -182,7 +192,8 @@ pub(super) fn write_amount(counter: &mut Cursor<'_>, from: NodeRef<'_>) {
     place.write(Value::Bytes(bytes.into()));
 }
 
-/// The amount that was copied here. None of a value that another one has replaced at the same time.
+/// Returns the latest copied total, or 0. Ignores totals that belong to a register value that was
+/// concurrently replaced.
 fn amount(node: Option<NodeRef<'_>>) -> i128 {
     let Some(copied) = children(node).get(AMOUNT) else {
         return 0;
@@ -199,55 +210,60 @@ fn amount(node: Option<NodeRef<'_>>) -> i128 {
 }
 
 impl GCounterView<'_> {
-    /// The sum of all increments. O(replicas that counted).
+    /// Returns the sum of all increments. O(replicas that incremented).
     pub fn value(&self) -> u128 {
         u128::try_from(sum(self.0)).unwrap_or(0)
     }
 }
 
 impl PnCounterView<'_> {
-    /// The sum of all increments, less the decrements. O(replicas that counted).
+    /// Returns the sum of all increments minus all decrements. O(replicas that changed the
+    /// counter).
     pub fn value(&self) -> i128 {
         sum(self.0)
     }
 }
 
 impl GCounterEdit<'_> {
-    /// Adds `n`. One event, also where `n` is 0. A replica's own share stays below 2^96.
+    /// Adds `n`. Always generates one event, even if `n` is 0.
+    ///
+    /// Each replica's total saturates at 2^96.
     pub fn add(&mut self, n: u64) {
         self.0.count(i128::from(n));
     }
 
-    /// The counter, with what this update did so far.
+    /// Returns a view of the counter that includes this update's changes so far.
     pub fn view(&self) -> GCounterView<'_> {
         GCounterView(self.0.node())
     }
 
-    /// The value, with what this update did so far: short for `view().value()`.
+    /// Returns the current value, including this update's changes. Shorthand for `view().value()`.
     pub fn value(&self) -> u128 {
         self.view().value()
     }
 }
 
 impl PnCounterEdit<'_> {
-    /// Adds `n`, which may be negative. One event, also where `n` is 0. A replica's own share stays
-    /// within plus and minus 2^96.
+    /// Adds `n`, which may be negative. Always generates one event, even if `n` is 0.
+    ///
+    /// Each replica's total saturates at ±2^96.
     pub fn add(&mut self, n: i64) {
         self.0.count(i128::from(n));
     }
 
-    /// Takes away every increment and decrement seen so far. None is an event if there are none.
-    /// Returns whether there were.
+    /// Discards all increments and decrements seen so far.
+    ///
+    /// Returns `false`, and generates no event, if there were none.
     pub fn reset(&mut self) -> bool {
         self.0.remove()
     }
 
-    /// The counter, with what this update did so far.
+    /// Returns a view of the counter that includes this update's changes so far.
     pub fn view(&self) -> PnCounterView<'_> {
         PnCounterView(self.0.node())
     }
 
-    /// The value, with what this update did so far: short for `view().value()`.
+    /// Returns the current value, including this update's changes. Shorthand for `view().value()`.
     pub fn value(&self) -> i128 {
         self.view().value()
     }
@@ -268,7 +284,7 @@ impl fmt::Debug for PnCounterView<'_> {
 shows_its_view!(GCounterEdit<'_>);
 shows_its_view!(PnCounterEdit<'_>);
 
-/// The same value, whoever counted.
+/// Compares the values, regardless of which replicas contributed to them.
 impl PartialEq for GCounterView<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.value() == other.value()
@@ -277,7 +293,7 @@ impl PartialEq for GCounterView<'_> {
 
 impl Eq for GCounterView<'_> {}
 
-/// The same value, whoever counted.
+/// Compares the values, regardless of which replicas contributed to them.
 impl PartialEq for PnCounterView<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.value() == other.value()
@@ -286,14 +302,14 @@ impl PartialEq for PnCounterView<'_> {
 
 impl Eq for PnCounterView<'_> {}
 
-/// A number of 128 bits.
+/// Serializes as a `u128`.
 impl Serialize for GCounterView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_u128(self.value())
     }
 }
 
-/// A number of 128 bits.
+/// Serializes as an `i128`.
 impl Serialize for PnCounterView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_i128(self.value())

@@ -1,4 +1,4 @@
-//! Flags: on or off, with a rule for what happens when both are said at once.
+//! Boolean flags, which differ in how they resolve a concurrent enable and disable.
 
 use alloc::string::String;
 use core::fmt;
@@ -10,11 +10,13 @@ use crate::types::Crdt;
 use crate::types::iter::shows_its_view;
 use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 
-/// A flag in which enabling wins: on if some `enable` was seen by no `disable`. Off at first.
+/// An enable-wins flag.
+///
+/// The flag is initially off. It is on if there is an `enable` that no `disable` has seen.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | on | `disable` | `enable` again | on | off |
 /// | off | `disable`: no event | `enable` | on | off |
@@ -23,9 +25,10 @@ use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 ///
 /// # Costs
 ///
-/// All is O(1). One dot while it is on, and nothing while it is off, so a flag in a map that is turned
-/// off takes its key away. On the wire 2 to 3 bytes beside siblings, some 8 by itself. Turning it off,
-/// or on again, leaves a tombstone of some 20 bytes and the path until all replicas have it.
+/// All operations are O(1). The flag stores one dot while it is on and nothing while it is off, so
+/// disabling a flag in a map removes its key. On the wire, it takes 2 to 3 bytes when sent with
+/// siblings, and about 8 bytes alone. Disabling or re-enabling it leaves a tombstone of about 20
+/// bytes plus the path, until all replicas have seen it.
 ///
 /// # Example
 ///
@@ -36,7 +39,7 @@ use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 /// a.update(|flag| flag.enable())?;
 /// let mut b = a.fork(ReplicaId::new(2, 1))?;
 /// a.update(|flag| flag.disable())?;
-/// b.update(|flag| flag.enable())?; // concurrently, once more
+/// b.update(|flag| flag.enable())?; // concurrently enabled again
 /// a.merge(&b)?;
 /// assert!(a.view().is_on());
 /// # Ok::<(), Box<dyn core::error::Error>>(())
@@ -47,12 +50,14 @@ use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 #[derive(Debug)]
 pub struct EwFlag(());
 
-/// A flag in which disabling wins: on if there is an `enable` and every `disable` was seen by some
-/// `enable`. Off at first.
+/// A disable-wins flag.
+///
+/// The flag is initially off. It is on if it has been enabled and every `disable` has been seen by
+/// an `enable`.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | on | `disable` | `enable` again | off | on |
 /// | off | `disable` again | `enable` | off | on |
@@ -61,8 +66,9 @@ pub struct EwFlag(());
 ///
 /// # Costs
 ///
-/// O(concurrent calls). One dot with a sign from the first call on, also while it is off: some 60 bytes
-/// in memory and 10 on the wire. A flag in a map keeps its key.
+/// Operations are O(concurrent calls). After the first call, the flag always stores a dot and its
+/// on/off state, even while it is off. This takes about 60 bytes in memory and 10 on the wire.
+/// Disabling a flag in a map does not remove its key.
 ///
 /// # Example
 ///
@@ -85,18 +91,18 @@ pub struct EwFlag(());
 #[derive(Debug)]
 pub struct DwFlag(());
 
-/// Reads an [`EwFlag`].
+/// A read-only view of an [`EwFlag`].
 #[derive(Clone, Copy)]
 pub struct EwFlagView<'a>(Option<NodeRef<'a>>);
 
-/// Reads a [`DwFlag`].
+/// A read-only view of a [`DwFlag`].
 #[derive(Clone, Copy)]
 pub struct DwFlagView<'a>(Option<NodeRef<'a>>);
 
-/// Changes an [`EwFlag`].
+/// A handle for modifying an [`EwFlag`] during an update.
 pub struct EwFlagEdit<'a>(Cursor<'a>);
 
-/// Changes a [`DwFlag`].
+/// A handle for modifying a [`DwFlag`] during an update.
 pub struct DwFlagEdit<'a>(Cursor<'a>);
 
 impl Crdt for EwFlag {
@@ -134,48 +140,50 @@ impl Crdt for DwFlag {
 }
 
 impl EwFlagView<'_> {
-    /// Whether the flag is on. O(1).
+    /// Returns `true` if the flag is on. O(1).
     pub fn is_on(&self) -> bool {
         self.0.is_some_and(|node| node.has_entries())
     }
 }
 
 impl DwFlagView<'_> {
-    /// Whether the flag is on. O(concurrent calls).
+    /// Returns `true` if the flag is on. O(concurrent calls).
     pub fn is_on(&self) -> bool {
         self.0.is_some_and(is_on)
     }
 }
 
 impl EwFlagEdit<'_> {
-    /// Turns it on. An event also if it is on: it survives a concurrent `disable`.
+    /// Turns the flag on. Generates an event even if it is already on, so that it wins over a
+    /// concurrent `disable`.
     pub fn enable(&mut self) {
         self.0.write(Value::Unit);
     }
 
-    /// Turns it off. No event if it is off. Returns whether it was on.
+    /// Turns the flag off. Returns `false`, and generates no event, if it was already off.
     pub fn disable(&mut self) -> bool {
         self.0.remove()
     }
 
-    /// The flag, with what this update did so far.
+    /// Returns a view of the flag that includes this update's changes so far.
     pub fn view(&self) -> EwFlagView<'_> {
         EwFlagView(self.0.node())
     }
 }
 
 impl DwFlagEdit<'_> {
-    /// Turns it on: over every `disable` that was seen, not over concurrent ones.
+    /// Turns the flag on. Overrides every `disable` seen so far, but loses to a concurrent one.
     pub fn enable(&mut self) {
         write_plus(&mut self.0);
     }
 
-    /// Turns it off. An event also if it is off: it wins over a concurrent `enable`.
+    /// Turns the flag off. Generates an event even if it is already off, so that it wins over a
+    /// concurrent `enable`.
     pub fn disable(&mut self) {
         write_minus(&mut self.0);
     }
 
-    /// The flag, with what this update did so far.
+    /// Returns a view of the flag that includes this update's changes so far.
     pub fn view(&self) -> DwFlagView<'_> {
         DwFlagView(self.0.node())
     }
@@ -196,7 +204,7 @@ impl fmt::Debug for DwFlagView<'_> {
 shows_its_view!(EwFlagEdit<'_>);
 shows_its_view!(DwFlagEdit<'_>);
 
-/// On or off, whoever said so.
+/// Compares the on/off state, regardless of which replica set it.
 impl PartialEq for EwFlagView<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.is_on() == other.is_on()
@@ -205,7 +213,7 @@ impl PartialEq for EwFlagView<'_> {
 
 impl Eq for EwFlagView<'_> {}
 
-/// On or off, whoever said so.
+/// Compares the on/off state, regardless of which replica set it.
 impl PartialEq for DwFlagView<'_> {
     fn eq(&self, other: &Self) -> bool {
         self.is_on() == other.is_on()
@@ -214,14 +222,14 @@ impl PartialEq for DwFlagView<'_> {
 
 impl Eq for DwFlagView<'_> {}
 
-/// A boolean.
+/// Serializes as a boolean.
 impl Serialize for EwFlagView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bool(self.is_on())
     }
 }
 
-/// A boolean.
+/// Serializes as a boolean.
 impl Serialize for DwFlagView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bool(self.is_on())

@@ -1,4 +1,4 @@
-//! The places under a place, in the order of their names: what sets and maps iterate over.
+//! Ordered iteration over a node's children, and macros shared by the view and edit types.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, RangeBounds};
@@ -6,19 +6,19 @@ use core::ops::{Bound, RangeBounds};
 use crate::encoding::element::EncodesAs;
 use crate::kernel::{ChildrenIter, ChildrenRef, NodeRef};
 
-/// The places under a place; none of a place that is not there.
+/// Returns the children of `node`, or an empty collection if it is `None`.
 pub(super) fn children(node: Option<NodeRef<'_>>) -> ChildrenRef<'_> {
     node.map_or(ChildrenRef::none(), NodeRef::children)
 }
 
-/// Places in the order of their names, up to a bound.
+/// An iterator over child nodes in name order, with an optional upper bound.
 pub(super) struct Places<'a> {
     places: ChildrenIter<'a>,
     end: Bound<Vec<u8>>,
 }
 
 impl<'a> Places<'a> {
-    /// All of them.
+    /// Iterates over all children of `node`.
     pub(super) fn all(node: Option<NodeRef<'a>>) -> Self {
         Self {
             places: children(node).iter(),
@@ -26,7 +26,8 @@ impl<'a> Places<'a> {
         }
     }
 
-    /// Those in a range of elements. None if it ends before it begins.
+    /// Iterates over the children whose names are in `range`. Yields nothing if the range is
+    /// reversed.
     pub(super) fn range<E, Q: EncodesAs<E> + ?Sized>(
         node: Option<NodeRef<'a>>,
         range: &impl RangeBounds<Q>,
@@ -66,7 +67,7 @@ impl<'a> Iterator for Places<'a> {
     }
 }
 
-/// `IntoIterator` of a collection's view, which is copied.
+/// Implements `IntoIterator` for a collection view and for references to it.
 macro_rules! iterates {
     ($view:ident<'a, $($param:ident: $bound:ident),+> as $iter:ident) => {
         impl<'a, $($param: $bound),+> IntoIterator for $view<'a, $($param),+> {
@@ -89,7 +90,8 @@ macro_rules! iterates {
     };
 }
 
-/// Views are copied without asking anything of the types that they name.
+/// Implements `Clone` and `Copy` for views, without the bounds that deriving would put on their
+/// type parameters.
 macro_rules! copies {
     ($($view:ident<'_, $($param:ident),+>),+) => {$(
         impl<$($param),+> Clone for $view<'_, $($param),+> {
@@ -102,7 +104,7 @@ macro_rules! copies {
     )+};
 }
 
-/// An edit is shown as what can be read from it.
+/// Implements `Debug` for an edit by formatting its view.
 macro_rules! shows_its_view {
     ($edit:ident<'_ $(, $param:ident)*> $(where $($bounds:tt)+)?) => {
         impl<$($param),*> fmt::Debug for $edit<'_ $(, $param)*> $(where $($bounds)+)? {

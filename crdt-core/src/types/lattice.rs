@@ -1,4 +1,4 @@
-//! A lattice of the user's own.
+//! CRDTs with a user-defined merge function.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,38 +14,42 @@ use crate::types::Crdt;
 use crate::types::iter::{copies, shows_its_view};
 use crate::types::register::payloads;
 
-/// A join-semilattice: values with a join that is commutative, associative and idempotent, and of
-/// which [`Default`] is the least.
+/// A join-semilattice: a type whose `join` is commutative, associative and idempotent, and whose
+/// [`Default`] value is the least element.
 ///
-/// The laws are the implementation's to keep; [`Joined`] can't check them. A join that breaks them
-/// makes replicas read different values.
+/// Implementations must uphold these laws, because [`Joined`] cannot check them. If they are
+/// violated, replicas can read different values.
 pub trait Lattice: Payload + Default {
-    /// The lattice's name in shapes: `a-z`, `0-9` and `_`. Lattices that encode or join differently must differ in it,
-    /// also across versions.
+    /// The name that identifies this lattice in shapes. It may contain `a-z`, `0-9` and `_`.
+    ///
+    /// Lattices with different encodings or joins must have different names. This includes
+    /// different versions of the same type.
     const NAME: &'static str;
 
-    /// Raises `self` to the least value above both.
+    /// Sets `self` to the least upper bound of `self` and `other`.
     fn join(&mut self, other: Self);
 }
 
-/// A value of a lattice: the join of all contributions.
+/// A CRDT whose value is the join of all contributions to a user-defined [`Lattice`].
 ///
-/// A contribution is everything that an [`update`](JoinedEdit::update) leaves: what it found, and
-/// what it added. So a removal of the key takes away contributions that it saw, and an update that
-/// was concurrent with it brings back what it had found. The other types are better where they do: they
-/// send what changed, and this one sends the whole value each time.
+/// Each [`update`](JoinedEdit::update) contributes its entire result, including the value it
+/// started from. Removing the key discards the contributions that the removal has seen, but a
+/// concurrent update restores the value that it was based on.
+///
+/// Prefer the other types where they fit. They replicate only the changes, whereas `Joined` sends
+/// the whole value on every update.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then |
+/// | initial state | A | B | after merging |
 /// | --- | --- | --- | --- |
 /// | x | `update` to x ∨ y | `update` to x ∨ z | x ∨ y ∨ z |
 /// | x, under a key | the key is removed | `update` to x ∨ y | x ∨ y |
 ///
 /// # Costs
 ///
-/// Reading and updating are O(concurrent updates) joins, and the encoding of the value. In memory and on
-/// the wire each contribution is the whole value.
+/// Reading and updating take O(concurrent updates) joins, plus the cost of decoding or encoding the
+/// value. Each contribution is a full copy of the value, both in memory and on the wire.
 ///
 /// # Example
 ///
@@ -79,14 +83,14 @@ pub trait Lattice: Payload + Default {
 #[derive(Debug)]
 pub struct Joined<L>(PhantomData<L>);
 
-/// Reads a [`Joined`].
+/// A read-only view of a [`Joined`].
 pub struct JoinedView<'a, L>(Option<NodeRef<'a>>, PhantomData<L>);
 
-/// Changes a [`Joined`].
+/// A handle for modifying a [`Joined`] during an update.
 pub struct JoinedEdit<'a, L>(Cursor<'a>, PhantomData<L>);
 
 impl<L: Lattice> Joined<L> {
-    /// Fails to compile if the name can't stand in a shape.
+    /// Compile-time check that `L::NAME` is valid in a shape.
     const NAME_IS_A_WORD: () = assert!(
         is_word(L::NAME.as_bytes()),
         "Lattice::NAME must be 1 to 64 of a-z, 0-9 and _"
@@ -133,24 +137,27 @@ fn join_all<L: Lattice>(node: Option<NodeRef<'_>>) -> Result<L, PayloadError> {
 }
 
 impl<L: Lattice> JoinedView<'_, L> {
-    /// The join of all contributions; the least value if there are none. O(concurrent updates).
+    /// Returns the join of all contributions, or the default value if there are none. O(concurrent
+    /// updates).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not an `L`.
+    /// Returns [`PayloadError`] if the stored bytes cannot be decoded as an `L`.
     pub fn get(&self) -> Result<L, PayloadError> {
         join_all(self.0)
     }
 
-    /// Whether nothing was contributed.
+    /// Returns `true` if there are no contributions.
     pub fn is_empty(&self) -> bool {
         payloads(self.0).next().is_none()
     }
 }
 
 impl<L: Lattice> JoinedEdit<'_, L> {
-    /// Raises the value: what the closure leaves is joined with what it found, and replaces it. The
-    /// update fails as a whole if what is stored is not an `L`.
+    /// Calls `change` on the current value, and stores the join of the old and the modified value.
+    ///
+    /// Returns the closure's result. If the stored bytes cannot be decoded as an `L`, returns
+    /// `None` and fails the whole update.
     pub fn update<R>(&mut self, change: impl FnOnce(&mut L) -> R) -> Option<R> {
         let node = self.0.node();
         let found = join_all::<L>(node).and_then(|value| Ok((value, join_all::<L>(node)?)));
@@ -170,7 +177,7 @@ impl<L: Lattice> JoinedEdit<'_, L> {
         Some(result)
     }
 
-    /// The value, with what this update did so far.
+    /// Returns a view of the value that includes this update's changes so far.
     pub fn view(&self) -> JoinedView<'_, L> {
         JoinedView(self.0.node(), PhantomData)
     }
@@ -185,14 +192,15 @@ impl<L: Lattice + fmt::Debug> fmt::Debug for JoinedView<'_, L> {
 copies!(JoinedView<'_, L>);
 shows_its_view!(JoinedEdit<'_, L> where L: Lattice + fmt::Debug);
 
-/// The same value, whoever contributed. Values that can't be decoded are equal to none.
+/// Compares the joined values, regardless of which replicas contributed. A value that cannot be
+/// decoded is not equal to anything.
 impl<L: Lattice + PartialEq> PartialEq for JoinedView<'_, L> {
     fn eq(&self, other: &Self) -> bool {
         matches!((self.get(), other.get()), (Ok(a), Ok(b)) if a == b)
     }
 }
 
-/// The value. An error if what is stored is not an `L`.
+/// Serializes the joined value. Fails if it cannot be decoded as an `L`.
 impl<L: Lattice> Serialize for JoinedView<'_, L> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let value = self.get().map_err(S::Error::custom)?;

@@ -1,4 +1,4 @@
-//! Lists: a map from positions to registers, whose positions are in the order of the list.
+//! Lists, stored as a map from positions to registers. Positions sort in list order.
 
 mod position;
 
@@ -19,18 +19,21 @@ use crate::types::Crdt;
 use crate::types::iter::{children, copies, iterates, shows_its_view};
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
 
-/// Values in an order that their writers choose: a queue, a log, a playlist.
+/// An ordered list of values, such as a queue, log or playlist.
 ///
-/// An element has a place of its own, which no other element ever has. So all that was inserted at the same time stays, in
-/// one order on every replica, and what one replica pushed in a row stays together. A removal takes the elements that it
-/// saw, at whatever index they are meanwhile. An element is an [`LwwRegister`]: of concurrent [`set`](ListEdit::set)s the newest is
-/// read, and a `set` survives a removal that did not see it.
+/// Every element has a unique position that is never reused. Concurrent insertions are therefore
+/// all kept, in the same order on every replica, and consecutive pushes by one replica stay
+/// together. A removal affects the elements it saw, even if their indexes have changed since.
 ///
-/// Two replicas that take from one queue may take the same element: who must not, leaves the taking to one of them.
+/// Each element is an [`LwwRegister`]: the latest of several concurrent [`set`](ListEdit::set)
+/// calls wins, and a `set` survives a concurrent removal.
+///
+/// Two replicas that pop from the same list may get the same element. If that is not acceptable,
+/// let only one replica pop.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | [] | `push_back(1)`, `push_back(2)` | `push_back(3)`, `push_back(4)` | [1, 2, 3, 4] | [1, 3, 2, 4] |
 /// | [1, 2] | `pop_front()` | `pop_front()` | \[2\] | [] |
@@ -42,10 +45,14 @@ use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
 ///
 /// # Costs
 ///
-/// Whatever is done at one index is O(log n), [`len`](ListView::len) is O(1), and [`clear`](ListEdit::clear) is O(n) and
-/// one event. An element takes the payload, some 20 bytes for its place and some 60 more in memory, and the payload and some
-/// 36 bytes on the wire. A place takes more only where elements are inserted between others again and again: a queue, a
-/// stack and a log go on for ever. A removal leaves a tombstone of some 20 bytes and the path until all replicas have it.
+/// Operations on a single index are O(log n), and [`len`](ListView::len) is O(1).
+/// [`clear`](ListEdit::clear) is O(n) and generates one event.
+///
+/// In memory, an element takes its payload, about 20 bytes for its position, and about 60 bytes of
+/// overhead. On the wire, it takes its payload plus about 36 bytes. Positions only grow when
+/// elements are repeatedly inserted between others, so a queue, stack or log can be used
+/// indefinitely. A removal leaves a tombstone of about 20 bytes plus the path, until all replicas
+/// have seen it.
 ///
 /// # Example
 ///
@@ -70,20 +77,20 @@ use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
 #[derive(Debug)]
 pub struct List<V>(PhantomData<V>);
 
-/// Reads a [`List`].
+/// A read-only view of a [`List`].
 pub struct ListView<'a, V> {
     node: Option<NodeRef<'a>>,
     value: PhantomData<V>,
 }
 
-/// The elements of a list in order; each may fail to decode by itself.
+/// An iterator over the elements of a [`List`]. Each element is decoded separately, and can fail.
 pub struct ListIter<'a, V> {
     places: ChildrenIter<'a>,
     left: usize,
     value: PhantomData<V>,
 }
 
-/// Changes a [`List`].
+/// A handle for modifying a [`List`] during an update.
 pub struct ListEdit<'a, V> {
     cursor: Cursor<'a>,
     value: PhantomData<V>,
@@ -112,12 +119,12 @@ impl<V: Payload> Crdt for List<V> {
     }
 }
 
-/// The value of an element.
+/// Decodes the value of a list element.
 fn value<V: Payload>((_, place): (&[u8], NodeRef<'_>)) -> Result<V, PayloadError> {
     lww_get(Some(place))?.ok_or(PayloadError::Header)
 }
 
-/// The indexes of a range that are below `len`.
+/// Converts `range` to a half-open range, clamped to `len`.
 fn indexes(range: &impl RangeBounds<usize>, len: usize) -> Range<usize> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -138,54 +145,56 @@ impl<'a, V: Payload> ListView<'a, V> {
         children(self.node)
     }
 
-    /// Number of elements. O(1).
+    /// Returns the number of elements. O(1).
     pub fn len(&self) -> usize {
         self.places().len()
     }
 
-    /// Whether there are no elements. O(1).
+    /// Returns `true` if the list is empty. O(1).
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The element at an index, counted from 0, if there are so many. O(log n).
+    /// Returns the element at the zero-based `index`, or `None` if it is out of bounds. O(log n).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the element cannot be decoded as a `V`.
     pub fn get(&self, index: usize) -> Result<Option<V>, PayloadError> {
         self.places().nth(index).map(value).transpose()
     }
 
-    /// The first element. O(log n).
+    /// Returns the first element, or `None` if the list is empty. O(log n).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the element cannot be decoded as a `V`.
     pub fn first(&self) -> Result<Option<V>, PayloadError> {
         self.get(0)
     }
 
-    /// The last element. O(log n).
+    /// Returns the last element, or `None` if the list is empty. O(log n).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the element cannot be decoded as a `V`.
     pub fn last(&self) -> Result<Option<V>, PayloadError> {
         self.places().last().map(value).transpose()
     }
 
-    /// The element at an index as a register, which knows the timestamp of its value and the values that lost. O(log n).
+    /// Returns the element at `index` as a register, which gives access to its timestamp and the
+    /// losing writes. O(log n).
     pub fn register(&self, index: usize) -> LwwRegisterView<'a, V> {
         LwwRegister::view(self.places().nth(index).map(|(_, place)| place))
     }
 
-    /// The elements in order; each may fail to decode by itself.
+    /// Iterates over the elements in order. Each element is decoded separately, and can fail.
     pub fn iter(&self) -> ListIter<'a, V> {
         self.range(..)
     }
 
-    /// The elements at some indexes, in order. O(log n) to begin. Indexes beyond the end are passed over.
+    /// Iterates over the elements in `range`, ignoring out-of-bounds indexes. Seeking to the start
+    /// is O(log n).
     ///
     /// ```
     /// # use crdt_core::{Causal, List, ReplicaId};
@@ -206,8 +215,11 @@ impl<'a, V: Payload> ListView<'a, V> {
         }
     }
 
-    /// The elements that do not have the same value, in order, as the registers of this list and of `other`; `None` where
-    /// the element is not there. Of two snapshots of one list it costs what changed between them, not their size.
+    /// Iterates, in list order, over the elements whose writes differ between `self` and `other`.
+    ///
+    /// Each item holds the element's register in `self` and in `other`, or `None` where it is
+    /// absent. An element that was rewritten with an equal value is included. For two snapshots of
+    /// the same list, the cost depends on the number of changes, not on the length of the list.
     pub fn differences(
         &self,
         other: &ListView<'a, V>,
@@ -239,7 +251,7 @@ impl<V: Payload> Iterator for ListIter<'_, V> {
 impl<V: Payload> ExactSizeIterator for ListIter<'_, V> {}
 
 impl<V: Payload> ListEdit<'_, V> {
-    /// Inserts behind all that is there.
+    /// Appends `value` to the end of the list.
     pub fn push_back<Q: ?Sized>(&mut self, value: &Q)
     where
         V: WrittenFrom<Q>,
@@ -274,7 +286,7 @@ impl<V: Payload> ListEdit<'_, V> {
         }
     }
 
-    /// Inserts before all that is there.
+    /// Inserts `value` at the front of the list.
     pub fn push_front<Q: ?Sized>(&mut self, value: &Q)
     where
         V: WrittenFrom<Q>,
@@ -283,8 +295,9 @@ impl<V: Payload> ListEdit<'_, V> {
         self.write_between(&[], first.as_deref(), value);
     }
 
-    /// Inserts such that the element is at an index: before the one that is there now, or behind all. Returns false, and
-    /// inserts nothing, if there are fewer elements.
+    /// Inserts `value` at `index`, shifting the following elements back.
+    ///
+    /// Returns `false`, and inserts nothing, if `index` is greater than the length.
     pub fn insert<Q: ?Sized>(&mut self, index: usize, value: &Q) -> bool
     where
         V: WrittenFrom<Q>,
@@ -298,8 +311,9 @@ impl<V: Payload> ListEdit<'_, V> {
         true
     }
 
-    /// Writes the value of the element at an index over everything seen there. Returns false, and writes nothing, if there
-    /// are not so many.
+    /// Replaces the element at `index` with `value`, superseding all writes to it seen so far.
+    ///
+    /// Returns `false`, and writes nothing, if `index` is out of bounds.
     pub fn set<Q: ?Sized>(&mut self, index: usize, value: &Q) -> bool
     where
         V: WrittenFrom<Q>,
@@ -312,20 +326,22 @@ impl<V: Payload> ListEdit<'_, V> {
         is_there
     }
 
-    /// Removes the first element, and returns it.
+    /// Removes and returns the first element.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`. It stays: [`remove`](Self::remove) takes it away.
+    /// Returns [`PayloadError`] if the element cannot be decoded as a `V`. It then stays in the
+    /// list; use [`remove`](Self::remove) to discard it.
     pub fn pop_front(&mut self) -> Result<Option<V>, PayloadError> {
         self.take(0)
     }
 
-    /// Removes the last element, and returns it.
+    /// Removes and returns the last element.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`. It stays: [`remove`](Self::remove) takes it away.
+    /// Returns [`PayloadError`] if the element cannot be decoded as a `V`. It then stays in the
+    /// list; use [`remove`](Self::remove) to discard it.
     pub fn pop_back(&mut self) -> Result<Option<V>, PayloadError> {
         match self.view().len().checked_sub(1) {
             Some(last) => self.take(last),
@@ -339,13 +355,16 @@ impl<V: Payload> ListEdit<'_, V> {
         Ok(taken)
     }
 
-    /// Removes the element at an index. Returns whether it was there; no event if not.
+    /// Removes the element at `index`. Returns `false`, and generates no event, if `index` is out
+    /// of bounds.
     pub fn remove(&mut self, index: usize) -> bool {
         self.remove_range(index..=index) > 0
     }
 
-    /// Removes the elements at some indexes; all of them as one event, and fewer as one each. Indexes beyond the end are passed over. Returns how many
-    /// there were.
+    /// Removes the elements in `range`, ignoring out-of-bounds indexes, and returns how many were
+    /// removed.
+    ///
+    /// Generates one event per element, or a single event if the range covers the whole list.
     pub fn remove_range(&mut self, range: impl RangeBounds<usize>) -> usize {
         let places = children(self.cursor.node());
         let indexes = indexes(&range, places.len());
@@ -367,12 +386,13 @@ impl<V: Payload> ListEdit<'_, V> {
         }
     }
 
-    /// Removes all elements but the first so many.
+    /// Keeps the first `len` elements and removes the rest.
     pub fn truncate(&mut self, len: usize) {
         self.remove_range(len..);
     }
 
-    /// Removes the elements of which `keep` says no. Those that are not a `V` stay.
+    /// Removes the elements for which `keep` returns `false`. Elements that cannot be decoded as a
+    /// `V` are kept.
     pub fn retain(&mut self, mut keep: impl FnMut(&V) -> bool) {
         let places = children(self.cursor.node()).iter();
         let goes = |place: &(&[u8], NodeRef<'_>)| value(*place).is_ok_and(|value| !keep(&value));
@@ -381,17 +401,17 @@ impl<V: Payload> ListEdit<'_, V> {
         self.remove_all(names);
     }
 
-    /// Removes every element seen so far, as one event. Returns whether there were any.
+    /// Removes all elements seen so far with a single event. Returns `true` if there were any.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
     }
 
-    /// The list, with what this update did so far.
+    /// Returns a view of the list that includes this update's changes so far.
     pub fn view(&self) -> ListView<'_, V> {
         List::view(self.cursor.node())
     }
 
-    /// The position of the element at an index.
+    /// Returns the position of the element at `index`.
     fn name(&self, index: usize) -> Option<Name> {
         let (name, _) = children(self.cursor.node()).nth(index)?;
         Some(Name::new(name))
@@ -416,7 +436,8 @@ copies!(ListView<'_, V>);
 iterates!(ListView<'a, V: Payload> as ListIter);
 shows_its_view!(ListEdit<'_, V> where V: Payload + fmt::Debug);
 
-/// The same values in the same order, whoever wrote them. Values that can't be decoded are equal to none.
+/// Compares the values in order, regardless of which replicas wrote them. A value that cannot be
+/// decoded is not equal to anything.
 impl<V: Payload + PartialEq> PartialEq for ListView<'_, V> {
     fn eq(&self, other: &Self) -> bool {
         let mut both = self.iter().zip(other.iter());
@@ -424,7 +445,7 @@ impl<V: Payload + PartialEq> PartialEq for ListView<'_, V> {
     }
 }
 
-/// The same values in the same order.
+/// Compares the values in order.
 impl<V: Payload + PartialEq> PartialEq<Vec<V>> for ListView<'_, V> {
     fn eq(&self, other: &Vec<V>) -> bool {
         let mut both = self.iter().zip(other);
@@ -432,7 +453,7 @@ impl<V: Payload + PartialEq> PartialEq<Vec<V>> for ListView<'_, V> {
     }
 }
 
-/// A sequence. An error if one of the elements is not a `V`.
+/// Serializes as a sequence. Fails if any element cannot be decoded as a `V`.
 impl<V: Payload> Serialize for ListView<'_, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut sequence = serializer.serialize_seq(Some(self.len()))?;

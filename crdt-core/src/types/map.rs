@@ -1,4 +1,4 @@
-//! Maps: each key is a path of its own; it is there if anything under it is live.
+//! Maps. Each key is a child node, and is present as long as its subtree has a live entry.
 
 mod differences;
 
@@ -21,15 +21,18 @@ use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
 use crate::types::set::OrSet;
 use crate::types::{Crdt, name_of};
 
-/// A map of CRDTs, nested to any depth. Removing a key takes away what was seen under it; a
-/// concurrent update survives with exactly its own part, and what was removed never shines through.
+/// An observed-remove map of CRDTs, which can be nested to any depth.
 ///
-/// A key is there while anything under it is live: a set that becomes empty, or an
-/// [`EwFlag`](crate::EwFlag) that is turned off, takes its key away; a counter at +5 -5 does not.
+/// Removing a key discards everything that the removal has seen under it. A concurrent update
+/// survives with only its own changes, and the removed data never reappears.
+///
+/// A key is present as long as its value holds live data. Emptying a set or disabling an
+/// [`EwFlag`](crate::EwFlag) removes the key, but a counter that returns to 0 after +5 and -5 keeps
+/// it.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | k: counter 3 | `remove(k)` | `entry(k).add(10)` | k: 10 | 13 |
 /// | k: set {x} | `remove(k)` | `entry(k).insert(y)` | k: {y} | {x, y} |
@@ -40,11 +43,14 @@ use crate::types::{Crdt, name_of};
 ///
 /// # Costs
 ///
-/// Look-ups and changes are O(log n) for each level, [`len`](OrMapView::len) is O(1),
-/// [`remove`](OrMapEdit::remove) is O(what stands under the key), and like [`clear`](OrMapEdit::clear) one
-/// event. In memory a key with one dot under it is its bytes and some 11, and what the dot carries; one
-/// with children of its own some 400 more. A removal leaves a tombstone of some 20 bytes and the path, and
-/// 40 for each run of a counter that it took away, until all replicas have it.
+/// Lookups and changes are O(log n) per nesting level, and [`len`](OrMapView::len) is O(1).
+/// [`remove`](OrMapEdit::remove) is linear in the size of the removed value. Like
+/// [`clear`](OrMapEdit::clear), it generates one event.
+///
+/// In memory, a key with a single dot takes its own bytes, the dot's payload and about 11 bytes of
+/// overhead. A key with children takes about 400 bytes more. A removal leaves a tombstone until all
+/// replicas have seen it. The tombstone takes about 20 bytes plus the path, and 40 bytes for each
+/// per-replica counter total that it removed.
 ///
 /// # Example
 ///
@@ -66,19 +72,20 @@ use crate::types::{Crdt, name_of};
 #[derive(Debug)]
 pub struct OrMap<K, V>(PhantomData<(K, V)>);
 
-/// Counters by key, that only grow. See [`OrMap`] for its concurrent cases and costs.
+/// A map of grow-only counters. See [`OrMap`] for concurrent cases and costs.
 pub type GCounterMap<K> = OrMap<K, GCounter>;
 
-/// Counters by key. A counter at 0 that was counted in is there; [`remove`](OrMapEdit::remove) takes
-/// it away. See [`OrMap`] for its concurrent cases and costs.
+/// A map of counters. See [`OrMap`] for concurrent cases and costs.
+///
+/// A counter that returns to 0 stays in the map until you [`remove`](OrMapEdit::remove) it.
 #[doc(alias = "PNCounterMap")]
 pub type PnCounterMap<K> = OrMap<K, PnCounter>;
 
-/// Several elements by key. A key is there as long as its set has an element.
+/// A map from keys to sets of elements. A key is present as long as its set is not empty.
 ///
-/// See [`OrMap`] for its concurrent cases and costs. Where most keys have one element, an
-/// [`OrSet<(K, E)>`](OrSet) takes a fraction of the memory, and [`range`](crate::SetView::range) gives
-/// those of one key.
+/// See [`OrMap`] for concurrent cases and costs. If most keys have only one element, an [`OrSet<(K,
+/// E)>`](OrSet) uses a fraction of the memory, and [`range`](crate::SetView::range) can find the
+/// elements for a key.
 ///
 /// ```
 /// use crdt_core::{Causal, OrMultiMap, ReplicaId};
@@ -95,12 +102,14 @@ pub type PnCounterMap<K> = OrMap<K, PnCounter>;
 #[doc(alias = "ORMultiMap")]
 pub type OrMultiMap<K, E> = OrMap<K, OrSet<E>>;
 
-/// Values by key; of concurrent writes to one key the one with the greatest timestamp is read. A
-/// write survives a removal that did not see it, whatever the clocks say.
+/// A map whose values are last-writer-wins registers.
+///
+/// Among concurrent writes to a key, the one with the latest timestamp wins. A write always
+/// survives a concurrent removal, regardless of timestamps.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | k: 1 | `insert(k, 2)` at 10:00 | `insert(k, 3)` at 10:01 | k: 3; 2 is a loser | |
 /// | k: 1 | `remove(k)` at 10:01 | `insert(k, 2)` at 10:00 | k: 2 | nothing |
@@ -109,10 +118,12 @@ pub type OrMultiMap<K, E> = OrMap<K, OrSet<E>>;
 ///
 /// # Costs
 ///
-/// Look-ups and changes are O(log n), [`len`](LwwMapView::len) is O(1), [`clear`](LwwMapEdit::clear) is
-/// O(n) and one event. An entry is the key and some 60 bytes and the payload in memory, and the key, the
-/// payload and some 10 on the wire, beside siblings. A removal, and a write over something, leaves a
-/// tombstone of some 20 bytes and the path until all replicas have it.
+/// Lookups and changes are O(log n), and [`len`](LwwMapView::len) is O(1).
+/// [`clear`](LwwMapEdit::clear) is O(n) and generates one event.
+///
+/// An entry takes its key and payload, plus about 60 bytes in memory, or about 10 bytes on the wire
+/// when sent with siblings. A removal or an overwrite leaves a tombstone of about 20 bytes plus the
+/// path, until all replicas have seen it.
 ///
 /// # Example
 ///
@@ -125,7 +136,7 @@ pub type OrMultiMap<K, E> = OrMap<K, OrSet<E>>;
 /// a.update_at(Timestamp::from_millis(30), |m| m.remove("dark-mode"))?;
 /// b.update_at(Timestamp::from_millis(20), |m| m.insert("dark-mode", &false))?;
 /// a.merge(&b)?;
-/// assert_eq!(a.view().get("dark-mode")?, Some(false)); // was not seen by the removal
+/// assert_eq!(a.view().get("dark-mode")?, Some(false)); // the removal had not seen this write
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[doc(alias = "last-writer-wins map")]
@@ -134,37 +145,37 @@ pub type OrMultiMap<K, E> = OrMap<K, OrSet<E>>;
 #[derive(Debug)]
 pub struct LwwMap<K, V>(PhantomData<(K, V)>);
 
-/// Reads an [`OrMap`].
+/// A read-only view of an [`OrMap`].
 pub struct OrMapView<'a, K, V> {
     node: Option<NodeRef<'a>>,
     types: PhantomData<(K, V)>,
 }
 
-/// Reads an [`LwwMap`].
+/// A read-only view of an [`LwwMap`].
 pub struct LwwMapView<'a, K, V> {
     node: Option<NodeRef<'a>>,
     types: PhantomData<(K, V)>,
 }
 
-/// The keys of an [`OrMap`] in order, with what stands under each.
+/// An iterator over the entries of an [`OrMap`], in key order.
 pub struct OrMapIter<'a, K, V> {
     places: Places<'a>,
     types: PhantomData<(K, V)>,
 }
 
-/// The keys of an [`LwwMap`] in order, with their values.
+/// An iterator over the entries of an [`LwwMap`], in key order.
 pub struct LwwMapIter<'a, K, V> {
     places: Places<'a>,
     types: PhantomData<(K, V)>,
 }
 
-/// Changes an [`OrMap`].
+/// A handle for modifying an [`OrMap`] during an update.
 pub struct OrMapEdit<'a, K, V> {
     cursor: Cursor<'a>,
     types: PhantomData<(K, V)>,
 }
 
-/// Changes an [`LwwMap`].
+/// A handle for modifying an [`LwwMap`] during an update.
 pub struct LwwMapEdit<'a, K, V> {
     cursor: Cursor<'a>,
     types: PhantomData<(K, V)>,
@@ -229,39 +240,40 @@ fn child<'a, K: Element, Q: EncodesAs<K> + ?Sized>(
     key.with_encoded_as(|name| children(node).get(name))
 }
 
-/// The keys among names. Bytes that are no key are passed over.
+/// Decodes the names of `places` as keys, skipping invalid ones.
 fn keys<K: Element>(places: Places<'_>) -> impl Iterator<Item = K> {
     places.filter_map(|(name, _)| K::decode(name))
 }
 
 impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
-    /// The value under a key. O(log n).
+    /// Returns a view of the value for `key`, or `None` if the key is absent. O(log n).
     pub fn get<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> Option<V::View<'a>> {
         child::<K, Q>(self.node, key).map(|place| V::view(Some(place)))
     }
 
-    /// Whether anything stands under a key. O(log n).
+    /// Returns `true` if the map contains `key`. O(log n).
     pub fn contains_key<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> bool {
         child::<K, Q>(self.node, key).is_some()
     }
 
-    /// Number of keys. O(1).
+    /// Returns the number of keys. O(1).
     pub fn len(&self) -> usize {
         children(self.node).len()
     }
 
-    /// Whether there are no keys. O(1).
+    /// Returns `true` if the map is empty. O(1).
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The keys in order, with what stands under each. Bytes that are no key are passed over.
+    /// Iterates over the entries in key order, skipping keys that cannot be decoded.
     pub fn iter(&self) -> OrMapIter<'a, K, V> {
         OrMapIter::over(Places::all(self.node))
     }
 
-    /// The keys in a range, in order, with what stands under each. O(log n) to begin. Empty if the
-    /// range ends before it begins.
+    /// Iterates over the entries whose keys are in `range`, in key order.
+    ///
+    /// Seeking to the start is O(log n). A reversed range yields nothing.
     ///
     /// ```
     /// # use crdt_core::{Causal, GCounterMap, ReplicaId};
@@ -283,22 +295,22 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
         OrMapIter::over(Places::range::<K, Q>(self.node, &range))
     }
 
-    /// The keys in order.
+    /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = K> + use<'a, K, V> {
         keys(Places::all(self.node))
     }
 
-    /// The value under each key, in the order of the keys.
+    /// Iterates over the values in key order.
     pub fn values(&self) -> impl Iterator<Item = V::View<'a>> + use<'a, K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The least key, with what stands under it. O(log n).
+    /// Returns the entry with the smallest key. O(log n).
     pub fn first_key_value(&self) -> Option<(K, V::View<'a>)> {
         self.iter().next()
     }
 
-    /// The greatest key, with what stands under it. O(log n).
+    /// Returns the entry with the largest key. O(log n).
     pub fn last_key_value(&self) -> Option<(K, V::View<'a>)> {
         let (name, place) = children(self.node).last()?;
         match K::decode(name) {
@@ -309,49 +321,50 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
 }
 
 impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
-    /// The value of a key. O(log n).
+    /// Returns the value for `key`, or `None` if the key is absent. O(log n).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the stored bytes cannot be decoded as a `V`.
     pub fn get<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> Result<Option<V>, PayloadError> {
         lww_get(child::<K, Q>(self.node, key))
     }
 
-    /// Whether a key is there. O(log n).
+    /// Returns `true` if the map contains `key`. O(log n).
     pub fn contains_key<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> bool {
         child::<K, Q>(self.node, key).is_some()
     }
 
-    /// A key as a register, which knows the timestamp of its value and the values that lost.
-    /// O(log n).
+    /// Returns the value for `key` as a register, which gives access to its timestamp and the
+    /// losing writes. O(log n).
     pub fn register<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> LwwRegisterView<'a, V> {
         LwwRegister::view(child::<K, Q>(self.node, key))
     }
 
-    /// How many concurrent writes to a key lost against the one that is read.
+    /// Returns the number of concurrent writes to `key` that lost to the current value.
     pub fn conflicts<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> usize {
         self.register(key).conflicts()
     }
 
-    /// Number of keys. O(1).
+    /// Returns the number of keys. O(1).
     pub fn len(&self) -> usize {
         children(self.node).len()
     }
 
-    /// Whether there are no keys. O(1).
+    /// Returns `true` if the map is empty. O(1).
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The keys in order with their values; each value may fail to decode by itself. Bytes that are
-    /// no key are passed over.
+    /// Iterates over the entries in key order, skipping keys that cannot be decoded. Each value is
+    /// decoded separately, and can fail.
     pub fn iter(&self) -> LwwMapIter<'a, K, V> {
         LwwMapIter::over(Places::all(self.node))
     }
 
-    /// The keys in a range, in order, with their values. O(log n) to begin. Empty if the range ends
-    /// before it begins.
+    /// Iterates over the entries whose keys are in `range`, in key order.
+    ///
+    /// Seeking to the start is O(log n). A reversed range yields nothing.
     pub fn range<Q: EncodesAs<K> + ?Sized>(
         &self,
         range: impl RangeBounds<Q>,
@@ -359,22 +372,22 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
         LwwMapIter::over(Places::range::<K, Q>(self.node, &range))
     }
 
-    /// The keys in order.
+    /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = K> + use<'a, K, V> {
         keys(Places::all(self.node))
     }
 
-    /// The values in the order of the keys; each may fail to decode by itself.
+    /// Iterates over the values in key order. Each value is decoded separately, and can fail.
     pub fn values(&self) -> impl Iterator<Item = Result<V, PayloadError>> + use<'a, K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The least key with its value. O(log n).
+    /// Returns the entry with the smallest key. O(log n).
     pub fn first_key_value(&self) -> Option<(K, Result<V, PayloadError>)> {
         self.iter().next()
     }
 
-    /// The greatest key with its value. O(log n).
+    /// Returns the entry with the largest key. O(log n).
     pub fn last_key_value(&self) -> Option<(K, Result<V, PayloadError>)> {
         let (name, place) = children(self.node).last()?;
         lww_entry(name, place).or_else(|| self.iter().last())
@@ -425,31 +438,33 @@ impl<K: Element, V: Payload> Iterator for LwwMapIter<'_, K, V> {
 }
 
 impl<K: Element, V: Crdt> OrMapEdit<'_, K, V> {
-    /// Changes what stands under a key, from empty if there is nothing. The key is there as soon as
-    /// anything is written under it.
+    /// Returns a handle for modifying the value for `key`.
+    ///
+    /// An absent key starts with an empty value, and is added to the map by the first write.
     pub fn entry<Q: EncodesAs<K> + ?Sized>(&mut self, key: &Q) -> V::Edit<'_> {
         V::edit(self.cursor.child(name_of::<K, Q>(key)))
     }
 
-    /// Removes a key with everything seen under it, as one event. Returns whether it was there; no
-    /// event if not.
+    /// Removes `key` and everything seen under it with a single event.
+    ///
+    /// Returns `false`, and generates no event, if the key was absent.
     pub fn remove<Q: EncodesAs<K> + ?Sized>(&mut self, key: &Q) -> bool {
         self.cursor.child(name_of::<K, Q>(key)).remove()
     }
 
-    /// Removes every key seen so far, as one event. Returns whether there were any.
+    /// Removes all keys seen so far with a single event. Returns `true` if there were any.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
     }
 
-    /// The map, with what this update did so far.
+    /// Returns a view of the map that includes this update's changes so far.
     pub fn view(&self) -> OrMapView<'_, K, V> {
         OrMap::view(self.cursor.node())
     }
 }
 
 impl<K: Element, V: Payload> LwwMapEdit<'_, K, V> {
-    /// Writes the value of a key over everything seen there.
+    /// Sets the value for `key`, superseding all writes to it seen so far.
     pub fn insert<Q, W: ?Sized>(&mut self, key: &Q, value: &W)
     where
         Q: EncodesAs<K> + ?Sized,
@@ -458,17 +473,17 @@ impl<K: Element, V: Payload> LwwMapEdit<'_, K, V> {
         lww_set::<V, W>(&mut self.cursor.child(name_of::<K, Q>(key)), value);
     }
 
-    /// Removes a key. Returns whether it was there; no event if not.
+    /// Removes `key`. Returns `false`, and generates no event, if the key was absent.
     pub fn remove<Q: EncodesAs<K> + ?Sized>(&mut self, key: &Q) -> bool {
         self.cursor.child(name_of::<K, Q>(key)).remove_leaf()
     }
 
-    /// Removes every key seen so far, as one event. Returns whether there were any.
+    /// Removes all keys seen so far with a single event. Returns `true` if there were any.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
     }
 
-    /// The map, with what this update did so far.
+    /// Returns a view of the map that includes this update's changes so far.
     pub fn view(&self) -> LwwMapView<'_, K, V> {
         LwwMap::view(self.cursor.node())
     }
@@ -495,7 +510,7 @@ iterates!(LwwMapView<'a, K: Element, V: Payload> as LwwMapIter);
 shows_its_view!(OrMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Crdt, for<'v> V::View<'v>: fmt::Debug);
 shows_its_view!(LwwMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Payload + fmt::Debug);
 
-/// The same keys with the same values.
+/// Compares the keys and values.
 impl<'a, K: Element, V: Crdt> PartialEq for OrMapView<'a, K, V>
 where
     V::View<'a>: PartialEq,
@@ -505,7 +520,7 @@ where
     }
 }
 
-/// The same keys with the same values. Values that can't be decoded are equal to none.
+/// Compares the keys and values. A value that cannot be decoded is not equal to anything.
 impl<K: Element, V: Payload + PartialEq> PartialEq for LwwMapView<'_, K, V> {
     fn eq(&self, other: &Self) -> bool {
         let mut both = self.iter().zip(other.iter());
@@ -520,8 +535,8 @@ impl<K: Element, V: Payload + PartialEq> PartialEq<BTreeMap<K, V>> for LwwMapVie
     }
 }
 
-/// A map. Formats that allow only text as keys, such as JSON, refuse other keys than text and
-/// numbers.
+/// Serializes as a map. Formats that require string keys, such as JSON, only accept strings and
+/// numbers as keys.
 impl<'a, K: Element + Serialize, V: Crdt> Serialize for OrMapView<'a, K, V>
 where
     V::View<'a>: Serialize,
@@ -531,7 +546,7 @@ where
     }
 }
 
-/// A map, as of [`OrMapView`]. An error if one of the values is not a `V`.
+/// Serializes as a map, like [`OrMapView`]. Fails if any value cannot be decoded as a `V`.
 impl<K: Element + Serialize, V: Payload> Serialize for LwwMapView<'_, K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let entries = self.iter().map(|(key, value)| Ok((key, value?)));

@@ -1,9 +1,10 @@
-//! Registers that keep the greatest or the least value.
+//! Registers that hold the maximum or minimum of all written values.
 //!
-//! A value at least as great as all that were seen replaces them, at the leaf. A lesser one must be
-//! kept beside the greatest, because it survives a concurrent delete that saw only that: it stands
-//! at a path of its own, and replaces the values on its far side. What is kept is thus a staircase:
-//! each value beside the greatest is less than every one written after it.
+//! In a max register, a value that is at least as large as all values seen so far replaces them,
+//! and is stored in the register's own node. A smaller value must also be kept, because it survives
+//! a concurrent removal that only saw the maximum. It is stored as a child node, and replaces the
+//! children that are smaller still. The stored values thus form a staircase: each is larger than
+//! all values written after it. A min register is the mirror image.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,11 +20,11 @@ use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
 use crate::types::iter::{copies, shows_its_view};
 use crate::types::{Crdt, name_of};
 
-/// The greatest of all values that were raised, by the order of [`Element`]; nothing at first.
+/// A register that holds the largest value written to it, in [`Element`] order. Initially empty.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | 5 | `raise(7)` | `raise(6)` | 7 | |
 /// | 5 | `raise(3)` | | 5 | 3 |
@@ -32,10 +33,12 @@ use crate::types::{Crdt, name_of};
 ///
 /// # Costs
 ///
-/// O(values kept): one as long as values only rise, and beside the greatest each lesser one that is
-/// greater than all that were raised after it ([`kept`](MaxRegisterView::kept)), because a removal of
-/// the greatest brings it up. Where many lesser values come, [`ensure`](MaxRegisterEdit::ensure) keeps
-/// none. A value is its bytes and some 50 in memory, some 8 on the wire.
+/// Operations are O(stored values). As long as values only increase, just one is stored. A value
+/// below the maximum is also stored until a larger one is written, because it becomes visible if
+/// the maximum is removed concurrently (see [`kept`](MaxRegisterView::kept)). If you write many
+/// smaller values, use [`ensure`](MaxRegisterEdit::ensure), which does not store them.
+///
+/// Each value takes its own bytes plus about 50 bytes in memory, or about 8 on the wire.
 ///
 /// # Example
 ///
@@ -55,9 +58,9 @@ use crate::types::{Crdt, name_of};
 #[derive(Debug)]
 pub struct MaxRegister<V>(PhantomData<V>);
 
-/// The least of all values that it was lowered to, by the order of [`Element`]; nothing at first.
+/// A register that holds the smallest value written to it, in [`Element`] order. Initially empty.
 ///
-/// Concurrent cases and costs are those of [`MaxRegister`], the other way round.
+/// Concurrent cases and costs mirror [`MaxRegister`].
 ///
 /// ```
 /// use crdt_core::{Causal, MinRegister, ReplicaId};
@@ -74,16 +77,16 @@ pub struct MaxRegister<V>(PhantomData<V>);
 #[derive(Debug)]
 pub struct MinRegister<V>(PhantomData<V>);
 
-/// Reads a [`MaxRegister`].
+/// A read-only view of a [`MaxRegister`].
 pub struct MaxRegisterView<'a, V>(Option<NodeRef<'a>>, PhantomData<V>);
 
-/// Reads a [`MinRegister`].
+/// A read-only view of a [`MinRegister`].
 pub struct MinRegisterView<'a, V>(Option<NodeRef<'a>>, PhantomData<V>);
 
-/// Changes a [`MaxRegister`].
+/// A handle for modifying a [`MaxRegister`] during an update.
 pub struct MaxRegisterEdit<'a, V>(Cursor<'a>, PhantomData<V>);
 
-/// Changes a [`MinRegister`].
+/// A handle for modifying a [`MinRegister`] during an update.
 pub struct MinRegisterEdit<'a, V>(Cursor<'a>, PhantomData<V>);
 
 macro_rules! extreme {
@@ -108,7 +111,7 @@ macro_rules! extreme {
         }
 
         impl<V: Element> $view<'_, V> {
-            /// The value, if there is one. O(values kept).
+            /// Returns the value, or `None` if the register is empty. O(stored values).
             pub fn get(&self) -> Option<V> {
                 values(self.0)
                     .filter_map(|bytes| Some((bytes, V::decode(bytes)?)))
@@ -116,20 +119,20 @@ macro_rules! extreme {
                     .map(|(_, value)| value)
             }
 
-            /// Whether it holds no value.
+            /// Returns `true` if the register holds no value.
             pub fn is_empty(&self) -> bool {
                 self.get().is_none()
             }
 
-            /// Values that are kept: the one that is read, and those that would show up if it were
-            /// removed by somebody who had not seen them.
+            /// Returns the number of stored values: the current one, plus any that a concurrent
+            /// removal of the current one could reveal.
             pub fn kept(&self) -> usize {
                 values(self.0).count()
             }
         }
 
         impl<V: Element> $edit<'_, V> {
-            /// The register, with what this update did so far.
+            /// Returns a view of the register that includes this update's changes so far.
             pub fn view(&self) -> $view<'_, V> {
                 $view(self.0.node(), PhantomData)
             }
@@ -138,7 +141,7 @@ macro_rules! extreme {
         copies!($view<'_, V>);
         shows_its_view!($edit<'_, V> where V: Element + fmt::Debug);
 
-        /// The same value, whatever else is kept.
+        /// Compares the current values, ignoring any other stored values.
         impl<V: Element> PartialEq for $view<'_, V> {
             fn eq(&self, other: &Self) -> bool {
                 self.get() == other.get()
@@ -147,7 +150,7 @@ macro_rules! extreme {
 
         impl<V: Element> Eq for $view<'_, V> {}
 
-        /// An option.
+        /// Serializes as an `Option`.
         impl<V: Element + Serialize> Serialize for $view<'_, V> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 self.get().serialize(serializer)
@@ -166,34 +169,38 @@ extreme!(MaxRegister MaxRegisterView MaxRegisterEdit "max_register" Ordering::Gr
 extreme!(MinRegister MinRegisterView MinRegisterEdit "min_register" Ordering::Less);
 
 impl<V: Element> MaxRegisterEdit<'_, V> {
-    /// Raises it to at least `value`. An event also if it is at more: a delete that did not see this
-    /// one leaves it.
+    /// Raises the register to at least `value`.
+    ///
+    /// Generates an event even if the current value is larger, so that `value` survives a
+    /// concurrent removal.
     pub fn raise<Q: EncodesAs<V> + ?Sized>(&mut self, value: &Q) {
         push(&mut self.0, name_of::<V, Q>(value), Ordering::Greater);
     }
 
-    /// As [`raise`](Self::raise), but no event if it is at `value` or more. Returns whether it was
-    /// raised.
+    /// Like [`raise`](Self::raise), but does nothing if the register is already at or above
+    /// `value`. Returns `true` if it was raised.
     pub fn ensure<Q: EncodesAs<V> + ?Sized>(&mut self, value: &Q) -> bool {
         ensure(&mut self.0, name_of::<V, Q>(value), Ordering::Greater)
     }
 }
 
 impl<V: Element> MinRegisterEdit<'_, V> {
-    /// Lowers it to at most `value`. An event also if it is at less: a delete that did not see this
-    /// one leaves it.
+    /// Lowers the register to at most `value`.
+    ///
+    /// Generates an event even if the current value is smaller, so that `value` survives a
+    /// concurrent removal.
     pub fn lower<Q: EncodesAs<V> + ?Sized>(&mut self, value: &Q) {
         push(&mut self.0, name_of::<V, Q>(value), Ordering::Less);
     }
 
-    /// As [`lower`](Self::lower), but no event if it is at `value` or less. Returns whether it was
-    /// lowered.
+    /// Like [`lower`](Self::lower), but does nothing if the register is already at or below
+    /// `value`. Returns `true` if it was lowered.
     pub fn ensure<Q: EncodesAs<V> + ?Sized>(&mut self, value: &Q) -> bool {
         ensure(&mut self.0, name_of::<V, Q>(value), Ordering::Less)
     }
 }
 
-/// All values that are kept, as bytes.
+/// Iterates over the encodings of all stored values.
 fn values(node: Option<NodeRef<'_>>) -> impl Iterator<Item = &[u8]> {
     let leaf = node.into_iter().flat_map(NodeRef::entries);
     let leaf = leaf.filter_map(|entry| match entry.value {
@@ -204,7 +211,8 @@ fn values(node: Option<NodeRef<'_>>) -> impl Iterator<Item = &[u8]> {
     leaf.chain(beside.map(|(name, _)| name))
 }
 
-/// Writes a value that is `better` than others if it compares so with them.
+/// Writes `value`. `better` is how a winning value compares to a losing one: `Greater` for a max
+/// register, `Less` for a min register.
 fn push(cursor: &mut Cursor<'_>, value: Name, better: Ordering) {
     let beaten = values(cursor.node()).any(|other| other.cmp(value.as_bytes()) == better);
     if !beaten {

@@ -1,4 +1,5 @@
-//! The data types: what each makes of the dots at its paths. The kernel under them knows none.
+//! The CRDT types. Each one is an interpretation of the dots in a subtree; the kernel itself is
+//! independent of types.
 
 mod copy;
 mod counted_register;
@@ -41,32 +42,32 @@ pub use register::{
 pub use remove_wins_set::{RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetIter, RemoveWinsSetView};
 pub use set::{GSet, GSetEdit, OrSet, OrSetEdit, SetIter, SetView};
 
-/// A replicated data type: how to read and how to change the tree under a path.
+/// A replicated data type, which defines how to read and modify the subtree at a path.
 ///
-/// The type itself is only a name; values live in a [`Causal`](crate::Causal) or in a store. Views
-/// borrow the tree and decode only what is asked for; edits make events.
+/// Implementors are marker types. The data itself lives in a [`Causal`](crate::Causal) or in a
+/// store. Views borrow the tree and decode lazily, and edits generate events.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is no CRDT",
     label = "not a `Crdt`",
     note = "a plain value stands in a register, as in `LwwRegister<{Self}>`; for numbers that are added up there is `PnCounter`, for sets `OrSet`, for maps `OrMap`, for structs `record!`"
 )]
 pub trait Crdt: Sized + 'static {
-    /// Reads a value.
+    /// A read-only view of a value.
     type View<'a>;
-    /// Changes a value.
+    /// A handle for modifying a value during an update.
     type Edit<'a>;
 
-    /// Appends the shape's text.
+    /// Appends this type's shape to `out`.
     fn shape(out: &mut String);
 
-    /// A view of what is live at a place; of the empty value where nothing is.
+    /// Creates a view of the value at `node`. `None` is viewed as the empty value.
     fn view(node: Option<NodeRef<'_>>) -> Self::View<'_>;
 
-    /// An edit of a place.
+    /// Creates a handle that modifies the value at `cursor`.
     fn edit(cursor: Cursor<'_>) -> Self::Edit<'_>;
 }
 
-/// The path component of an element.
+/// Encodes `element` as a path component.
 fn name_of<E, Q: EncodesAs<E> + ?Sized>(element: &Q) -> Name {
     element.with_encoded_as(Name::new)
 }

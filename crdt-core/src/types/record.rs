@@ -1,4 +1,4 @@
-//! Records: several CRDTs under one name, each field by itself.
+//! Records: structs whose fields are independent CRDTs.
 
 use alloc::string::String;
 
@@ -7,26 +7,28 @@ use crate::kernel::{Cursor, NodeRef};
 use crate::types::Crdt;
 use crate::types::lattice::is_word;
 
-/// Makes a type of several CRDTs, each of which is changed and merged by itself.
+/// Defines a struct-like CRDT whose fields are updated and merged independently.
 ///
-/// After the type's name come the name that it has in shapes, which must never change once data is
-/// stored, and the names for the types that read and change it. Fields may be added and left out in
-/// later versions, and put in another order: a node keeps and passes on fields that it does not know.
-/// A field whose type changes is another field. No field can be called `view`: that is how an edit
-/// reads what the update did so far.
+/// The type name is followed by the record's shape name, and then by the names of the view and edit
+/// types to generate. The shape name must never change once data has been stored.
+///
+/// Later versions can add, remove and reorder fields, because nodes store and replicate fields that
+/// they do not know. Changing the type of a field makes it a different field. A field cannot be
+/// named `view`, because the edit type has a method with that name.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
-/// | | sets one field | sets another | both | one of them |
-/// | | sets a field | sets the same | as the field's type says | |
-/// | under a key | the key is removed | sets a field | that field; all others are empty | nothing |
+/// | | sets one field | sets another | both changes | one of them |
+/// | | sets a field | sets the same field | depends on the field's type | |
+/// | under a key | the key is removed | sets a field | only that field is set | nothing |
 ///
 /// # Costs
 ///
-/// Those of its fields. A field's name and shape are in the path of all that stands in it, on the wire
-/// once for all of one field; a record by key takes some 400 bytes of memory beside its fields.
+/// A record costs as much as its fields. A field's name and shape are part of the path of all its
+/// data, but are sent only once per field. A record stored under a key takes about 400 bytes of
+/// memory in addition to its fields.
 ///
 /// # Example
 ///
@@ -34,11 +36,11 @@ use crate::types::lattice::is_word;
 /// use crdt_core::{Causal, LwwRegister, OrSet, PnCounter, ReplicaId, record};
 ///
 /// record! {
-///     /// What is kept of a user.
+///     /// A user profile.
 ///     pub struct Profile: "profile", ProfileView, ProfileEdit {
-///         /// The name to show.
+///         /// The display name.
 ///         name: LwwRegister<String>,
-///         /// Free words.
+///         /// Free-form tags.
 ///         tags: OrSet<String>,
 ///         visits: PnCounter,
 ///     }
@@ -103,7 +105,7 @@ macro_rules! record {
 
         #[allow(dead_code, reason = "not every field is changed by everyone")]
         impl $edit<'_> {
-            /// The record, with what this update did so far.
+            /// Returns a view of the record that includes this update's changes so far.
             $vis fn view(&self) -> $view<'_> {
                 $view(self.0.view())
             }
@@ -136,7 +138,7 @@ macro_rules! record {
             }
         }
 
-        /// The same values in all fields.
+        /// Compares all fields.
         impl<'a> ::core::cmp::PartialEq for $view<'a>
         where
             $(<$crdt as $crate::Crdt>::View<'a>: ::core::cmp::PartialEq,)*
@@ -146,7 +148,7 @@ macro_rules! record {
             }
         }
 
-        /// A struct of the fields.
+        /// Serializes as a struct.
         impl<'a> $crate::__serde::Serialize for $view<'a>
         where
             $(<$crdt as $crate::Crdt>::View<'a>: $crate::__serde::Serialize,)*
@@ -165,20 +167,21 @@ macro_rules! record {
     };
 }
 
-/// The view that [`record!`](crate::record) reads with.
+/// The untyped view behind the view types that [`record!`](crate::record) generates.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordView<'a>(Option<NodeRef<'a>>);
 
-/// The edit that [`record!`](crate::record) changes with.
+/// The untyped edit behind the edit types that [`record!`](crate::record) generates.
 #[derive(Debug)]
 pub struct RecordEdit<'a>(Cursor<'a>);
 
 impl<'a> RecordView<'a> {
-    /// Fails to compile if the name can't stand in a shape.
+    /// Asserts that `name` is valid in a shape.
     ///
     /// # Panics
     ///
-    /// If it is not 1 to 64 of `a-z`, `0-9` and `_`; in a constant that is a compile error.
+    /// Panics unless `name` consists of 1 to 64 characters from `a-z`, `0-9` and `_`. In a const
+    /// context, this is a compile error.
     pub const fn check_name(name: &str) {
         assert!(
             is_word(name.as_bytes()),
@@ -186,19 +189,19 @@ impl<'a> RecordView<'a> {
         );
     }
 
-    /// Appends the shape of a record.
+    /// Appends the shape of the record called `name` to `out`.
     pub fn shape(name: &str, out: &mut String) {
         out.push_str("record<");
         out.push_str(name);
         out.push('>');
     }
 
-    /// A view of the record at a place.
+    /// Creates a view of the record at `node`.
     pub fn new(node: Option<NodeRef<'a>>) -> Self {
         Self(node)
     }
 
-    /// One field.
+    /// Returns a view of the field `name`, which has type `T`.
     pub fn field<T: Crdt>(&self, name: &str) -> T::View<'a> {
         let field = |node: NodeRef<'a>| node.children().get(field_name::<T>(name).as_bytes());
         T::view(self.0.and_then(field))
@@ -206,23 +209,24 @@ impl<'a> RecordView<'a> {
 }
 
 impl<'a> RecordEdit<'a> {
-    /// An edit of the record at a place.
+    /// Creates a handle that modifies the record at `cursor`.
     pub fn new(cursor: Cursor<'a>) -> Self {
         Self(cursor)
     }
 
-    /// The record, with what this update did so far.
+    /// Returns a view of the record that includes this update's changes so far.
     pub fn view(&self) -> RecordView<'_> {
         RecordView(self.0.node())
     }
 
-    /// One field.
+    /// Returns a handle for modifying the field `name`, which has type `T`.
     pub fn field<T: Crdt>(&mut self, name: &str) -> T::Edit<'_> {
         T::edit(self.0.child(field_name::<T>(name)))
     }
 }
 
-/// A field's type is part of its path: with another type it is another field, and never misread.
+/// Returns the path component for a field. It includes the field's shape, so that data of a
+/// different type is stored separately and never misread.
 fn field_name<T: Crdt>(name: &str) -> Name {
     let mut text = String::from(name);
     text.push(':');

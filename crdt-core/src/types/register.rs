@@ -1,5 +1,7 @@
-//! Registers: a leaf of payloads. A write replaces every write that it saw; what is concurrent
-//! stays live side by side, and the reader chooses.
+//! Registers, stored as a leaf of payloads.
+//!
+//! A write replaces all writes that it has seen. Concurrent writes all stay live, and conflicts are
+//! resolved when reading.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -18,34 +20,40 @@ use crate::types::iter::{copies, shows_its_view};
 use crate::{Dot, Timestamp};
 
 const STAMP: usize = size_of::<u64>();
-/// Room for most values, with their timestamps.
+/// Initial buffer capacity in bytes, enough for the timestamp and most payloads.
 const USUAL: usize = 64;
 
-/// One value; of concurrent writes the one with the greatest timestamp is read, of equal
-/// timestamps the greater replica's.
+/// A last-writer-wins register.
 ///
-/// A write replaces what it has seen, whatever the clocks say: its timestamp is at least one more
-/// than any that it replaces. The losers of a conflict stay until the next write and can be asked for:
-/// [`conflicts`](LwwRegisterView::conflicts), [`losers`](LwwRegisterView::losers).
+/// Among concurrent writes, the one with the latest timestamp wins. Ties go to the higher replica
+/// id.
 ///
-/// The value is one: of two who change different fields of a struct, one loses. See
-/// [`record!`](crate::record) and [`LwwMap`](crate::LwwMap) for fields that change one by one.
+/// A write always replaces the values it has seen, regardless of clocks, because it gets a later
+/// timestamp than any of them. The losers of a conflict are kept until the next write. You can
+/// inspect them with [`conflicts`](LwwRegisterView::conflicts) and
+/// [`losers`](LwwRegisterView::losers).
+///
+/// The value is replaced as a whole, so if two replicas change different fields of a struct, one
+/// change is lost. Use [`record!`](crate::record) or [`LwwMap`](crate::LwwMap) for fields that
+/// change independently.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | "a" | `set("b")` at 10:00 | `set("c")` at 10:01 | "c", and "b" is a loser | two values |
-/// | "a" | `set("b")`, its clock an hour slow | | "b" | "a" |
-/// | "a" | `set("b")` at 10:00 | `set("c")` at 10:00 | that of the greater replica | |
+/// | "a" | `set("b")`, with a clock an hour behind | | "b" | "a" |
+/// | "a" | `set("b")` at 10:00 | `set("c")` at 10:00 | the higher replica id wins | |
 /// | "a", under a key | the key is removed at 10:01 | `set("b")` at 10:00 | "b" | nothing |
 ///
 /// # Costs
 ///
-/// Reading and writing are O(concurrent writes), which a write leaves one of, and the payload's
-/// encoding. A write is the payload, 8 bytes of timestamp and a dot: some 50 bytes and the payload in
-/// memory, 10 to 16 and the payload on the wire. A write over something leaves a tombstone of some 20
-/// bytes and the path until all replicas have it.
+/// Reads and writes are O(concurrent writes), plus the cost of decoding or encoding the payload. A
+/// write reduces the number of concurrent writes to one.
+///
+/// Each write stores the payload, an 8-byte timestamp and a dot. The overhead is about 50 bytes in
+/// memory and 10 to 16 bytes on the wire. An overwrite leaves a tombstone of about 20 bytes plus
+/// the path, until all replicas have seen it.
 ///
 /// # Example
 ///
@@ -66,15 +74,15 @@ const USUAL: usize = 64;
 #[derive(Debug)]
 pub struct LwwRegister<V>(PhantomData<V>);
 
-/// One value; concurrent writes are all kept until one is written that saw them.
+/// A multi-value register, which keeps all concurrent writes until a later write replaces them.
 ///
-/// Values are told apart by their bytes: what two wrote alike is one value. See [`Payload`] for types
-/// that have no bytes of their own, which are refused. For concurrent values by key take
-/// `OrMap<K, MvRegister<V>>`.
+/// Values are compared by their encoding, so concurrent writes of the same value appear once. Types
+/// without a deterministic encoding are rejected; see [`Payload`]. For multi-value registers by
+/// key, use `OrMap<K, MvRegister<V>>`.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | "a" | `set("b")` | `set("c")` | "b" and "c" | one of them |
 /// | "a" | `set("b")` | `set("b")` | "b" | "b" twice |
@@ -83,9 +91,11 @@ pub struct LwwRegister<V>(PhantomData<V>);
 ///
 /// # Costs
 ///
-/// Reading is O(w log w) in the number w of concurrent writes, of which a write leaves one. A write is
-/// the payload and a dot: some 50 bytes and the payload in memory, some 8 and the payload on the wire.
-/// A write over something leaves a tombstone of some 20 bytes and the path until all replicas have it.
+/// Reading is O(w log w), where w is the number of concurrent writes. A write reduces w to one.
+///
+/// Each write stores the payload and a dot. The overhead is about 50 bytes in memory and about 8
+/// bytes on the wire. An overwrite leaves a tombstone of about 20 bytes plus the path, until all
+/// replicas have seen it.
 ///
 /// # Example
 ///
@@ -108,25 +118,25 @@ pub struct LwwRegister<V>(PhantomData<V>);
 #[derive(Debug)]
 pub struct MvRegister<V>(PhantomData<V>);
 
-/// Reads an [`LwwRegister`].
+/// A read-only view of an [`LwwRegister`].
 pub struct LwwRegisterView<'a, V> {
     node: Option<NodeRef<'a>>,
     value: PhantomData<V>,
 }
 
-/// Reads an [`MvRegister`].
+/// A read-only view of an [`MvRegister`].
 pub struct MvRegisterView<'a, V> {
     node: Option<NodeRef<'a>>,
     value: PhantomData<V>,
 }
 
-/// Changes an [`LwwRegister`].
+/// A handle for modifying an [`LwwRegister`] during an update.
 pub struct LwwRegisterEdit<'a, V> {
     cursor: Cursor<'a>,
     value: PhantomData<V>,
 }
 
-/// Changes an [`MvRegister`].
+/// A handle for modifying an [`MvRegister`] during an update.
 pub struct MvRegisterEdit<'a, V> {
     cursor: Cursor<'a>,
     value: PhantomData<V>,
@@ -178,7 +188,7 @@ impl<V: Payload> Crdt for MvRegister<V> {
     }
 }
 
-/// The payloads at a leaf.
+/// Iterates over the byte payloads at `node`, with their dots.
 pub(super) fn payloads(node: Option<NodeRef<'_>>) -> impl Iterator<Item = (Dot, &[u8])> {
     let entries = node.into_iter().flat_map(NodeRef::entries);
     entries.filter_map(|entry| match entry.value {
@@ -187,13 +197,13 @@ pub(super) fn payloads(node: Option<NodeRef<'_>>) -> impl Iterator<Item = (Dot, 
     })
 }
 
-/// Timestamp and payload of a last-writer-wins write.
+/// Splits a last-writer-wins write into its timestamp and payload.
 pub(super) fn stamped(bytes: &[u8]) -> Option<(Timestamp, &[u8])> {
     let (stamp, rest) = bytes.split_first_chunk::<STAMP>()?;
     Some((Timestamp::from_bits(u64::from_be_bytes(*stamp)), rest))
 }
 
-/// The stamped writes at a leaf.
+/// Iterates over the timestamped writes at `node`.
 pub(super) fn stamped_writes(
     node: Option<NodeRef<'_>>,
 ) -> impl Iterator<Item = (Timestamp, Dot, &[u8])> {
@@ -203,14 +213,14 @@ pub(super) fn stamped_writes(
     })
 }
 
-/// The stamped writes at a leaf, the winner last.
+/// Returns the timestamped writes at `node` in ascending order, so the winner is last.
 pub(super) fn lww_writes(node: Option<NodeRef<'_>>) -> Vec<(Timestamp, Dot, &[u8])> {
     let mut writes: Vec<_> = stamped_writes(node).collect();
     writes.sort_unstable();
     writes
 }
 
-/// The value of the winning write.
+/// Decodes the value of the winning write.
 pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>, PayloadError> {
     match stamped_writes(node).max() {
         Some((_, _, payload)) => payload::decode(payload).map(Some),
@@ -219,21 +229,22 @@ pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>
     }
 }
 
-/// As [`lww_set`], for the bytes of several parts one after the other, as a `Vec<u8>` of them is written. Copies them once.
+/// Like [`lww_set`], but writes the concatenation of `parts` as a `Vec<u8>`, copying the bytes only
+/// once.
 pub(super) fn lww_set_parts(cursor: &mut Cursor<'_>, parts: &[&[u8]]) {
     let clock = cursor.clock();
     cursor.write_bytes_over(|place| {
         let len = parts.iter().map(|part| part.len()).sum();
         let mut bytes = Writer::from(Vec::with_capacity(STAMP + 10 + len));
         bytes.raw(&stamp_over(place, clock));
-        // Postcard writes the length of bytes before them, as the codec does.
+        // Postcard uses the same length prefix as our codec.
         bytes.count(len);
         parts.iter().for_each(|part| bytes.raw(part));
         Ok(bytes.finish())
     });
 }
 
-/// Writes over everything seen at a leaf.
+/// Writes `value` with a timestamp, replacing all writes seen at the cursor.
 pub(super) fn lww_set<V: Payload + WrittenFrom<Q>, Q: ?Sized>(cursor: &mut Cursor<'_>, value: &Q) {
     let clock = cursor.clock();
     cursor.write_bytes_over(|place| {
@@ -243,7 +254,8 @@ pub(super) fn lww_set<V: Payload + WrittenFrom<Q>, Q: ?Sized>(cursor: &mut Curso
     });
 }
 
-/// The timestamp of a write: that of the clock, or a later one than of all that it replaces.
+/// Returns the encoded timestamp for a new write: `clock`, advanced if necessary to be later than
+/// all the writes it replaces.
 fn stamp_over(replaced: Option<NodeRef<'_>>, clock: Timestamp) -> [u8; STAMP] {
     let latest = stamped_writes(replaced).map(|(stamp, ..)| stamp).max();
     let stamp = latest.map_or(clock, |latest| clock.max(latest.next()));
@@ -251,42 +263,43 @@ fn stamp_over(replaced: Option<NodeRef<'_>>, clock: Timestamp) -> [u8; STAMP] {
 }
 
 impl<'a, V: Payload> LwwRegisterView<'a, V> {
-    /// The value, if there is one. O(concurrent writes).
+    /// Returns the winning value, or `None` if the register is empty. O(concurrent writes).
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if what is stored is not a `V`.
+    /// Returns [`PayloadError`] if the stored bytes cannot be decoded as a `V`.
     pub fn get(&self) -> Result<Option<V>, PayloadError> {
         lww_get(self.node)
     }
 
-    /// The bytes of the value as they are stored, in postcard, if there is one: for readers of large values, who need no copy.
+    /// Returns the postcard encoding of the winning value, if any. Use this to read a large value
+    /// without copying it.
     pub fn encoded(&self) -> Option<&'a [u8]> {
         stamped_writes(self.node)
             .max()
             .map(|(_, _, payload)| payload)
     }
 
-    /// Whether nothing was written.
+    /// Returns `true` if the register holds no value.
     pub fn is_empty(&self) -> bool {
         payloads(self.node).next().is_none()
     }
 
-    /// The timestamp of the winning write.
+    /// Returns the timestamp of the winning write.
     pub fn timestamp(&self) -> Option<Timestamp> {
         stamped_writes(self.node).max().map(|(stamp, _, _)| stamp)
     }
 
-    /// How many concurrent writes lost against the one that is read.
+    /// Returns the number of concurrent writes that lost to the current value.
     pub fn conflicts(&self) -> usize {
         lww_writes(self.node).len().saturating_sub(1)
     }
 
-    /// The values that lost, the last loser first.
+    /// Returns the values of the losing writes, from newest to oldest.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if one of them is not a `V`.
+    /// Returns [`PayloadError`] if any of them cannot be decoded as a `V`.
     pub fn losers(&self) -> Result<Vec<V>, PayloadError> {
         lww_writes(self.node)
             .iter()
@@ -298,17 +311,18 @@ impl<'a, V: Payload> LwwRegisterView<'a, V> {
 }
 
 impl<V: Payload> MvRegisterView<'_, V> {
-    /// The values of all writes that no other write saw, each once, in the order of their bytes.
+    /// Returns the distinct values of all writes that have not been overwritten, sorted by their
+    /// encoding.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if one of them is not a `V`.
+    /// Returns [`PayloadError`] if any of them cannot be decoded as a `V`.
     pub fn values(&self) -> Result<Vec<V>, PayloadError> {
         self.different().into_iter().map(payload::decode).collect()
     }
 
-    /// How many values there are beside one: 0 unless there is a conflict. Concurrent writes of the
-    /// same value are none.
+    /// Returns the number of distinct values beyond the first, which is 0 unless there is a
+    /// conflict. Concurrent writes of the same value do not conflict.
     pub fn conflicts(&self) -> usize {
         self.different().len().saturating_sub(1)
     }
@@ -317,15 +331,17 @@ impl<V: Payload> MvRegisterView<'_, V> {
         payloads(self.node).map(|(_, bytes)| bytes).collect()
     }
 
-    /// Whether nothing was written.
+    /// Returns `true` if the register holds no value.
     pub fn is_empty(&self) -> bool {
         payloads(self.node).next().is_none()
     }
 }
 
 impl<V: Payload> LwwRegisterEdit<'_, V> {
-    /// Writes a value over everything seen: of its own type, or a borrowed form ([`WrittenFrom`]), as `str` for
-    /// `String`. So what is to be converted first has to say into what.
+    /// Sets the register to `value`, replacing all writes seen so far.
+    ///
+    /// `value` can be a `V` or a borrowed form of it, such as `str` for `String` (see
+    /// [`WrittenFrom`]). A conversion in the argument may therefore need a type annotation.
     pub fn set<Q: ?Sized>(&mut self, value: &Q)
     where
         V: WrittenFrom<Q>,
@@ -333,15 +349,17 @@ impl<V: Payload> LwwRegisterEdit<'_, V> {
         lww_set::<V, Q>(&mut self.cursor, value);
     }
 
-    /// The register, with what this update did so far.
+    /// Returns a view of the register that includes this update's changes so far.
     pub fn view(&self) -> LwwRegisterView<'_, V> {
         LwwRegister::view(self.cursor.node())
     }
 }
 
 impl<V: Payload> MvRegisterEdit<'_, V> {
-    /// Writes a value over everything seen: of its own type, or a borrowed form ([`WrittenFrom`]), as `str` for
-    /// `String`. So what is to be converted first has to say into what.
+    /// Sets the register to `value`, replacing all writes seen so far.
+    ///
+    /// `value` can be a `V` or a borrowed form of it, such as `str` for `String` (see
+    /// [`WrittenFrom`]). A conversion in the argument may therefore need a type annotation.
     pub fn set<Q: ?Sized>(&mut self, value: &Q)
     where
         V: WrittenFrom<Q>,
@@ -352,7 +370,7 @@ impl<V: Payload> MvRegisterEdit<'_, V> {
         }
     }
 
-    /// The register, with what this update did so far.
+    /// Returns a view of the register that includes this update's changes so far.
     pub fn view(&self) -> MvRegisterView<'_, V> {
         MvRegister::view(self.cursor.node())
     }
@@ -374,21 +392,22 @@ copies!(LwwRegisterView<'_, V>, MvRegisterView<'_, V>);
 shows_its_view!(LwwRegisterEdit<'_, V> where V: Payload + fmt::Debug);
 shows_its_view!(MvRegisterEdit<'_, V> where V: Payload + fmt::Debug);
 
-/// The same value, whoever wrote it. Values that can't be decoded are equal to none.
+/// Compares the winning values, regardless of which replicas wrote them. A value that cannot be
+/// decoded is not equal to anything.
 impl<V: Payload + PartialEq> PartialEq for LwwRegisterView<'_, V> {
     fn eq(&self, other: &Self) -> bool {
         matches!((self.get(), other.get()), (Ok(a), Ok(b)) if a == b)
     }
 }
 
-/// The same values, whoever wrote them.
+/// Compares the sets of values, regardless of which replicas wrote them.
 impl<V: Payload> PartialEq for MvRegisterView<'_, V> {
     fn eq(&self, other: &Self) -> bool {
         self.different() == other.different()
     }
 }
 
-/// An option. An error if what is stored is not a `V`.
+/// Serializes as an `Option`. Fails if the value cannot be decoded as a `V`.
 impl<V: Payload> Serialize for LwwRegisterView<'_, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let value = self.get().map_err(S::Error::custom)?;
@@ -396,7 +415,7 @@ impl<V: Payload> Serialize for LwwRegisterView<'_, V> {
     }
 }
 
-/// A sequence of the values. An error if one of them is not a `V`.
+/// Serializes as a sequence of values. Fails if any of them cannot be decoded as a `V`.
 impl<V: Payload> Serialize for MvRegisterView<'_, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let values = self.values().map_err(S::Error::custom)?;

@@ -1,4 +1,4 @@
-//! A set in which removals win.
+//! A set in which a removal wins over a concurrent insertion.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -15,15 +15,18 @@ use crate::types::iter::{Places, children, copies, iterates, shows_its_view};
 use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 use crate::types::{Crdt, name_of};
 
-/// A set in which removals win: an element is in if it was inserted and every removal of it was seen
-/// by some insertion.
+/// A set in which a removal wins over a concurrent insertion.
 ///
-/// Both are events, also where they change nothing: a removal of an element that is not there wins
-/// over a concurrent insertion. There is no `clear`: it would have to mark elements that it can't know.
+/// An element is present if it has been inserted and every removal of it has been seen by an
+/// insertion.
+///
+/// Insertions and removals always generate an event, even if they do not change the set. For
+/// example, removing an absent element still wins over a concurrent insertion. There is no `clear`
+/// method, because it would have to mark unknown elements as removed.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | {x} | `remove(x)` | `insert(x)` again | {} | {x} |
 /// | {} | `remove(x)` | `insert(x)` | {} | {x} |
@@ -31,14 +34,16 @@ use crate::types::{Crdt, name_of};
 /// | {x} | `remove(x)`, `insert(x)` | `remove(x)` | {} | {x} |
 /// | {x}, under a key | the key is removed | `insert(x)` again | {x} | {} |
 ///
-/// The last one because the removal of a key takes away what it saw, marks too, and leaves none.
+/// In the last case, removing the key discards everything it has seen, including removal markers,
+/// and leaves no new markers.
 ///
 /// # Costs
 ///
-/// Look-ups, insertions and removals are O(log n). **A removed element leaves a mark that stays**, of
-/// the same size as an element: its bytes and some 60 in memory, some 10 on the wire. Marks stand among
-/// the elements, so [`len`](RemoveWinsSetView::len) and iteration are O(n and marks). Where elements come
-/// and go without end, take [`OrSet`](crate::OrSet), which leaves nothing.
+/// Lookups, insertions and removals are O(log n). **A removed element leaves a permanent marker**,
+/// which is as large as an element: its own bytes plus about 60 bytes in memory, or about 10 on the
+/// wire. Markers are stored among the elements, so [`len`](RemoveWinsSetView::len) and iteration
+/// are O(n + markers). If new elements are continually added and removed, use
+/// [`OrSet`](crate::OrSet), which leaves no markers.
 ///
 /// # Example
 ///
@@ -49,7 +54,7 @@ use crate::types::{Crdt, name_of};
 /// a.update(|s| s.insert("x"))?;
 /// let mut b = a.fork(ReplicaId::new(2, 1))?;
 /// a.update(|s| s.remove("x"))?;
-/// b.update(|s| s.insert("x"))?; // concurrently, once more
+/// b.update(|s| s.insert("x"))?; // concurrently inserted again
 /// a.merge(&b)?;
 /// assert!(!a.view().contains("x"));
 /// # Ok::<(), Box<dyn core::error::Error>>(())
@@ -60,19 +65,19 @@ use crate::types::{Crdt, name_of};
 #[derive(Debug)]
 pub struct RemoveWinsSet<E>(PhantomData<E>);
 
-/// Reads a [`RemoveWinsSet`].
+/// A read-only view of a [`RemoveWinsSet`].
 pub struct RemoveWinsSetView<'a, E> {
     node: Option<NodeRef<'a>>,
     element: PhantomData<E>,
 }
 
-/// The elements of a [`RemoveWinsSet`] in order.
+/// An iterator over the elements of a [`RemoveWinsSet`], in ascending order.
 pub struct RemoveWinsSetIter<'a, E> {
     places: Places<'a>,
     element: PhantomData<E>,
 }
 
-/// Changes a [`RemoveWinsSet`].
+/// A handle for modifying a [`RemoveWinsSet`] during an update.
 pub struct RemoveWinsSetEdit<'a, E> {
     cursor: Cursor<'a>,
     element: PhantomData<E>,
@@ -104,28 +109,30 @@ impl<E: Element> Crdt for RemoveWinsSet<E> {
 }
 
 impl<'a, E: Element> RemoveWinsSetView<'a, E> {
-    /// Whether `element` is in. O(log n); nothing is decoded.
+    /// Returns `true` if the set contains `element`. O(log n), without decoding any elements.
     pub fn contains<Q: EncodesAs<E> + ?Sized>(&self, element: &Q) -> bool {
         element.with_encoded_as(|name| children(self.node).get(name).is_some_and(is_on))
     }
 
-    /// Number of elements. O(n and marks): marks stand among the elements.
+    /// Returns the number of elements. O(n + markers), because removal markers are stored among the
+    /// elements.
     pub fn len(&self) -> usize {
         self.iter().count()
     }
 
-    /// Whether there are no elements. O(marks).
+    /// Returns `true` if the set is empty. O(markers).
     pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
 
-    /// The elements in order. Bytes that are no element are passed over.
+    /// Iterates over the elements in ascending order, skipping any that cannot be decoded.
     pub fn iter(&self) -> RemoveWinsSetIter<'a, E> {
         RemoveWinsSetIter::over(Places::all(self.node))
     }
 
-    /// The elements in a range, in order. O(log n) to begin. Empty if the range ends before it
-    /// begins.
+    /// Iterates over the elements in `range`, in ascending order.
+    ///
+    /// Seeking to the start is O(log n). A reversed range yields nothing.
     pub fn range<Q: EncodesAs<E> + ?Sized>(
         &self,
         range: impl RangeBounds<Q>,
@@ -133,17 +140,17 @@ impl<'a, E: Element> RemoveWinsSetView<'a, E> {
         RemoveWinsSetIter::over(Places::range::<E, Q>(self.node, &range))
     }
 
-    /// The least element. O(marks before it).
+    /// Returns the smallest element. O(markers before it).
     pub fn first(&self) -> Option<E> {
         self.iter().next()
     }
 
-    /// The greatest element. O(n and marks).
+    /// Returns the largest element. O(n + markers).
     pub fn last(&self) -> Option<E> {
         self.iter().last()
     }
 
-    /// Removed elements that a mark is kept of. O(n and marks).
+    /// Returns the number of removal markers. O(n + markers).
     pub fn marks(&self) -> usize {
         let places = Places::all(self.node);
         places.filter(|(_, place)| !is_on(*place)).count()
@@ -171,8 +178,9 @@ impl<E: Element> Iterator for RemoveWinsSetIter<'_, E> {
 }
 
 impl<E: Element> RemoveWinsSetEdit<'_, E> {
-    /// Inserts an element: over every removal that was seen, not over concurrent ones. Returns
-    /// whether it was new.
+    /// Inserts `element`, and returns `true` if it was not already present.
+    ///
+    /// Overrides every removal seen so far, but loses to a concurrent one.
     pub fn insert<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         let mut at = self.cursor.child(name_of::<E, Q>(element));
         let fresh = !at.node().is_some_and(is_on);
@@ -180,8 +188,10 @@ impl<E: Element> RemoveWinsSetEdit<'_, E> {
         fresh
     }
 
-    /// Removes an element. An event also if it is not there: it wins over a concurrent insertion.
-    /// Returns whether it was there.
+    /// Removes `element`, and returns `true` if it was present.
+    ///
+    /// Generates an event even if the element is absent, so that it wins over a concurrent
+    /// insertion.
     pub fn remove<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         let mut at = self.cursor.child(name_of::<E, Q>(element));
         let there = at.node().is_some_and(is_on);
@@ -189,7 +199,7 @@ impl<E: Element> RemoveWinsSetEdit<'_, E> {
         there
     }
 
-    /// The set, with what this update did so far.
+    /// Returns a view of the set that includes this update's changes so far.
     pub fn view(&self) -> RemoveWinsSetView<'_, E> {
         RemoveWinsSet::view(self.cursor.node())
     }
@@ -205,7 +215,7 @@ impl<E: Element + fmt::Debug> fmt::Debug for RemoveWinsSetView<'_, E> {
     }
 }
 
-/// The same elements, whatever marks are kept.
+/// Compares the elements, ignoring removal markers.
 impl<E: Element> PartialEq for RemoveWinsSetView<'_, E> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
@@ -221,7 +231,7 @@ impl<E: Element> PartialEq<BTreeSet<E>> for RemoveWinsSetView<'_, E> {
     }
 }
 
-/// A sequence.
+/// Serializes as a sequence.
 impl<E: Element + Serialize> Serialize for RemoveWinsSetView<'_, E> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.iter().collect::<Vec<E>>())

@@ -1,4 +1,4 @@
-//! Sets: an element is in if a dot is live at its path.
+//! Grow-only and add-wins sets. An element is present if there is a live dot at its path.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -14,11 +14,11 @@ use crate::kernel::{Cursor, NodeRef, Value};
 use crate::types::iter::{Places, children, copies, iterates, shows_its_view};
 use crate::types::{Crdt, name_of};
 
-/// A set that only grows, between removals of the key that it stands under.
+/// A grow-only set. It can only be emptied by removing the key that holds it.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then |
+/// | initial state | A | B | after merging |
 /// | --- | --- | --- | --- |
 /// | {x} | `insert(y)` | `insert(z)` | {x, y, z} |
 /// | {x}, under a key | the key is removed | `insert(y)` | {y} |
@@ -27,8 +27,8 @@ use crate::types::{Crdt, name_of};
 ///
 /// # Costs
 ///
-/// As [`OrSet`], which can do all that this one can. Take this one where a removal would be a mistake:
-/// it is then none that compiles.
+/// Same as [`OrSet`], which supports all the same operations. Use `GSet` when removing an element
+/// would be a bug, to turn it into a compile error.
 ///
 /// # Example
 ///
@@ -49,28 +49,30 @@ use crate::types::{Crdt, name_of};
 #[derive(Debug)]
 pub struct GSet<E>(PhantomData<E>);
 
-/// A set with removal in which additions win: an insertion survives a removal that did not see it.
+/// An observed-remove (add-wins) set, in which an insertion survives a concurrent removal.
 ///
-/// After Bieniusa et al., *An Optimized Conflict-free Replicated Set* (2012): nothing is left of a
-/// removed element but a tombstone until every replica has it.
+/// Based on Bieniusa et al., *An Optimized Conflict-free Replicated Set* (2012). A removed element
+/// leaves only a tombstone, which can be collected once every replica has seen it.
 ///
 /// # Concurrent cases
 ///
-/// | begin | A | B | then | not |
+/// | initial state | A | B | after merging | rather than |
 /// | --- | --- | --- | --- | --- |
 /// | {x} | `remove(x)` | `insert(x)` again | {x} | {} |
-/// | {x} | `remove(x)` | `ensure(x)`: it is there, so no event | {} | {x} |
+/// | {x} | `remove(x)` | `ensure(x)`: already present, so no event | {} | {x} |
 /// | {x} | `clear` | `insert(y)` | {y} | {x, y} or {} |
 /// | {x} | `remove(x)`, `insert(x)` | `remove(x)` | {x} | {} |
 /// | {} | `insert(x)`, `remove(x)` | `insert(x)` | {x} | {} |
 ///
 /// # Costs
 ///
-/// Look-ups, insertions and removals are O(log n), [`len`](SetView::len) is O(1),
-/// [`clear`](OrSetEdit::clear) is O(n) and one event. In memory an element is its bytes and some 11
-/// more; on the wire its bytes and 2 to 3 in columns of siblings, some 8 by itself. A removal, and an
-/// insertion of what is there, leaves a tombstone of some 20 bytes and the path until all replicas have
-/// it.
+/// Lookups, insertions and removals are O(log n), and [`len`](SetView::len) is O(1).
+/// [`clear`](OrSetEdit::clear) is O(n) and generates one event.
+///
+/// In memory, an element takes its own bytes plus about 11. On the wire, the overhead is 2 to 3
+/// bytes when siblings are encoded in columns, and about 8 bytes otherwise. Removing an element, or
+/// inserting one that is already present, leaves a tombstone of about 20 bytes plus the path, until
+/// all replicas have seen it.
 ///
 /// # Example
 ///
@@ -81,7 +83,7 @@ pub struct GSet<E>(PhantomData<E>);
 /// a.update(|s| s.insert("x"))?;
 /// let mut b = a.fork(ReplicaId::new(2, 1))?;
 /// a.update(|s| s.remove("x"))?;
-/// b.update(|s| s.insert("x"))?; // again: an event of its own
+/// b.update(|s| s.insert("x"))?; // inserting again generates a new event
 /// a.merge(&b)?;
 /// assert!(a.view().contains("x"));
 /// # Ok::<(), Box<dyn core::error::Error>>(())
@@ -94,25 +96,25 @@ pub struct GSet<E>(PhantomData<E>);
 #[derive(Debug)]
 pub struct OrSet<E>(PhantomData<E>);
 
-/// Reads a [`GSet`] or an [`OrSet`].
+/// A read-only view of a [`GSet`] or an [`OrSet`].
 pub struct SetView<'a, E> {
     node: Option<NodeRef<'a>>,
     element: PhantomData<E>,
 }
 
-/// The elements of a set in order.
+/// An iterator over the elements of a set, in ascending order.
 pub struct SetIter<'a, E> {
     places: Places<'a>,
     element: PhantomData<E>,
 }
 
-/// Changes a [`GSet`].
+/// A handle for modifying a [`GSet`] during an update.
 pub struct GSetEdit<'a, E> {
     cursor: Cursor<'a>,
     element: PhantomData<E>,
 }
 
-/// Changes an [`OrSet`].
+/// A handle for modifying an [`OrSet`] during an update.
 pub struct OrSetEdit<'a, E> {
     cursor: Cursor<'a>,
     element: PhantomData<E>,
@@ -170,29 +172,32 @@ impl<'a, E: Element> SetView<'a, E> {
         }
     }
 
-    /// Whether `element` is in. O(log n); nothing is decoded.
+    /// Returns `true` if the set contains `element`. O(log n), without decoding any elements.
     pub fn contains<Q: EncodesAs<E> + ?Sized>(&self, element: &Q) -> bool {
         element.with_encoded_as(|name| children(self.node).contains(name))
     }
 
-    /// Number of elements. O(1).
+    /// Returns the number of elements. O(1).
     pub fn len(&self) -> usize {
         children(self.node).len()
     }
 
-    /// Whether there are no elements. O(1).
+    /// Returns `true` if the set is empty. O(1).
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The elements in order. Bytes that a faulty peer wrote and that are no element are passed
-    /// over; [`malformed`](Self::malformed) counts them.
+    /// Iterates over the elements in ascending order.
+    ///
+    /// Skips entries that cannot be decoded, which only a faulty peer writes.
+    /// [`malformed`](Self::malformed) counts them.
     pub fn iter(&self) -> SetIter<'a, E> {
         SetIter::over(Places::all(self.node))
     }
 
-    /// The elements in a range, in order. O(log n) to begin. Empty if the range ends before it
-    /// begins.
+    /// Iterates over the elements in `range`, in ascending order.
+    ///
+    /// Seeking to the start is O(log n). A reversed range yields nothing.
     ///
     /// ```
     /// # use crdt_core::{Causal, OrSet, ReplicaId};
@@ -205,20 +210,22 @@ impl<'a, E: Element> SetView<'a, E> {
         SetIter::over(Places::range::<E, Q>(self.node, &range))
     }
 
-    /// The least element. O(log n).
+    /// Returns the smallest element. O(log n).
     pub fn first(&self) -> Option<E> {
         self.iter().next()
     }
 
-    /// The greatest element. O(log n).
+    /// Returns the largest element. O(log n).
     pub fn last(&self) -> Option<E> {
         let (name, _) = children(self.node).last()?;
         E::decode(name).or_else(|| self.iter().last())
     }
 
-    /// The elements that are in this set and not in `other`, in order: what was added since
-    /// `other` was the set, or removed until. Of two snapshots of one set it costs what changed
-    /// between them, not their size.
+    /// Iterates over the elements that are in `self` but not in `other`, in ascending order.
+    ///
+    /// For two snapshots of the same set, this yields the added elements if `other` is the older
+    /// one, and the removed elements if it is the newer one. The cost then depends on the number of
+    /// changes, not on the size of the set.
     pub fn difference(&self, other: &SetView<'a, E>) -> impl Iterator<Item = E> + use<'a, E> {
         let (here, there) = (children(self.node), children(other.node));
         let gone = |(name, here, there): (_, Option<_>, Option<_>)| {
@@ -227,7 +234,8 @@ impl<'a, E: Element> SetView<'a, E> {
         here.differences(there).filter_map(gone)
     }
 
-    /// How many members are no encoding of an element. 0 unless a faulty peer wrote here. O(n).
+    /// Returns the number of entries that cannot be decoded as an `E`. This is 0 unless a faulty
+    /// peer wrote to the set. O(n).
     pub fn malformed(&self) -> usize {
         self.len() - self.iter().count()
     }
@@ -250,7 +258,8 @@ impl<E: Element> Iterator for SetIter<'_, E> {
     }
 }
 
-/// Inserts, as an event also if the element is there: a concurrent removal did not see this one.
+/// Inserts `element`, and returns `true` if it was new. Always generates an event, so that the
+/// element survives a concurrent removal.
 fn insert<E: Element, Q: EncodesAs<E> + ?Sized>(cursor: &mut Cursor<'_>, element: &Q) -> bool {
     let mut fresh = false;
     let mut place = cursor.child(name_of::<E, Q>(element));
@@ -266,52 +275,58 @@ fn ensure<E: Element, Q: EncodesAs<E> + ?Sized>(cursor: &mut Cursor<'_>, element
 }
 
 impl<E: Element> GSetEdit<'_, E> {
-    /// Inserts an element; returns whether it was new. An event also if it was not, so that the
-    /// element survives a concurrent removal of the whole key.
+    /// Inserts `element`, and returns `true` if it was not already present.
+    ///
+    /// Generates an event either way, so that the element survives a concurrent removal of the key
+    /// that holds the set.
     pub fn insert<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         insert::<E, Q>(&mut self.cursor, element)
     }
 
-    /// Inserts an element if it is not there; no event if it is. Returns whether it was new.
+    /// Inserts `element` if it is absent. Returns `false`, and generates no event, if it was
+    /// already present.
     pub fn ensure<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         ensure::<E, Q>(&mut self.cursor, element)
     }
 
-    /// The set, with what this update did so far.
+    /// Returns a view of the set that includes this update's changes so far.
     pub fn view(&self) -> SetView<'_, E> {
         SetView::new(self.cursor.node())
     }
 }
 
 impl<E: Element> OrSetEdit<'_, E> {
-    /// Inserts an element; returns whether it was new. An event also if it was not: this insertion
-    /// survives a concurrent removal. Where that does not matter, [`ensure`](Self::ensure) costs
-    /// nothing for what is there.
+    /// Inserts `element`, and returns `true` if it was not already present.
+    ///
+    /// Generates an event either way, so that the element survives a concurrent removal. If you
+    /// don't need that, [`ensure`](Self::ensure) avoids the cost for elements that are already
+    /// present.
     pub fn insert<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         insert::<E, Q>(&mut self.cursor, element)
     }
 
-    /// Inserts an element if it is not there; no event if it is. Returns whether it was new.
+    /// Inserts `element` if it is absent. Returns `false`, and generates no event, if it was
+    /// already present.
     pub fn ensure<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         ensure::<E, Q>(&mut self.cursor, element)
     }
 
-    /// Removes an element; returns whether it was there. No event if it was not.
+    /// Removes `element`. Returns `false`, and generates no event, if it was absent.
     pub fn remove<Q: EncodesAs<E> + ?Sized>(&mut self, element: &Q) -> bool {
         self.cursor.child(name_of::<E, Q>(element)).remove_leaf()
     }
 
-    /// Removes every element seen so far, as one event. Returns whether there were any.
+    /// Removes all elements seen so far with a single event. Returns `true` if there were any.
     pub fn clear(&mut self) -> bool {
         self.cursor.remove()
     }
 
-    /// The set, with what this update did so far.
+    /// Returns a view of the set that includes this update's changes so far.
     pub fn view(&self) -> SetView<'_, E> {
         SetView::new(self.cursor.node())
     }
 
-    /// Whether `element` is in, with what this update did so far: short for
+    /// Returns `true` if the set contains `element`, including this update's changes. Shorthand for
     /// `view().contains(element)`.
     pub fn contains<Q: EncodesAs<E> + ?Sized>(&self, element: &Q) -> bool {
         self.view().contains(element)
@@ -329,7 +344,7 @@ impl<E: Element + fmt::Debug> fmt::Debug for SetView<'_, E> {
     }
 }
 
-/// The same elements, whoever inserted them.
+/// Compares the elements, regardless of which replicas inserted them.
 impl<E: Element> PartialEq for SetView<'_, E> {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
@@ -344,7 +359,7 @@ impl<E: Element> PartialEq<BTreeSet<E>> for SetView<'_, E> {
     }
 }
 
-/// A sequence.
+/// Serializes as a sequence.
 impl<E: Element + Serialize> Serialize for SetView<'_, E> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_seq(self.iter().collect::<Vec<E>>())

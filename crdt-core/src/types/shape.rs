@@ -1,21 +1,22 @@
-//! Shapes: what kind of value stands under a key, as text.
+//! Shapes: strings that identify the type of a stored value.
 
 use alloc::string::String;
 use core::fmt;
 
 use crate::encoding::name::Name;
 
-/// Longest shape, in bytes.
+/// Maximum length of a shape, in bytes.
 pub const MAX_SHAPE: usize = 1024;
-/// Deepest nesting of a shape.
+/// Maximum nesting depth of a shape.
 pub const MAX_SHAPE_DEPTH: usize = 32;
 
-/// The kind of a value, such as `or_map<str,or_set<u64>>`. It travels with each key, so that a node
-/// can keep and pass on types that it does not know, and so that two kinds under one key are told
-/// apart.
+/// The type of a value as a string, such as `or_map<str,or_set<u64>>`.
 ///
-/// A shape is a name of `a-z`, `0-9` and `_`, optionally with shapes as arguments in `<…>`,
-/// separated by commas, without spaces.
+/// The shape is sent along with every key. This lets a node store and replicate types that it does
+/// not know, and keeps values of different types under the same key apart.
+///
+/// A shape is a name made of `a-z`, `0-9` and `_`. It may be followed by a comma-separated list of
+/// shapes in angle brackets. Spaces are not allowed.
 ///
 /// ```
 /// use crdt_core::{OrMap, OrSet, Shape};
@@ -28,32 +29,33 @@ pub const MAX_SHAPE_DEPTH: usize = 32;
 pub struct Shape(Name);
 
 impl Shape {
-    /// The shape of a type.
+    /// Returns the shape of `T`.
     pub fn of<T: crate::Crdt>() -> Self {
-        // For most of them, at once.
+        // Large enough to hold most shapes without reallocating.
         let mut text = String::with_capacity(48);
         T::shape(&mut text);
         Self(Name::new(text.as_bytes()))
     }
 
-    /// A shape that was received, if it is one.
+    /// Parses a shape from untrusted bytes. Returns `None` if it is malformed or exceeds the
+    /// limits.
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut rest = bytes;
         let whole = bytes.len() <= MAX_SHAPE && parse(&mut rest, 1) && rest.is_empty();
         whole.then(|| Self(Name::new(bytes)))
     }
 
-    /// The shape as text.
+    /// Returns the shape as a string slice.
     pub fn as_str(&self) -> &str {
         core::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// The shape as a component of a path, to keep.
+    /// Converts the shape into a path component.
     pub fn into_name(self) -> Name {
         self.0
     }
 
-    /// The shape as a component of a path.
+    /// Borrows the shape as a path component.
     pub fn name(&self) -> &Name {
         &self.0
     }

@@ -1,14 +1,14 @@
-//! A leaf of plus and minus: for types in which the minus wins.
+//! A leaf of "plus" and "minus" entries in which a minus wins, shared by `DwFlag` and
+//! `RemoveWinsSet`.
 //!
-//! Each write kills everything that it saw at the leaf, so a minus is a live dot like a plus and
-//! needs no machinery of its own. A plus carries nothing, as an element of a set does, so that it
-//! costs no more than one.
+//! Every write replaces all the entries it has seen at the leaf, so a minus is an ordinary live dot
+//! and needs no special handling. A plus has no payload, so it costs no more than a set element.
 
 use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
 
 const MINUS: &[u8] = b"-";
 
-/// Whether a plus is live and no minus is.
+/// Returns `true` if `place` has at least one live plus and no live minus.
 pub(super) fn is_on(place: NodeRef<'_>) -> bool {
     let mut signs = place.entries().map(|entry| entry.value == ValueRef::Unit);
     place.has_entries() && signs.all(|plus| plus)

@@ -1,20 +1,23 @@
-//! Positions: names whose bytes are in the order of a list, each made by one event.
+//! List positions: unique names whose byte order is the order of the list.
 //!
-//! A position is a level or several, one below the other. A level is an index, the replica that wrote there, and the number
-//! of its event. Whoever writes behind an element of its own keeps the index, and others take the next one: so what one
-//! replica writes in a row stays together, and indexes grow only where writers take turns. At negative indexes later events
-//! come first: a list that grows at its front is the same, mirrored. A level below is made only where there is no room
-//! beside a neighbour.
+//! A position is a sequence of one or more levels. Each level consists of an index, and the replica
+//! id and sequence number of the event that created it.
+//!
+//! A replica that inserts after one of its own elements reuses that element's index, while other
+//! replicas take the next index. Consecutive insertions by one replica therefore stay together, and
+//! indexes only grow when writers alternate. Negative indexes mirror this for lists that grow at
+//! the front: there, later events sort first. A level is added only if there is no free position
+//! next to either neighbor.
 
 use alloc::vec::Vec;
 
 use crate::encoding::name::Name;
 use crate::{Dot, ReplicaId};
 
-/// Numbers up to this one take a byte.
+/// Largest magnitude that is encoded in a single byte.
 const SMALL: u64 = 0x77;
 
-/// Bytes of a level, at most: two numbers, and a replica.
+/// Maximum encoded size of a level, in bytes: two numbers and a tagged replica id.
 const MAX_LEVEL: usize = 2 * 9 + 17;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +26,14 @@ struct Level {
     event: Dot,
 }
 
-/// A position between two neighbours, the first of which may be empty: before all. No other event makes the same.
+/// Returns a position between `left` and `right` that is unique to `event`.
+///
+/// An empty `left` means the start of the list, and a `right` of `None` means the end.
 pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
     let fits = |name: &Vec<u8>| left < &name[..] && right.is_none_or(|right| &name[..] < right);
     let both = left.iter().zip(right.unwrap_or_default());
     let shared = both.take_while(|(a, b)| a == b).count();
-    // There is no room beside levels that both are below.
+    // Skip the levels that both neighbors share. A sibling of those cannot sort between them.
     let behind = levels(left)
         .filter(|place| place.end > shared)
         .filter_map(|place| Some(place.level.next(event)?.below(place.above, place.writer)));
@@ -43,7 +48,8 @@ pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
             )
         });
     let name = behind.chain(before).find(fits).unwrap_or_else(|| {
-        // Below the left one there is, but for names that no list made. Behind those is as good as before them.
+        // Fall back to a new level below `left`. This always fits, unless the neighbors are names
+        // that no list generated, in which case the order does not matter.
         let writer = levels(left).last().map(|place| place.level.event.replica);
         Level { index: 0, event }.below(left, writer)
     });
@@ -56,16 +62,16 @@ pub(super) fn in_run(source: ReplicaId, number: u64) -> Name {
     Name::from(Level { index: 0, event }.below(&[], None))
 }
 
-/// A level where it stands in a position.
+/// A level and its location within an encoded position.
 struct Place<'a> {
-    /// The levels above it, and the writer of the last of them.
+    /// The encoded levels above this one. `writer` is the replica that created the last of them.
     above: &'a [u8],
     writer: Option<ReplicaId>,
     level: Level,
     end: usize,
 }
 
-/// The levels of a position, from the top. Ends where the bytes are no level.
+/// Iterates over the levels of a position from the top, stopping at the first invalid one.
 fn levels(name: &[u8]) -> impl Iterator<Item = Place<'_>> {
     let (mut rest, mut writer) = (name, None);
     core::iter::from_fn(move || {
@@ -83,7 +89,7 @@ fn levels(name: &[u8]) -> impl Iterator<Item = Place<'_>> {
 }
 
 impl Level {
-    /// A level behind this one.
+    /// Returns a level for `event` that sorts after this one, or `None` if the index overflows.
     fn next(self, event: Dot) -> Option<Self> {
         let is_own = self.index >= 0 && self.event.replica == event.replica;
         let index = if is_own {
@@ -94,7 +100,7 @@ impl Level {
         Some(Self { index, event })
     }
 
-    /// A level before this one.
+    /// Returns a level for `event` that sorts before this one, or `None` if the index overflows.
     fn previous(self, event: Dot) -> Option<Self> {
         let is_own = self.index < 0 && self.event.replica == event.replica;
         let index = if is_own {
@@ -105,7 +111,7 @@ impl Level {
         Some(Self { index, event })
     }
 
-    /// The position of this level below others, the last of which `writer` wrote.
+    /// Builds a position by appending this level to `above`, whose last level `writer` created.
     fn below(self, above: &[u8], writer: Option<ReplicaId>) -> Vec<u8> {
         let mut name = Vec::with_capacity(above.len() + MAX_LEVEL);
         name.extend_from_slice(above);
@@ -123,7 +129,7 @@ impl Level {
         name
     }
 
-    /// Takes a level from the front of `bytes`. `writer` is the replica of the one above.
+    /// Decodes a level from the front of `bytes`. `writer` is the replica of the parent level.
     fn read(bytes: &mut &[u8], writer: Option<ReplicaId>) -> Option<Self> {
         let index = take(bytes)?;
         let is_same = match writer {
@@ -140,10 +146,11 @@ impl Level {
     }
 }
 
-/// Appends a number such that it ends by itself, and that bytes are in the order of numbers. Small ones are short.
+/// Appends `number` in a self-delimiting, order-preserving encoding. Small magnitudes take fewer
+/// bytes.
 fn put(out: &mut Vec<u8>, number: i64) {
     let start = out.len();
-    // Without its sign, and with all bits turned over below zero: -1 mirrors 0.
+    // Negative numbers are encoded as the complement of their mirror image: -1 mirrors 0.
     let size = (number ^ (number >> 63)) as u64;
     if size <= SMALL {
         out.push(0x80 + size as u8);
@@ -158,7 +165,7 @@ fn put(out: &mut Vec<u8>, number: i64) {
     }
 }
 
-/// Takes a number from the front of `bytes`.
+/// Decodes a number written by [`put`] from the front of `bytes`.
 fn take(bytes: &mut &[u8]) -> Option<i64> {
     let first = *bytes.split_off_first()?;
     let turned = if first < 0x80 { 0xff } else { 0 };
@@ -185,7 +192,7 @@ fn take_chunk<'a, const N: usize>(bytes: &mut &'a [u8]) -> Option<&'a [u8; N]> {
 mod tests {
     use super::*;
 
-    /// Makes positions one after the other, as a replica does.
+    /// Simulates a replica that generates positions with increasing sequence numbers.
     struct Writer(Dot);
 
     impl Writer {
@@ -224,22 +231,22 @@ mod tests {
             assert!(before < bytes, "{number}");
             let mut rest = &bytes[..];
             assert_eq!((take(&mut rest), rest.len()), (Some(number), 0));
-            // Whatever follows does not change the order.
+            // Trailing bytes must not affect the order.
             bytes.push(0xff);
             before = bytes;
         }
     }
 
-    /// Where a list is used as a queue, a stack or a log, and where one place in it grows, positions stay short.
+    /// Positions stay short for queues, stacks and logs, and for runs of insertions at one point.
     #[test]
     fn positions_do_not_grow_where_lists_are_used_as_usual() {
         const MANY: usize = 10_000;
-        /// Bytes of a name that takes no allocation.
+        /// Maximum length of a name that is stored without allocating.
         const SHORT: usize = 22;
         let (mut a, mut b) = (Writer::new(1), Writer::new(2));
         let (mut back, mut front) = (a.between(&[], None), b.between(&[], None));
         for n in 0..MANY {
-            // Writers take turns, and nothing stays but the last.
+            // The writers alternate, and only the latest element at each end is kept.
             let writer = if n % 2 == 0 { &mut a } else { &mut b };
             back = writer.between(&back, None);
             front = writer.between(&[], Some(&front));
@@ -260,7 +267,8 @@ mod tests {
         }
     }
 
-    /// The worst that there is: each between the last two. A replica's own levels are short.
+    /// The worst case: every insertion goes between the previous two. Levels stay short as long as
+    /// one replica creates them all.
     #[test]
     fn positions_grow_by_some_bytes_where_each_is_between_the_last_two() {
         let mut a = Writer::new(1);
@@ -289,7 +297,7 @@ mod tests {
             let behind = between(left, None, event);
             assert!(left < &behind[..]);
             for right in garbage.into_iter().filter(|right| left < *right) {
-                // There is nothing between some of them.
+                // Some pairs have no position between them, so only check the lower bound.
                 assert!(left < &between(left, Some(right), event)[..]);
             }
         }

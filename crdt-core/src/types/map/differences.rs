@@ -1,4 +1,4 @@
-//! Differences of two maps, such as two snapshots of one.
+//! Diffing two maps, typically two snapshots of the same map.
 
 use super::{LwwMapView, OrMapView};
 use crate::encoding::element::Element;
@@ -9,10 +9,14 @@ use crate::types::iter::children;
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_writes};
 
 impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
-    /// The keys under which not the same was written, in order, with what stands there in this map and in `other`; `None`
-    /// where the key is not there. Of two snapshots of one map it costs what changed between them, not their size.
+    /// Iterates, in key order, over the keys whose writes differ between `self` and `other`.
     ///
-    /// Both may read alike all the same, as where a counter was raised and lowered.
+    /// Each item holds the key and its value in `self` and in `other`, or `None` where it is
+    /// absent. The two values may still be equal, for example if a counter was incremented and then
+    /// decremented.
+    ///
+    /// For two snapshots of the same map, the cost depends on the number of changes, not on the
+    /// size of the map.
     pub fn differences(
         &self,
         other: &OrMapView<'a, K, V>,
@@ -26,10 +30,13 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
 }
 
 impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
-    /// The keys that do not have the same value, in order, as the registers of this map and of `other`; `None` where the
-    /// key is not there. Of two snapshots of one map it costs what changed between them, not their size.
+    /// Iterates, in key order, over the keys whose values differ between `self` and `other`.
     ///
-    /// Values are the same if their bytes are.
+    /// Each item holds the key and its register in `self` and in `other`, or `None` where it is
+    /// absent. Values are compared by their encoded bytes.
+    ///
+    /// For two snapshots of the same map, the cost depends on the number of changes, not on the
+    /// size of the map.
     pub fn differences(
         &self,
         other: &LwwMapView<'a, K, V>,
