@@ -1,5 +1,5 @@
-//! Bytes of a document that is opened 10 000 times and changed once each time: under a new replica id for each start, and
-//! under one id.
+//! Compares the encoded size of a document that is opened and changed 10 000 times, either with a
+//! new replica id on every start or with the same id throughout.
 //!
 //! ```text
 //! cargo run --release -p crdt-core --example page_loads
@@ -19,7 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let id = |start| ReplicaId::new(1, start);
     let (mut anew, mut resumed) = (Causal::<Tasks>::new(id(0)), Causal::<Tasks>::new(id(0)));
     for start in 1..=loads {
-        // As `load` does, but without reading everything each time.
+        // Equivalent to `load`, but avoids decoding the whole document every time.
         anew = anew.fork(id(start))?;
         resumed = Causal::resume(&resumed.encode(), id(0))?;
         for tasks in [&mut anew, &mut resumed] {

@@ -1,10 +1,10 @@
-//! The types without a store: your program keeps the values and carries the bytes.
+//! Using the CRDTs without a store. The application owns the values and transfers the bytes itself.
 //!
 //! ```text
 //! cargo run -p crdt-core --example types_alone
 //! ```
 //!
-//! Prints what happens, and checks it.
+//! Each step prints its result and asserts that it is correct.
 
 use std::error::Error;
 
@@ -12,7 +12,7 @@ use crdt_core::{
     Causal, Delta, LwwRegister, MvRegister, OrMap, OrSet, PnCounter, ReplicaId, Timestamp,
 };
 
-/// Baskets by customer: for each product how many.
+/// Shopping baskets: customer -> product -> quantity.
 type Baskets = OrMap<String, OrMap<String, PnCounter>>;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -28,14 +28,14 @@ fn it_runs() -> Result<(), Box<dyn Error>> {
     main()
 }
 
-/// Replicas exchange what changed, over whatever carries bytes.
+/// Replicas exchange deltas over any transport that can carry bytes.
 fn deltas_as_bytes() -> Result<(), Box<dyn Error>> {
-    // Every replica has an id that nobody else has or had: a node, and a number that grows with
-    // each of its starts.
+    // Every replica needs an id that has never been used before. Here it consists of a node number
+    // and an incarnation number that increases on every start.
     let mut ann = Causal::<OrSet<String>>::new(ReplicaId::new(1, 1));
     let mut bob = Causal::<OrSet<String>>::new(ReplicaId::new(2, 1));
 
-    // An update returns what the closure returned, and a delta: what it changed, and no more.
+    // An update returns the closure's result and a delta that contains only the changes.
     let done = ann.update(|cart| cart.insert("apple"))?;
     assert!(done.value, "it was new");
     let apple: Vec<u8> = done.delta.encode();
@@ -46,15 +46,15 @@ fn deltas_as_bytes() -> Result<(), Box<dyn Error>> {
         pear.len()
     );
 
-    // Deltas may come in any order and more than once.
+    // Deltas can arrive in any order, and more than once.
     for bytes in [&pear, &apple, &pear] {
         bob.apply(&Delta::load(bytes)?)?;
     }
     println!("Bob has {:?}", bob.view());
-    // Equal contexts mean equal values: nothing else need be compared.
+    // Equal contexts imply equal values, so comparing the contexts is enough.
     assert_eq!(ann.context(), bob.context());
 
-    // A replica that was away states its context, and is sent exactly what it lacks.
+    // A replica that was offline sends its context and gets back exactly the events it is missing.
     ann.update(|cart| cart.insert("fig"))?;
     let lacks = ann.delta_since(bob.context())?;
     bob.apply(&lacks)?;
@@ -62,9 +62,9 @@ fn deltas_as_bytes() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Concurrent writes never fail; each type says what becomes of them.
+/// Concurrent writes never fail. Each type defines how it resolves them.
 fn a_conflict_and_its_outcome() -> Result<(), Box<dyn Error>> {
-    // A set: an insertion survives a removal that did not see it.
+    // In an `OrSet`, an insertion survives a concurrent removal.
     let mut ann = Causal::<OrSet<String>>::new(ReplicaId::new(1, 1));
     ann.update(|cart| cart.insert("apple"))?;
     let mut bob = ann.fork(ReplicaId::new(2, 1))?;
@@ -74,8 +74,8 @@ fn a_conflict_and_its_outcome() -> Result<(), Box<dyn Error>> {
     println!("removed here, inserted there: {:?}", ann.view());
     assert!(ann.view().contains("apple"));
 
-    // A register in which the newest write wins. Time only decides between writes that did not
-    // see each other.
+    // In a last-writer-wins register, the latest write wins. Timestamps only decide between
+    // concurrent writes.
     let mut ann = Causal::<LwwRegister<String>>::new(ReplicaId::new(1, 1));
     let mut bob = Causal::<LwwRegister<String>>::new(ReplicaId::new(2, 1));
     ann.update_at(Timestamp::from_millis(1_000), |r| r.set("red"))?;
@@ -88,7 +88,7 @@ fn a_conflict_and_its_outcome() -> Result<(), Box<dyn Error>> {
     );
     assert_eq!(ann.view().get()?.as_deref(), Some("blue"));
 
-    // A register that keeps both, until one is written that saw them.
+    // A multi-value register keeps both values until a write that has seen them replaces them.
     let mut ann = Causal::<MvRegister<String>>::new(ReplicaId::new(1, 1));
     let mut bob = Causal::<MvRegister<String>>::new(ReplicaId::new(2, 1));
     ann.update(|r| r.set("red"))?;
@@ -101,7 +101,7 @@ fn a_conflict_and_its_outcome() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Types nest, and each level merges by its own rule.
+/// Types can be nested, and each level merges by its own rules.
 fn maps_in_maps() -> Result<(), Box<dyn Error>> {
     let mut shop = Causal::<Baskets>::new(ReplicaId::new(1, 1));
     shop.update(|baskets| baskets.entry("ann").entry("apple").add(3))?;
@@ -113,25 +113,26 @@ fn maps_in_maps() -> Result<(), Box<dyn Error>> {
     shop.merge(&kiosk)?;
     kiosk.merge(&shop)?;
 
-    // The removal took away the three that it saw; the two that it did not see stay.
+    // The removal only affects the three apples it had seen. The two added concurrently remain.
     let apples = |at: &Causal<Baskets>| Some(at.view().get("ann")?.get("apple")?.value());
     println!("three removed here, two added there: {:?}", shop.view());
     assert_eq!((apples(&shop), apples(&kiosk)), (Some(2), Some(2)));
     Ok(())
 }
 
-/// A replica can't be cloned, for two that write under one id would contradict each other. `fork`
-/// and `load` ask for a new id, and `resume` for the newest bytes of this very replica.
+/// Replicas cannot be cloned, because two writers with the same id would produce conflicting
+/// events. `fork` and `load` require a new id, and `resume` requires the replica's latest saved
+/// state.
 fn a_replica_is_never_copied() -> Result<(), Box<dyn Error>> {
     let mut counter = Causal::<PnCounter>::new(ReplicaId::new(1, 1));
     counter.update(|c| c.add(5))?;
-    let bytes = counter.encode(); // to a file, or to another node
+    let bytes = counter.encode(); // write these to a file, or send them to another node
 
     match Causal::<PnCounter>::load(&bytes, ReplicaId::new(1, 1)) {
         Err(error) => println!("loaded under the old id: {error}"),
         Ok(_) => return Err("two would write under one id".into()),
     }
-    // After a restart with a backup: the same node, its next number.
+    // Restarting from a backup: use the same node number with the next incarnation.
     let mut restarted = Causal::<PnCounter>::load(&bytes, ReplicaId::new(1, 2))?;
     restarted.update(|c| c.add(1))?;
     counter.merge(&restarted)?;
@@ -140,11 +141,12 @@ fn a_replica_is_never_copied() -> Result<(), Box<dyn Error>> {
         counter.view()
     );
     assert_eq!(counter.view().value(), 6);
-    // After a restart with the newest bytes, from which nobody else goes on: the same id.
+    // Restarting from the latest saved state: keep the id, provided no other process resumes from
+    // it.
     let newest = counter.encode();
     let counter = Causal::<PnCounter>::resume(&newest, ReplicaId::new(1, 1))?;
     assert_eq!(counter.view().value(), 6);
-    // Bytes that are something else are an error, never a panic.
+    // Loading bytes of the wrong type returns an error. It never panics.
     assert!(Causal::<OrSet<String>>::load(&bytes, ReplicaId::new(1, 3)).is_err());
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! A single replicated value for use without a store: value, context and replica id in one.
+//! A standalone replicated value, bundled with its causal context and replica id.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -14,23 +14,27 @@ use crate::saved_format::{LoadError, UsedId, check_header, header};
 use crate::types::Crdt;
 use crate::{Context, Dot, ReplicaId, Timestamp};
 
-/// Tombstones that a value keeps at most. Beyond it, those that its own context covers are
-/// forgotten; a delta then no longer helps a replica that lacks them, and whole values do. Tombstones
-/// that took increments of other replicas away stay until [`Causal::forget`].
+/// Number of tombstones above which a [`Causal`] collects them automatically after an update.
+///
+/// A replica that is missing a collected removal can no longer catch up from deltas, and has to
+/// merge the whole value. Tombstones that removed other replicas' counter increments are exempt,
+/// and are kept until [`Causal::forget`] collects them.
 pub const MAX_TOMBSTONES: usize = 1024;
 
-/// A replicated value of type `T` at one replica.
+/// One replica of a replicated value of type `T`.
 ///
-/// It can be neither cloned nor deserialized, because both would make two replicas that mint the
-/// same dots: [`fork`](Self::fork) and [`load`](Self::load) ask for a new id, and [`resume`](Self::resume) for the
-/// newest bytes.
+/// `Causal` cannot be cloned or deserialized, because either would create two replicas that
+/// generate the same dots. Instead, [`fork`](Self::fork) and [`load`](Self::load) require a new id,
+/// and [`resume`](Self::resume) requires the latest saved state.
 pub struct Causal<T> {
     untyped: Untyped,
     value: PhantomData<T>,
 }
 
-/// A value without its type. What needs no type is written for this, so that it is not compiled again for each type and each
-/// closure that updates.
+/// The type-erased part of [`Causal`].
+///
+/// Code that does not depend on `T` lives here, so that it is not monomorphized for every type and
+/// update closure.
 struct Untyped {
     store: DotStore,
     replica: ReplicaId,
@@ -38,37 +42,39 @@ struct Untyped {
     limits: Limits,
 }
 
-/// The outcome of an update.
+/// The result of a successful update.
 #[derive(Debug)]
 pub struct Updated<R, T> {
-    /// The closure's result.
+    /// The value returned by the closure.
     pub value: R,
-    /// The changes.
+    /// The changes made by the update, to be sent to other replicas.
     pub delta: Delta<T>,
 }
 
-/// A delta is not enough: it leaves out events that this replica lacks, because their removals were
-/// forgotten or because it was made for a replica that has them. Nothing was changed.
+/// A delta depends on events that the receiver is missing.
+///
+/// Either the sender has already collected the tombstones of those events, or the delta was created
+/// for a replica that has them. The value is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the delta leaves out events that are missing here: merge the sender's whole value instead"
 )]
 pub struct Behind;
 
-/// Why a delta was refused. Nothing was changed.
+/// The reason a delta was rejected. The value is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ApplyError {
-    /// It is not enough.
+    /// The delta depends on events that this replica is missing.
     #[error(transparent)]
     Behind(#[from] Behind),
-    /// Two wrote under one id.
+    /// Two replicas wrote with the same id.
     #[error(transparent)]
     UsedId(#[from] UsedId),
 }
 
 impl<T: Crdt> Causal<T> {
-    /// An empty value at `replica`, an id that nobody else uses or used.
+    /// Creates an empty value. `replica` must be an id that has never been used before.
     pub fn new(replica: ReplicaId) -> Self {
         Self::with(DotStore::new(), replica, Timestamp::ZERO)
     }
@@ -85,28 +91,31 @@ impl<T: Crdt> Causal<T> {
         }
     }
 
-    /// The id of this replica.
+    /// Returns this replica's id.
     pub fn replica(&self) -> ReplicaId {
         self.untyped.replica
     }
 
-    /// The events that this replica has seen. Equal contexts mean equal values.
+    /// Returns the set of events that this replica has seen. Equal contexts imply equal values.
     pub fn context(&self) -> &Context {
         self.untyped.store.context()
     }
 
-    /// The value.
+    /// Returns a read-only view of the value.
     pub fn view(&self) -> T::View<'_> {
         let root = self.untyped.store.root();
         T::view((!root.is_empty()).then(|| root.as_ref()))
     }
 
-    /// Changes the value. Timestamps, where the type has any, count updates; see
-    /// [`update_at`](Self::update_at) for real ones.
+    /// Atomically modifies the value by running the closure `update`.
+    ///
+    /// Types that store timestamps get a logical one, which counts updates. Use
+    /// [`update_at`](Self::update_at) to supply a real time.
     ///
     /// # Errors
     ///
-    /// [`EditError`] if a limit is passed; nothing was changed then, nor if the closure panics.
+    /// Returns [`EditError`] if the update exceeds a limit or writes an invalid payload. The value
+    /// is left unchanged in that case, and also if the closure panics.
     pub fn update<R>(
         &mut self,
         update: impl FnOnce(&mut T::Edit<'_>) -> R,
@@ -114,12 +123,13 @@ impl<T: Crdt> Causal<T> {
         self.update_at(self.untyped.clock.next(), update)
     }
 
-    /// Changes the value at a reading of a clock, which orders concurrent writes of the
-    /// last-writer-wins types.
+    /// Like [`update`](Self::update), but with an explicit timestamp.
+    ///
+    /// Last-writer-wins types use `clock` to order concurrent writes.
     ///
     /// # Errors
     ///
-    /// As [`update`](Self::update).
+    /// Same as [`update`](Self::update).
     pub fn update_at<R>(
         &mut self,
         clock: Timestamp,
@@ -134,58 +144,69 @@ impl<T: Crdt> Causal<T> {
         Ok(Updated { value, delta })
     }
 
-    /// Takes in everything that another replica of the value has seen.
+    /// Merges all events that `other` has seen into this replica.
     ///
-    /// Values whose histories have nothing in common are united like any others, as if both had begun
-    /// as one empty value.
+    /// The two values need no common history. Unrelated values merge as if both had started from
+    /// the same empty value.
     ///
     /// # Errors
     ///
-    /// [`UsedId`] if two wrote under one id, be it this replica's or that of a third, [as far as that can be
-    /// seen](crate#two-under-one-id). Also if `other` has this replica's id and either of the two has written: a value
-    /// that is loaded only to be merged gets an id of its own, too.
+    /// Returns [`UsedId`] if it [detects](crate#duplicate-ids) that two replicas wrote with the
+    /// same id, whether this replica's or a third one's. It also fails if `other` has this
+    /// replica's id and either of them has written, so even a value that is loaded only to be
+    /// merged needs its own id.
     pub fn merge(&mut self, other: &Self) -> Result<(), UsedId> {
         self.untyped.merge(&other.untyped)
     }
 
-    /// Takes in a delta.
+    /// Applies a delta from another replica.
     ///
     /// # Errors
     ///
-    /// [`Behind`] if the sender has forgotten removals that this replica lacks, or if the delta was
-    /// made by [`delta_since`](Self::delta_since) for a replica that has events which this one lacks.
-    /// [`UsedId`] if it shows that two wrote under one id, as [`merge`](Self::merge) says.
+    /// * [`Behind`] if the sender has collected tombstones that this replica is missing, or if
+    ///   [`delta_since`](Self::delta_since) created the delta for a replica with events that this
+    ///   one is missing.
+    /// * [`UsedId`] if the delta reveals that two replicas wrote with the same id. See
+    ///   [`merge`](Self::merge).
     pub fn apply(&mut self, delta: &Delta<T>) -> Result<(), ApplyError> {
         self.untyped.apply(&delta.parts())
     }
 
-    /// Everything that a replica with this context, or more, lacks, as one delta. O(size of the value).
+    /// Returns a single delta with all events that are missing from `context`.
+    ///
+    /// Any replica that has seen at least `context` can apply it. Takes time linear in the size of
+    /// the value.
     ///
     /// # Errors
     ///
-    /// [`Behind`] if it lacks removals that were forgotten here.
+    /// Returns [`Behind`] if `context` is missing removals whose tombstones this replica has
+    /// collected.
     pub fn delta_since(&self, context: &Context) -> Result<Delta<T>, Behind> {
         self.untyped.delta_since(context).map(Delta::of)
     }
 
-    /// Forgets the tombstones of removals that all replicas have seen, `others` being the contexts of
-    /// all other replicas. Saves memory; a replica that was left out catches up by
-    /// [`merge`](Self::merge) alone. Returns how many went.
+    /// Frees memory by collecting the tombstones that all replicas have seen, and returns how many
+    /// were collected.
     ///
-    /// The tombstone of a counter's removal stays until this replica has everything that those whose
-    /// increments it took away had made when they stated their contexts: an increment made before
-    /// its maker saw the removal, and arriving after the tombstone went, would bring the old total back.
+    /// `others` should hold the contexts of all other replicas. A replica that is left out can only
+    /// catch up with [`merge`](Self::merge).
+    ///
+    /// A tombstone that removed counter increments is kept until this replica has every event in
+    /// `others` from the replicas that made those increments. Otherwise, an increment that is
+    /// concurrent with the removal could arrive after the tombstone is gone, and restore the old
+    /// total.
     pub fn forget<'c>(&mut self, others: impl IntoIterator<Item = &'c Context>) -> usize {
         let others: Vec<&Context> = others.into_iter().collect();
         self.untyped.forget(&others)
     }
 
-    /// A second replica of the value, under an id of its own. O(tombstones), and nothing of the value
-    /// is copied.
+    /// Creates another replica of this value with the id `replica`.
+    ///
+    /// Takes O(tombstones) time. The contents are shared, not copied.
     ///
     /// # Errors
     ///
-    /// [`UsedId`] if it is this replica's, or wrote to the value before.
+    /// Returns [`UsedId`] if `replica` is this replica's id or has already written to the value.
     pub fn fork(&self, replica: ReplicaId) -> Result<Self, UsedId> {
         let Untyped { store, clock, .. } = &self.untyped;
         if replica == self.replica() || self.untyped.knows(replica) {
@@ -194,20 +215,22 @@ impl<T: Crdt> Causal<T> {
         Ok(Self::with(store.clone(), replica, *clock))
     }
 
-    /// The value with its context and the tombstones that are kept as bytes: the same for the same
-    /// of these, on every machine. Two replicas with equal contexts, which have equal values, may
-    /// differ in the tombstones that each still keeps.
+    /// Encodes the value, its context and its remaining tombstones.
+    ///
+    /// The encoding is deterministic and platform-independent. Replicas with equal contexts have
+    /// equal values, but their bytes can still differ if they have collected different tombstones.
     pub fn encode(&self) -> Vec<u8> {
         let mut w = header::<T>();
         self.untyped.encode(&mut w);
         w.finish()
     }
 
-    /// A value from the bytes of [`encode`](Self::encode), under an id that did not write to it.
+    /// Decodes the output of [`encode`](Self::encode) as a new replica.
     ///
     /// # Errors
     ///
-    /// [`LoadError`] says what is wrong with the bytes or the id.
+    /// Returns [`LoadError`] if `bytes` is not a valid encoding of this type, or if `replica` has
+    /// already written to the value.
     pub fn load(bytes: &[u8], replica: ReplicaId) -> Result<Self, LoadError> {
         let loaded = Self::resume(bytes, replica)?;
         if loaded.untyped.knows(replica) {
@@ -216,21 +239,25 @@ impl<T: Crdt> Causal<T> {
         Ok(loaded)
     }
 
-    /// This replica again, from the newest bytes that its [`encode`](Self::encode) gave: after the last change that
-    /// anybody else has seen. It goes on under its id, so a start leaves nothing in the value.
+    /// Restores a replica from its latest [`encode`](Self::encode) output, keeping its id.
     ///
-    /// **Only one may go on from them.** If the bytes are older, or somebody else resumes from the same, two write under
-    /// one id and [lose data](crate#replica-ids). Where you can't rule that out, [`load`](Self::load) takes a new id.
+    /// `bytes` must include every change by this replica that any other replica has seen. Because
+    /// the id is reused, restarts do not make the value grow.
+    ///
+    /// **Only one process may resume from a saved state.** If `bytes` is outdated, or another
+    /// process resumes from the same bytes, two replicas write with the same id and [lose
+    /// data](crate#replica-ids). If you cannot rule that out, use [`load`](Self::load) with a new
+    /// id.
     ///
     /// ```
     /// use crdt_core::{Causal, OrSet, ReplicaId};
     ///
-    /// let id = ReplicaId::from_bytes([0x5a; 16]); // random, and saved beside the value
+    /// let id = ReplicaId::from_bytes([0x5a; 16]); // random, and saved with the value
     /// let mut saved = Causal::<OrSet<u32>>::new(id).encode();
     /// for start in 0..100 {
     ///     let mut set = Causal::<OrSet<u32>>::resume(&saved, id)?;
     ///     set.update(|set| set.insert(&start))?;
-    ///     saved = set.encode(); // before anybody else gets the change
+    ///     saved = set.encode(); // save before sending the change to other replicas
     /// }
     /// assert_eq!(Causal::<OrSet<u32>>::resume(&saved, id)?.context().origins(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -238,7 +265,7 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// [`LoadError`] says what is wrong with the bytes.
+    /// Returns [`LoadError`] if `bytes` is not a valid encoding of this type.
     pub fn resume(bytes: &[u8], replica: ReplicaId) -> Result<Self, LoadError> {
         let mut r = check_header::<T>(bytes)?;
         let store = load_store(&mut r)?;
@@ -248,7 +275,9 @@ impl<T: Crdt> Causal<T> {
 }
 
 impl Untyped {
-    /// After an update at a reading of a clock. Returns the store as it was left.
+    /// Finishes an update: advances the clock and collects excess tombstones.
+    ///
+    /// Returns a snapshot of the store from before the collection.
     fn updated(&mut self, clock: Timestamp) -> DotStore {
         self.clock = self.clock.max(clock);
         let store = self.store.clone();
@@ -280,14 +309,15 @@ impl Untyped {
         Ok(())
     }
 
-    /// Whether there is an event of this id, or a removal that saw one.
+    /// Returns `true` if the store has seen an event from `replica`, or holds a tombstone that has.
     fn knows(&self, replica: ReplicaId) -> bool {
         let mut tombstones = self.store.tombstones();
         self.store.context().get(replica).is_some()
             || tombstones.any(|(_, tombstone)| newest_seen(&tombstone, replica) > 0)
     }
 
-    /// A value that knows more events of this replica's id than this replica does has them from another user of the id.
+    /// Fails if `newest`, an incoming sequence number for our id, is higher than any we generated.
+    /// Such an event must come from another replica with the same id.
     fn check_own(&self, newest: u64) -> Result<(), UsedId> {
         if newest > self.store.context().max(self.replica) {
             return Err(UsedId(self.replica));
@@ -380,7 +410,8 @@ fn load_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
     Ok(store)
 }
 
-/// The newest event of a replica that a removal is, saw or cut.
+/// Returns the highest sequence number of `replica` in the tombstone's own dot, in the events it
+/// saw, or in its counter cuts. Returns 0 if there is none.
 fn newest_seen(tombstone: &Tombstone, replica: ReplicaId) -> u64 {
     let is = (tombstone.dot.replica == replica).then_some(tombstone.dot.seq);
     let cuts = tombstone.cuts.iter();

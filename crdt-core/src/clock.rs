@@ -1,43 +1,46 @@
-//! Timestamps of last-writer-wins writes, and the hybrid logical clock that makes them.
+//! Timestamps for last-writer-wins types, and the hybrid logical clock that generates them.
 
 use core::fmt;
 use core::time::Duration;
 
-/// Bits of a timestamp below the milliseconds.
+/// Number of low bits of a timestamp that hold the logical counter.
 const COUNTER_BITS: u32 = 16;
 
-/// When a last-writer-wins write was made: milliseconds since 1970 in the upper 48 bits, a counter
-/// in the lower 16. It only orders writes that are truly concurrent.
+/// The time of a last-writer-wins write.
+///
+/// The upper 48 bits are milliseconds since the Unix epoch, and the lower 16 bits are a logical
+/// counter. Timestamps only decide between concurrent writes.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
-    /// The beginning of time.
+    /// The earliest timestamp.
     pub const ZERO: Self = Self(0);
 
-    /// A timestamp of these bits.
+    /// Creates a timestamp from its raw representation.
     pub const fn from_bits(bits: u64) -> Self {
         Self(bits)
     }
 
-    /// The bits.
+    /// Returns the raw representation.
     pub const fn to_bits(self) -> u64 {
         self.0
     }
 
-    /// The first timestamp of a millisecond since 1970. Milliseconds beyond 48 bits (the year
-    /// 10889) count as the last one.
+    /// Returns the first timestamp in the millisecond `millis` since the Unix epoch.
+    ///
+    /// `millis` saturates at 48 bits, which is in the year 10889.
     pub const fn from_millis(millis: u64) -> Self {
         const MAX: u64 = u64::MAX >> COUNTER_BITS;
         Self(if millis < MAX { millis } else { MAX } << COUNTER_BITS)
     }
 
-    /// Whole milliseconds since 1970.
+    /// Returns the number of whole milliseconds since the Unix epoch.
     pub const fn millis(self) -> u64 {
         self.0 >> COUNTER_BITS
     }
 
-    /// The next timestamp; the last one stays what it is.
+    /// Returns the next timestamp, saturating at the maximum.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -55,11 +58,11 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// Where a clock takes the time from: milliseconds since 1970. It may jump in either direction.
+/// A source of wall-clock time. The time may jump forwards or backwards.
 ///
-/// Any closure that gives a number is one.
+/// Implemented for any closure that returns a `u64`.
 pub trait TimeSource {
-    /// The time now, in milliseconds since 1970.
+    /// Returns the current time in milliseconds since the Unix epoch.
     fn now_millis(&mut self) -> u64;
 }
 
@@ -69,14 +72,16 @@ impl<F: FnMut() -> u64> TimeSource for F {
     }
 }
 
-/// A hybrid logical clock (Kulkarni et al., *Logical Physical Clocks*, 2014): readings never go
-/// back, whatever its time source does, and come after every timestamp that it was shown, within a
-/// bound.
+/// A hybrid logical clock (Kulkarni et al., *Logical Physical Clocks*, 2014).
 ///
-/// A timestamp that is ahead of the time source by more than the bound is somebody's fault. It moves
-/// this clock to the bound and no further, so that one wrong clock can't drag those of a cluster
-/// along for ever; [`observe`](Self::observe) reports it. Writes over what was seen win all the same:
-/// a last-writer-wins write is put after what it replaces by comparing with that.
+/// Readings never decrease, regardless of the time source. They are also later than every observed
+/// timestamp that is within the drift limit.
+///
+/// A timestamp that is further ahead of the time source indicates a faulty clock.
+/// [`observe`](Self::observe) reports it and only advances to the drift limit, so one bad clock
+/// cannot drag the whole cluster forward indefinitely. Overwriting a value with such a timestamp
+/// still works, because a last-writer-wins write always gets a later timestamp than the values it
+/// replaces.
 ///
 /// ```
 /// use core::time::Duration;
@@ -87,12 +92,12 @@ impl<F: FnMut() -> u64> TimeSource for F {
 /// let second = clock.read(&mut || 900); // the wall clock was set back
 /// assert!(second > first);
 ///
-/// // A timestamp of another node, three seconds ahead: within the bound.
+/// // Another node's timestamp is three seconds ahead, which is within the drift limit.
 /// let theirs = Timestamp::from_millis(4_000);
 /// assert_eq!(clock.observe(theirs, &mut || 1_000), Ok(()));
 /// assert!(clock.read(&mut || 1_001) > theirs);
 ///
-/// // A year ahead: reported, and the clock goes to 11 s, not to next year.
+/// // A year ahead is an error, and the clock only advances to 11 s.
 /// let wrong = Timestamp::from_millis(365 * 24 * 3_600_000);
 /// assert!(clock.observe(wrong, &mut || 1_001).is_err());
 /// assert!(clock.read(&mut || 1_002) < Timestamp::from_millis(11_002));
@@ -103,21 +108,22 @@ pub struct HybridClock {
     max_drift: Duration,
 }
 
-/// A timestamp that is further ahead of the time source than the clock's bound.
+/// An observed timestamp is ahead of the time source by more than the clock's drift limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a timestamp {ahead:?} ahead of this clock: look at the clock of the node that made it, and at this one"
 )]
 pub struct Ahead {
-    /// How far it is ahead.
+    /// How far the timestamp is ahead of the time source.
     pub ahead: Duration,
 }
 
 impl HybridClock {
-    /// The bound of [`default`](Self::default): 10 s.
+    /// The drift limit used by [`default`](Self::default): 10 seconds.
     pub const DEFAULT_MAX_DRIFT: Duration = Duration::from_secs(10);
 
-    /// A clock that timestamps of others move by at most `max_drift` ahead of its time source.
+    /// Creates a clock that observed timestamps can advance at most `max_drift` past its time
+    /// source.
     pub const fn new(max_drift: Duration) -> Self {
         Self {
             last: Timestamp::ZERO,
@@ -125,19 +131,19 @@ impl HybridClock {
         }
     }
 
-    /// A reading, greater than every one before it and than every timestamp that was observed
-    /// within the bound.
+    /// Returns a timestamp that is later than all previous readings, and later than all observed
+    /// timestamps within the drift limit.
     pub fn read(&mut self, source: &mut impl TimeSource) -> Timestamp {
         self.last = Timestamp::from_millis(source.now_millis()).max(self.last.next());
         self.last
     }
 
-    /// Takes note of a timestamp that another clock made.
+    /// Advances the clock to `seen`, a timestamp from another clock.
     ///
     /// # Errors
     ///
-    /// [`Ahead`] if it is ahead of the time source by more than the bound. The clock was moved to the
-    /// bound then.
+    /// Returns [`Ahead`] if `seen` is ahead of the time source by more than the drift limit. The
+    /// clock then advances only to the limit.
     pub fn observe(&mut self, seen: Timestamp, source: &mut impl TimeSource) -> Result<(), Ahead> {
         let now = source.now_millis();
         let bound = u64::try_from(self.max_drift.as_millis()).unwrap_or(u64::MAX);

@@ -1,8 +1,10 @@
-//! Programs that the compiler must refuse. Each is a test that it does; the first of a pair shows that all else in it
-//! compiles.
+//! Compile-fail tests: misuses of the API that the compiler must reject.
+//!
+//! Where a group starts with an example that compiles, that example shows that the failing ones are
+//! otherwise valid.
 
-/// Floats are no elements and no keys: NaN is not equal to itself, and 0.0 and -0.0 are equal with
-/// different bytes.
+/// Floats cannot be elements or keys: NaN is not equal to itself, and 0.0 and -0.0 are equal but
+/// have different bytes.
 ///
 /// ```
 /// use crdt_core::{Causal, GCounter, MaxRegister, OrMap, OrSet, ReplicaId};
@@ -33,7 +35,8 @@
 /// ```
 struct Floats;
 
-/// Nor are hash maps, whose bytes have no fixed order, and `usize`, whose bytes depend on the machine.
+/// Hash maps cannot be elements because their order is not deterministic, and `usize` cannot
+/// because its width depends on the platform.
 ///
 /// ```compile_fail,E0277
 /// use crdt_core::{Causal, OrSet, ReplicaId};
@@ -51,7 +54,8 @@ struct Floats;
 /// ```
 struct HashMapsAndMachineWords;
 
-/// A type that serde can write is no element by that: its bytes need not be identity.
+/// Implementing serde's traits does not make a type an element, because its encoding may not be
+/// canonical.
 ///
 /// ```
 /// #[derive(PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -70,7 +74,7 @@ struct HashMapsAndMachineWords;
 /// ```
 struct SerdeTypes;
 
-/// Text is written to registers of text, and to no others.
+/// A `str` can only be written to a `String` register.
 ///
 /// ```
 /// use crdt_core::{Causal, LwwRegister, ReplicaId};
@@ -85,7 +89,7 @@ struct SerdeTypes;
 /// ```
 struct FormsOfPayloads;
 
-/// A plain value is no CRDT: nothing says how two of them merge.
+/// A plain value is not a CRDT, because it has no merge rule.
 ///
 /// ```
 /// use crdt_core::{Crdt, LwwRegister, OrMap};
@@ -100,7 +104,8 @@ struct FormsOfPayloads;
 /// ```
 struct PlainValues;
 
-/// A look-up by a number of another width is refused: its bytes are others, and it would find nothing.
+/// A lookup with an integer of a different width is rejected. It would encode differently and never
+/// match.
 ///
 /// ```
 /// use crdt_core::{Causal, OrSet, ReplicaId};
@@ -115,8 +120,8 @@ struct PlainValues;
 /// ```
 struct Widths;
 
-/// A value can't be copied: two replicas of one id would give one dot to two events, and each lose
-/// what the other did. `fork` asks for an id.
+/// A `Causal` cannot be cloned. Two replicas with the same id would assign the same dot to
+/// different events, and each would lose the other's writes. `fork` requires a new id.
 ///
 /// ```
 /// use crdt_core::{Causal, Delta, OrSet, ReplicaId, SetView};
@@ -133,7 +138,7 @@ struct Widths;
 /// can_be_cloned::<Causal<OrSet<u64>>>();
 /// ```
 ///
-/// Nor can it be deserialised, which would be a copy as well. `load` asks for an id.
+/// Deserializing would also create a copy, so it is not supported either. `load` requires a new id.
 ///
 /// ```compile_fail,E0277
 /// use crdt_core::{Causal, OrSet};
@@ -142,7 +147,7 @@ struct Widths;
 /// ```
 struct Copies;
 
-/// Deltas and values of another type are refused.
+/// Deltas and values of a different type are rejected.
 ///
 /// ```
 /// use crdt_core::{Causal, OrSet, ReplicaId};
@@ -169,8 +174,8 @@ struct Copies;
 /// ```
 struct OtherTypes;
 
-/// An edit, and with it the context that it writes under, does not leave its update, and a view does
-/// not outlive the value that it reads.
+/// An edit, and the context that it writes to, cannot escape the update closure. A view cannot
+/// outlive its borrow of the value.
 ///
 /// ```compile_fail
 /// use crdt_core::{Causal, OrSet, ReplicaId};

@@ -1,4 +1,4 @@
-//! Deltas: the changes of updates, how they are put together, cut into pieces and sent.
+//! Deltas: building, decomposing and encoding the changes made by updates.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeSet;
@@ -15,11 +15,13 @@ use crate::saved_format::{LoadError, check_header, header};
 use crate::types::Crdt;
 use crate::{Context, Dot};
 
-/// The changes of one or more updates: for a replica that has all else, much smaller than the value. Deltas may be
-/// applied in any order and more than once.
+/// The changes made by one or more updates.
 ///
-/// The delta of an update is put together when it is first looked at. Until then it shares the
-/// value as it was after the update, so one that is dropped costs nothing.
+/// A delta brings an otherwise current replica up to date, and is much smaller than the whole
+/// value. Deltas can be applied in any order, and more than once.
+///
+/// The delta returned by an update is computed lazily. It only holds a shared snapshot of the
+/// updated value, so dropping it unused costs nothing.
 pub struct Delta<T> {
     source: Source,
     value: PhantomData<T>,
@@ -32,19 +34,20 @@ pub struct Delta<T> {
 )]
 enum Source {
     Parts(Parts),
-    /// The value after an update, and what that did.
+    /// A snapshot of the store after an update, and the record of that update's changes.
     Update(DotStore, Committed<()>),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Parts {
     pub(crate) unit: Unit,
-    /// The receiver's context must contain this: nothing of it comes along, not even the tombstones of removals.
+    /// Events that the receiver must already have. The delta carries nothing about them, not even
+    /// tombstones.
     pub(crate) needs: Context,
-    /// The events that the receiver then has, also those that others of them have superseded.
+    /// Events that the delta adds to the receiver's context, including superseded ones.
     pub(crate) brings: Context,
-    /// The sender's `floor`. A replica that has a removal must know which tombstones its maker, or whoever passed it
-    /// on, had collected by then.
+    /// The sender's tombstone collection floor. A replica that receives a removal must know which
+    /// tombstones its author, or any replica that forwarded it, had already collected.
     pub(crate) floor: VersionVector,
 }
 
@@ -56,7 +59,7 @@ impl<T> Delta<T> {
         }
     }
 
-    /// The delta of an update, after which the value is `store`.
+    /// Creates the lazy delta of an update. `store` is the state right after the update.
     pub(crate) fn of_update(store: DotStore, done: Committed<()>) -> Self {
         Self {
             source: Source::Update(store, done),
@@ -78,7 +81,7 @@ impl<T> Delta<T> {
 }
 
 impl<T: Crdt> Delta<T> {
-    /// Whether it changes nothing.
+    /// Returns `true` if the delta contains no changes.
     pub fn is_empty(&self) -> bool {
         match &self.source {
             Source::Parts(parts) => parts.unit.is_empty() && parts.brings.is_empty(),
@@ -86,14 +89,16 @@ impl<T: Crdt> Delta<T> {
         }
     }
 
-    /// The delta in pieces, for sending a large one a little at a time: one for each path that it says
-    /// something about, with the tombstones above that path, and a last one that claims the
-    /// events of which nothing is left.
+    /// Splits the delta into pieces, so that a large delta can be sent incrementally.
     ///
-    /// This is the join decomposition of Enes, Almeida, Baquero and Leitão, *Efficient
-    /// Synchronization of State-based CRDTs* (2019). Pieces may be applied in any order and more than
-    /// once, and all of them together come to the same as the delta. The last one is refused as
-    /// [`Behind`](crate::Behind) until the others are there. A piece is decomposed into itself.
+    /// There is one piece for each affected path, which includes the tombstones of its ancestors.
+    /// If the delta covers superseded events, a final piece marks them as seen.
+    ///
+    /// This is the join decomposition from Enes, Almeida, Baquero and Leitão, *Efficient
+    /// Synchronization of State-based CRDTs* (2019). Pieces can be applied in any order and more
+    /// than once, and applying all of them is equivalent to applying the delta. The final piece is
+    /// rejected with [`Behind`](crate::Behind) until the rest have been applied. Decomposing a
+    /// piece returns that same piece.
     ///
     /// ```
     /// use crdt_core::{Causal, Context, Delta, OrSet, ReplicaId};
@@ -105,7 +110,7 @@ impl<T: Crdt> Delta<T> {
     ///
     /// let delta = ann.delta_since(bob.context())?;
     /// let mut waiting: Vec<Delta<_>> = delta.decompose();
-    /// assert_eq!(waiting.len(), 101); // 90 elements, 10 removals, and what these removed
+    /// assert_eq!(waiting.len(), 101); // 90 elements, 10 removals, and the removed events
     /// while !waiting.is_empty() {
     ///     waiting.retain(|piece| bob.apply(piece).is_err());
     /// }
@@ -139,8 +144,8 @@ impl<T: Crdt> Delta<T> {
         let claimed = claims(&unit);
         let left = brings.difference(&claimed);
         if !left.is_empty() {
-            // A receiver may claim a superseded event only after its successor. Otherwise the value that the event had
-            // replaced would still show.
+            // The receiver may only mark a superseded event as seen once it has the successor.
+            // Otherwise, the value that the superseded event replaced would remain visible.
             let mut needs = needs.clone();
             needs.union(&claimed);
             pieces.push(Self::of(Parts {
@@ -153,7 +158,7 @@ impl<T: Crdt> Delta<T> {
         pieces
     }
 
-    /// The delta as bytes. O(what the update changed).
+    /// Encodes the delta, in time proportional to the size of the changes.
     pub fn encode(&self) -> Vec<u8> {
         let parts = self.parts();
         let mut w = header::<T>();
@@ -164,11 +169,11 @@ impl<T: Crdt> Delta<T> {
         w.finish()
     }
 
-    /// A delta from the bytes of [`encode`](Self::encode).
+    /// Decodes the output of [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`LoadError`] says what is wrong with the bytes.
+    /// Returns [`LoadError`] if `bytes` is not a valid encoding of a delta for this type.
     pub fn load(bytes: &[u8]) -> Result<Self, LoadError> {
         let mut r = check_header::<T>(bytes)?;
         let needs = Context::decode(&mut r)?;
@@ -188,8 +193,10 @@ impl<T: Crdt> Delta<T> {
     }
 }
 
-/// Pieces by path, each with the tombstones above it. A path with tombstones alone goes along with those below it, if
-/// there are any.
+/// Splits `unit` into one piece per path, each including the tombstones of its ancestors.
+///
+/// A path that has only tombstones, and the entries written by the same events, gets no piece of
+/// its own if the pieces of its descendants already carry them.
 fn pieces(unit: &Unit) -> Vec<Unit> {
     let tombstones: BTreeSet<&[Name]> = unit.tombstones.iter().map(|(path, _)| &**path).collect();
     let adds = unit.adds.iter().map(|(path, _)| path);
@@ -213,7 +220,7 @@ fn pieces(unit: &Unit) -> Vec<Unit> {
             piece
                 .tombstones
                 .extend_from_slice(tombstones_at(unit, above));
-            // An event that wrote there has left a dot beside its tombstone.
+            // An overwrite leaves both a tombstone and a live entry, which must travel together.
             let written = adds_at(unit, above).iter();
             let written = written.filter(|entry| has_tombstone(unit, above, entry.dot));
             let written: Vec<Entry> = written.cloned().collect();

@@ -1,8 +1,8 @@
-//! Causal delta-CRDTs, and the dot-store kernel under them.
+//! Causal delta-CRDTs and the dot-store kernel they are built on.
 //!
-//! Replicated values that merge: each replica changes its own copy without asking anyone, and
-//! replicas that have seen the same events hold the same value. No I/O, no async, no clock and no
-//! randomness of its own.
+//! A CRDT is a replicated value that merges automatically. Each replica modifies its own copy
+//! without coordination, and replicas that have seen the same events hold the same value. This
+//! crate does no I/O, is not async, and never reads a clock or generates random numbers itself.
 //!
 //! ```
 //! use crdt_core::{Causal, OrSet, ReplicaId};
@@ -13,7 +13,7 @@
 //! let done = ann.update(|cart| cart.insert("apple"))?;
 //! bob.apply(&done.delta)?;
 //!
-//! // Concurrently: Ann removes the apple, Bob puts it in once more.
+//! // Concurrently, Ann removes the apple and Bob inserts it again.
 //! ann.update(|cart| cart.remove("apple"))?;
 //! bob.update(|cart| cart.insert("apple"))?;
 //!
@@ -24,46 +24,48 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Which type?
+//! # Choosing a type
 //!
-//! | you have | take | of concurrent operations |
+//! | you need | use | concurrent operations |
 //! | --- | --- | --- |
-//! | a number that only grows | [`GCounter`] | all count |
-//! | a number that goes up and down | [`PnCounter`] | all count; a reset takes away what it saw |
-//! | the greatest or the least of values | [`MaxRegister`], [`MinRegister`] | the greatest, the least |
+//! | a number that only grows | [`GCounter`] | all increments count |
+//! | a number that goes up and down | [`PnCounter`] | all changes count; a reset removes only the changes it has seen |
+//! | a maximum or minimum | [`MaxRegister`], [`MinRegister`] | the largest or smallest value wins |
 //! | a set that only grows | [`GSet`] | union |
-//! | a set; rather one element too many than one lost | [`OrSet`] | insertion wins over removal |
-//! | a set; what was removed must stay away | [`RemoveWinsSet`] | removal wins over insertion |
-//! | on or off; rather on | [`EwFlag`] | enabling wins |
-//! | on or off; rather off | [`DwFlag`] | disabling wins |
-//! | one value, and the newest will do | [`LwwRegister`] | the greatest timestamp; who asks is told what lost |
-//! | one value, and a conflict is for somebody to solve | [`MvRegister`] | all, until one is written over them |
-//! | one value that is set and counted on | [`CountedRegister`] | the newest, and all that was added since |
-//! | values by key, and the newest will do | [`LwwMap`] | by key, as `LwwRegister` |
-//! | values in an order: a queue, a log, a playlist | [`List`] | all insertions stay, those of one replica together; an element as `LwwRegister` |
-//! | counters by key | [`GCounterMap`], [`PnCounterMap`] | all count; removing a key takes away what was seen |
-//! | several elements by key | [`OrMultiMap`] | by key, as `OrSet` |
-//! | any of these by key, nested as deep as you like | [`OrMap`] | by key, as the inner type |
-//! | a struct whose fields change one by one | [`record!`] | by field, as its type |
-//! | a join of your own | [`Joined`] | their join |
+//! | a set where an extra element is better than a lost one | [`OrSet`] | insertion wins over removal |
+//! | a set where removed elements must stay removed | [`RemoveWinsSet`] | removal wins over insertion |
+//! | a flag that favors on | [`EwFlag`] | enabling wins |
+//! | a flag that favors off | [`DwFlag`] | disabling wins |
+//! | a single value, where the latest is good enough | [`LwwRegister`] | the latest timestamp wins; the losing values can be inspected |
+//! | a single value, where the application resolves conflicts | [`MvRegister`] | all values are kept until overwritten |
+//! | a single value that is both set and incremented | [`CountedRegister`] | the latest value, plus all increments since |
+//! | values by key, where the latest is good enough | [`LwwMap`] | like `LwwRegister`, per key |
+//! | ordered values, such as a queue, log or playlist | [`List`] | all insertions are kept, grouped by replica; each element is an `LwwRegister` |
+//! | counters by key | [`GCounterMap`], [`PnCounterMap`] | all changes count; removing a key removes only the changes it has seen |
+//! | multiple elements per key | [`OrMultiMap`] | like `OrSet`, per key |
+//! | any of these by key, nested to any depth | [`OrMap`] | like the value type, per key |
+//! | a struct whose fields change independently | [`record!`] | like the field's type, per field |
+//! | a custom merge function | [`Joined`] | the values are joined |
 //!
-//! Three questions decide most cases:
+//! Three questions settle most cases:
 //!
-//! 1. *Do several add to one number?* Take a counter. Read, add and write back in a register loses
-//!    all but one of concurrent additions.
-//! 2. *Do parts of it change by themselves?* Take a map or a [`record!`]. A register holds its value as
-//!    one: of two who change different fields of a struct in it, one loses.
-//! 3. *If adding and removing meet, which mistake is worse?* A shopping cart would rather show
-//!    an item that was taken out ([`OrSet`]); a list of those who may enter would rather lock somebody
-//!    out ([`RemoveWinsSet`]).
+//! 1. *Do several replicas add to the same number?* Use a counter. A read-modify-write on a
+//!    register loses all but one of the concurrent additions.
+//! 2. *Do parts of the value change independently?* Use a map or a [`record!`]. A register replaces
+//!    its whole value, so if two replicas change different fields of a struct in it, one change is
+//!    lost.
+//! 3. *If an insertion and a removal conflict, which mistake is worse?* A shopping cart should
+//!    rather show a removed item ([`OrSet`]). An access list should rather lock a user out
+//!    ([`RemoveWinsSet`]).
 //!
-//! # What concurrent operations do
+//! # Concurrent operations
 //!
-//! *Concurrent* means that neither saw the other: what counts is which events a replica had when it
-//! made one, and never the order of arrival or, but for the last-writer-wins types, a clock. A and B
-//! begin with the same, act, and then sync:
+//! Two operations are *concurrent* if neither replica had seen the other's operation when it made
+//! its own. The result never depends on the order in which events arrive, and only last-writer-wins
+//! types depend on clocks. In this table, replicas A and B start from the same state, make their
+//! changes, and then sync:
 //!
-//! | begin | A | B | both then read | and not |
+//! | initial state | A | B | after merging | rather than |
 //! | --- | --- | --- | --- | --- |
 //! | counter at 5 | `reset` | `add(3)` | 3 | 8 or 0 |
 //! | map of counters, k at 3 | `remove(k)` | `entry(k).add(10)` | k at 10 | 13 |
@@ -71,112 +73,131 @@
 //! | set {x} | `remove(x)` | `ensure(x)`: no event | {} | {x} |
 //! | remove-wins set {x} | `remove(x)` | `insert(x)` again | {} | {x} |
 //! | map of sets, k has {x} | `remove(k)` | `entry(k).insert(y)` | k has {y} | {x, y} |
-//! | register "a" | `set("b")`, its clock an hour slow | | "b" | "a" |
-//! | register "a" | `set("b")` at 10:00 | `set("c")` at 10:01 | "c"; that "b" lost can be asked for | two values |
+//! | register "a" | `set("b")`, with a clock an hour behind | | "b" | "a" |
+//! | register "a" | `set("b")` at 10:00 | `set("c")` at 10:01 | "c"; "b" is available as a loser | two values |
 //! | last-writer-wins map, k is 1 | `remove(k)` at 10:01 | `insert(k, 2)` at 10:00 | k is 2 | nothing |
 //! | multi-value register "a" | `set("b")` | `set("c")` | "b" and "c" | one of them |
 //! | multi-value register "a" | `set("b")` | `set("b")` | "b" | "b" twice |
-//! | flag on | `disable` | `enable` again | on; a [`DwFlag`] off | |
-//! | list [1, 2] | `pop_front()` | `pop_front()` | \[2\]: both took 1 | [] |
+//! | flag on | `disable` | `enable` again | on; off for a [`DwFlag`] | |
+//! | list [1, 2] | `pop_front()` | `pop_front()` | \[2\]: both popped 1 | [] |
 //! | list [] | `push_back(1)`, `push_back(2)` | `push_back(3)`, `push_back(4)` | [1, 2, 3, 4] | [1, 3, 2, 4] |
-//! | greatest is 5, under a key | the key is removed | `raise(4)` | 4 | 5 |
+//! | maximum is 5, under a key | the key is removed | `raise(4)` | 4 | 5 |
 //!
-//! # What it costs
+//! # Performance
 //!
-//! Times: a look-up and a change take O(log n) in a value of n places, and O(depth) more where maps are
-//! nested; iteration is in order, begins anywhere in O(log n), and decodes what it yields.
-//! [`Causal::merge`] passes over what both sides share, [`Causal::fork`] and freezing a value are O(1).
+//! Lookups and changes take O(log n) time in a value with n entries, plus O(depth) for nested maps.
+//! Iteration is ordered, can start anywhere in O(log n), and decodes items as it yields them.
+//! [`Causal::merge`] skips the data that both sides share. Taking a snapshot of a value is O(1),
+//! and [`Causal::fork`] only adds a scan of the tombstones.
 //!
-//! Bytes, measured with `u64` for elements, keys and values:
+//! Sizes in bytes, measured with `u64` elements, keys and values:
 //!
-//! | one of 10 000 | in memory | in a delta of 100, or in the whole value |
+//! | per item, out of 10 000 | in memory | encoded, in a delta of 100 items or in the whole value |
 //! | --- | --- | --- |
 //! | element of a [`GSet`], [`OrSet`] or [`RemoveWinsSet`]; [`EwFlag`] by key | 19 | 10 |
-//! | mark of a [`RemoveWinsSet`]; [`DwFlag`] by key | 67 | 17 |
+//! | removal marker of a [`RemoveWinsSet`]; [`DwFlag`] by key | 67 | 17 |
 //! | entry of an [`LwwMap`] | 75 | 26 |
 //! | element of a [`List`] | 87 | 38 |
 //! | [`MvRegister`] by key; [`MaxRegister`] by key | 67 | 18; 24 |
-//! | counter by key, counted by one replica | 107 | 20 |
+//! | counter by key, incremented by one replica | 107 | 20 |
 //! | set of one element by key ([`OrMultiMap`]) | 475 | 24 |
 //!
-//! On the wire an event is the path, which is not repeated for siblings, what it carries, and a dot: 2
-//! to 3 bytes in columns of four siblings and more, some 8 otherwise. A delta of one operation takes 50
-//! to 80 bytes, because it names what it builds on and what it brings. A removal, and a write over
-//! something, leaves a tombstone until all replicas have it: some 20 bytes and the path. A value also has
-//! its [`Context`]: some 20 bytes for each replica that ever wrote to it.
+//! On the wire, an event consists of its path, its payload and its dot. Siblings share their common
+//! path. A dot takes 2 to 3 bytes when four or more siblings are encoded in columns, and about 8
+//! bytes otherwise. A delta for a single operation takes 50 to 80 bytes, because it also lists the
+//! events it depends on and the events it adds.
+//!
+//! A removal or an overwrite leaves a tombstone of about 20 bytes plus the path, until all replicas
+//! have seen it. Every value also has a [`Context`], which takes about 20 bytes for each replica
+//! that has ever written to it.
 //!
 //! # Elements and payloads
 //!
-//! Elements of sets and keys of maps are [`Element`]s: their bytes are their identity, so floats, hash
-//! maps and types that merely implement serde are refused by the compiler. Values of registers are
-//! [`Payload`]s: any serde type; what could not be read again is refused when it is written.
+//! Set elements and map keys must implement [`Element`]. They are identified by their encoding, so
+//! the compiler rejects floats, hash maps and arbitrary serde types. Register values are
+//! [`Payload`]s, which can be any serde type. A write fails if its payload could not be decoded
+//! again.
 //!
-//! The [`Shape`] of a value names its type, with all types within: `or_set<u32>` and `or_set<u64>` are two types. Bytes
-//! of one are never read as the other: [`Causal::load`] refuses them, and under one key of a store, or one field of a
-//! record, both stand side by side.
+//! A value's [`Shape`] names its type, including nested types, so `or_set<u32>` and `or_set<u64>`
+//! are distinct. Data of one shape is never decoded as another: [`Causal::load`] rejects it, and
+//! two shapes under the same store key or record field are kept side by side.
 //!
-//! # Reading and changing
+//! # Reading and updating
 //!
-//! [`Causal::view`] reads, [`Causal::update`] changes through an edit, all or nothing; the edit's `view()`
-//! reads what the update did so far. Views are copied freely, compared by value, shown by `Debug` and
-//! written by serde: sets and lists as sequences, maps as maps, registers as options (an [`MvRegister`] as a
-//! sequence), counters as numbers, flags as booleans. They are named as those of `std` are: `contains`,
-//! `contains_key`, `get`, `len`, `is_empty`, `iter`, `keys`, `values`, `range`, `first`, `last`. A view of
-//! bytes that are no payload of the type asked for gives a [`PayloadError`], and no wrong value.
+//! [`Causal::view`] returns a *view* for reading. [`Causal::update`] passes an *edit* to a closure
+//! and applies its changes atomically. The edit's `view()` method includes the changes made so far.
+//!
+//! Views are `Copy`, compare by value, and implement `Debug` and `Serialize`. Sets and lists
+//! serialize as sequences, maps as maps, registers as options (an [`MvRegister`] as a sequence),
+//! counters as numbers, and flags as booleans. Method names follow `std`: `contains`,
+//! `contains_key`, `get`, `len`, `is_empty`, `iter`, `keys`, `values`, `range`, `first`, `last`.
+//! Reading bytes that are not a valid payload of the requested type returns a [`PayloadError`]
+//! rather than a wrong value.
 //!
 //! # Replica ids
 //!
-//! A replica's events are numbered, and an event is known by replica and number alone. **Two who write
-//! under one id lose data**: each takes the other's events for its own. Therefore a [`Causal`] can be
-//! neither cloned nor deserialised, and each way to another one says which id it takes:
+//! Each replica numbers its events, and an event is identified only by its replica id and number.
+//! **Two replicas that write with the same id lose data**, because each mistakes the other's events
+//! for its own. A [`Causal`] therefore cannot be cloned or deserialized, and every constructor
+//! takes an explicit id:
 //!
 //! | you have | call | id |
 //! | --- | --- | --- |
-//! | nothing yet | [`Causal::new`] | a new one |
-//! | another replica's value, or its bytes | [`Causal::fork`], [`Causal::load`] | a new one |
-//! | the newest bytes of this very replica, and nobody else goes on from them | [`Causal::resume`] | the same as before |
+//! | no data yet | [`Causal::new`] | new |
+//! | another replica's value or its encoding | [`Causal::fork`], [`Causal::load`] | new |
+//! | this replica's latest saved state, which no other process resumes from | [`Causal::resume`] | same as before |
 //!
-//! *New* means that nobody else uses or used it. Clients take 16 random bytes ([`ReplicaId::from_bytes`]). Nodes of a
-//! service may have a number each, and count an incarnation up, durably, with each start ([`ReplicaId::new`]). An id
-//! that wrote stays in the value for ever, with some 38 bytes: a program that starts often resumes.
+//! A *new* id is one that no replica has ever used. Clients should use 16 random bytes
+//! ([`ReplicaId::from_bytes`]). Server nodes can use a fixed node number and a durable incarnation
+//! counter that they increment on every start ([`ReplicaId::new`]). Every id that has written to a
+//! value permanently adds about 38 bytes to it, so applications that start often should use
+//! `resume`.
 //!
-//! The newest bytes are those after the last change that anybody else has seen. So a program saves first, and sends
-//! then. A restored backup is older, and so is what a browser had when the power failed. Two tabs with one storage, or
-//! two copies of a virtual machine, have the same bytes. Each of these goes on under a new id, by [`Causal::load`].
+//! The *latest* saved state must include every change that another replica has seen, so always save
+//! before sending. A restored backup does not qualify, and neither does a browser's storage after a
+//! power failure. Two tabs that share storage, or two copies of a virtual machine, would resume
+//! from the same state. In all these cases, use [`Causal::load`] with a new id.
 //!
-//! ## Two under one id
+//! ## Duplicate ids
 //!
-//! [`Causal::merge`] and [`Causal::apply`] refuse what shows that two wrote under one id, with [`UsedId`], and change
-//! nothing. Any replica can notice it, also a server that merges what both sent:
+//! If [`Causal::merge`] or [`Causal::apply`] finds evidence that two replicas wrote with the same
+//! id, it returns [`UsedId`] and changes nothing. Any replica can detect this, including a server
+//! that merges the data from both:
 //!
-//! | two who resumed from the same bytes | are noticed |
+//! | two replicas resume from the same state, and | this is detected |
 //! | --- | --- |
-//! | and write or remove different things | where both meet, at whichever replica. Deltas of removals show nothing; the next merge of whole values does |
-//! | and one of them writes over what it wrote, or counts on, before both meet | only by the one that made fewer events, at its next merge |
-//! | and a tombstone was [forgotten](Causal::forget) that one of them lacks | the same |
+//! | they write or remove different things | by any replica that receives both changes. Deltas of removals do not reveal it, but the next merge of whole values does |
+//! | one of them overwrites its own write, or increments again, before the changes are merged | only by the replica that generated fewer events, at its next merge |
+//! | a tombstone that one of them is missing has been [collected](Causal::forget) | as in the previous row |
 //!
-//! The replica that is told goes on under a new id: [`Causal::load`] the value of the other side, and do there what only the own
-//! value shows. The example `offline_list` of `dd-extension` does so.
+//! To recover, the replica that gets the error must switch to a new id: [`Causal::load`] the other
+//! side's value, then redo the changes that exist only locally. The `offline_list` example in
+//! `dd-extension` shows how.
 //!
-//! # What these types can't do
+//! # Limitations
 //!
-//! * *Decide who is first.* No compare-and-set, no lock, no unique name, no sequence without gaps: two
-//!   replicas that can't hear each other both succeed. That takes consensus.
-//! * *Keep a limit.* A [`PnCounter`] does not stay above zero, nor a set below ten elements, nor a
-//!   reference valid whose target somebody removes: each replica checks what it has seen.
-//! * *Keep a sum over several places.* Two who move x at once leave it in both places.
-//! * *Share out a queue.* Two replicas that take from one [`List`] may take the same element.
-//! * *Merge text that people edit together.* A [`List`] keeps the order of its elements, but none of its costs are those
-//!   of a text, and it can't move one.
-//! * *Undo, or tell who did what.* Events that were replaced are gone; there is no history.
-//! * *Prove who wrote.* Replicas trust each other's events.
-//! * *Forget by themselves.* A removal's tombstone stays until all replicas have it
-//!   ([`Causal::forget`]); a counter has a run for each replica that ever counted; marks of a
-//!   [`RemoveWinsSet`] stay.
+//! These types cannot:
 //!
-//! # The types elsewhere
+//! * *Decide which replica was first.* There is no compare-and-set, lock, unique name or gapless
+//!   sequence, because two partitioned replicas would both succeed. That requires consensus.
+//! * *Enforce a constraint.* Each replica can only check the state it has seen. A [`PnCounter`] can
+//!   drop below zero, a set can exceed a size limit, and the target of a reference can be removed
+//!   concurrently.
+//! * *Preserve a total across locations.* If two replicas concurrently move an item, it ends up in
+//!   both destinations.
+//! * *Distribute work from a queue.* Two replicas that pop from the same [`List`] may get the same
+//!   element.
+//! * *Merge collaboratively edited text.* A [`List`] preserves order, but it is too expensive for
+//!   text and cannot move elements.
+//! * *Undo or audit changes.* There is no history: superseded events are discarded.
+//! * *Authenticate writers.* Replicas trust each other's events.
+//! * *Discard all metadata on their own.* A tombstone is kept until all replicas have seen it
+//!   ([`Causal::forget`]). A counter keeps a running total for every replica that has incremented
+//!   it, and a [`RemoveWinsSet`] keeps its removal markers.
 //!
-//! | here | Apache Pekko, Akka | Riak | AntidoteDB | Redis Active-Active |
+//! # Equivalents in other systems
+//!
+//! | this crate | Apache Pekko, Akka | Riak | AntidoteDB | Redis Active-Active |
 //! | --- | --- | --- | --- | --- |
 //! | [`GCounter`] | `GCounter` | | | |
 //! | [`PnCounter`] | `PNCounter`, without reset | counter | `counter_pn`; with reset `counter_fat` | |
@@ -194,10 +215,11 @@
 //! | [`PnCounterMap`] | `PNCounterMap` | map of counters | | hash under `HINCRBY` |
 //! | [`OrMultiMap`] | `ORMultiMap` | map of sets | | |
 //!
-//! They are matches, not equals. A removed entry of `PNCounterMap` comes back with its old total when
-//! somebody counts on concurrently; here with the new amount alone. `ORMap` forgets a removed value and
-//! so can show it again; a re-used key here begins empty. Akka's `LWWRegister` takes the lowest address
-//! of equal timestamps, this one the greatest replica.
+//! The semantics are similar but not identical. If a `PNCounterMap` entry is removed and
+//! concurrently incremented, it comes back with its old total, whereas here only the new increment
+//! survives. `ORMap` forgets removed values, so they can reappear, whereas here a reused key starts
+//! empty. Akka's `LWWRegister` breaks timestamp ties in favor of the lowest address, and ours in
+//! favor of the highest replica id.
 
 #![no_std]
 
@@ -263,10 +285,10 @@ pub(crate) use kernel::Cut;
 #[doc(hidden)]
 pub use serde as __serde;
 
-/// The text that [`Crdt::shape`] appends to.
+/// The string type that [`Crdt::shape`] appends to.
 pub type ShapeText = alloc::string::String;
 
-/// The README's example compiles, and runs.
+/// Runs the example in the README as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

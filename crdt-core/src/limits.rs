@@ -1,20 +1,22 @@
-//! How large a value may be. The number of keys and elements has no limit.
+//! Size limits for values. The number of keys and elements is not limited.
 
-/// Limits of what a path and a payload may be, checked when a value is written and again when one
-/// is received.
+/// Size limits for paths and payloads, enforced on local writes and again on received data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Longest component of a path (an element, a map key), encoded, in bytes. Default 64 KiB.
+    /// Maximum encoded length of a path component, such as an element or map key, in bytes.
+    /// Defaults to 64 KiB.
     pub element: usize,
-    /// Longest payload of a register, encoded, in bytes. Default 64 MiB. On its way it is held once more for each peer, by
-    /// both sides.
+    /// Maximum encoded length of a register's payload, in bytes. Defaults to 64 MiB.
+    ///
+    /// While a payload is in transit, the sender and the receiver each hold an extra copy per peer.
     pub payload: usize,
-    /// Deepest path, in components. Default 34: the key, its shape, and 32 levels of a value.
+    /// Maximum number of components in a path. Defaults to 34: the key, its shape, and 32 levels of
+    /// nesting within the value.
     pub depth: usize,
 }
 
 impl Limits {
-    /// The greater of both in each field.
+    /// Returns the field-wise maximum of `self` and `other`.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self {

@@ -1,18 +1,19 @@
-//! Texts of users where people read them: in logs, at terminals, on lines of programs.
+//! Escapes user-supplied strings for logs, terminals and line-based output.
 
 use alloc::borrow::Cow;
 use alloc::string::String;
 use core::fmt::Write as _;
 
-/// A text that neither breaks a line nor controls a terminal. Characters that do are written as in a string of JSON: the end
-/// of a line as `\n`, and the beginning of an escape sequence as `\u001b`.
+/// Escapes all characters in `text` that could break a line or control a terminal.
+///
+/// Uses JSON escapes: a newline becomes `\n`, and the ESC character becomes `\u001b`.
 pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains(is_control) {
         return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(2 * text.len());
     for c in text.chars() {
-        // Writing to a text can't fail.
+        // Writing to a `String` cannot fail.
         let _ = match c {
             '\n' => out.write_str("\\n"),
             '\r' => out.write_str("\\r"),
@@ -24,7 +25,8 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Control characters, other ends of lines, and characters that change the direction of the text behind them.
+/// Returns `true` for control characters, Unicode line and paragraph separators, and bidirectional
+/// text controls.
 fn is_control(c: char) -> bool {
     let turns = matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     c.is_control() || turns || matches!(c, '\u{2028}' | '\u{2029}')

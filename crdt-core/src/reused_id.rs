@@ -1,8 +1,10 @@
-//! Finds a replica id under which two wrote: they made different events of one number.
+//! Detects replica ids that two writers have used, assigning the same dot to different events.
 //!
-//! A live event goes by a removal or a write over it, which leaves a tombstone, and in a counter by a newer increment.
-//! So an event that one side has live and the other has seen is live there too, or the other side has a reason that
-//! this one has not seen. Without one, they saw different events of the same id and number.
+//! A live event can only disappear through a removal or an overwrite, both of which leave a
+//! tombstone, or through a newer increment of the same counter. So if an event is live on one side
+//! and the other side has seen its dot, then either it is live there too, or the other side has a
+//! superseding event that the first has not seen. If neither is true, the two sides have seen
+//! different events with the same dot.
 
 use alloc::vec::Vec;
 
@@ -10,13 +12,15 @@ use crate::encoding::name::Name;
 use crate::kernel::{ChildrenRef, CutKey, DotStore, EntryRef, NodeRef, Tombstone, Unit, ValueRef};
 use crate::{Context, ReplicaId};
 
-/// The id that two stores show to be used twice. Passes over what both share.
+/// Compares two stores and returns a replica id that was used twice, if there is evidence of one.
+/// Skips the subtrees that the stores share.
 pub(crate) fn between(one: &DotStore, other: &DotStore) -> Option<ReplicaId> {
     let mut origins = one.context().iter().map(|(origin, _)| origin);
     if !origins.any(|origin| other.context().get(origin).is_some()) {
         return None;
     }
-    // A removal whose tombstone was forgotten may be the reason, unless the other side has seen all of these.
+    // A collected tombstone could explain why an entry is missing from a store. We can only draw
+    // conclusions from that store if the other side has seen all of its collected removals.
     let judges = |store: &DotStore, other: &DotStore| !store.is_behind_floor(other.context());
     let sides = [(one, judges(one, other)), (other, judges(other, one))];
     let places = [one, other].map(|store| Some(store.root().as_ref()));
@@ -48,15 +52,17 @@ fn at_place(
     None
 }
 
-/// The id that a store and the changes for it show to be used twice.
+/// Checks an incoming `unit` against `store`, and returns a replica id that was used twice, if
+/// there is evidence of one.
 pub(crate) fn by_unit(store: &DotStore, unit: &Unit) -> Option<ReplicaId> {
-    // Which removals the sender had seen is not known, so one whose tombstone was forgotten may be the reason.
+    // We don't know which removals the sender had seen, so any collected tombstone could explain a
+    // missing entry.
     if !store.floor().is_empty() {
         return None;
     }
     let nothing = Context::new();
     unit.adds.iter().find_map(|(path, entries)| {
-        // Most changes are new, and nothing is to be looked for.
+        // Most changes contain only new dots, in which case we can skip the lookup.
         let mut dots = entries.iter().map(|entry| entry.dot);
         let is_known = dots.any(|dot| store.context().contains(dot));
         let place = is_known.then(|| store.root().get(path)).flatten();
@@ -65,8 +71,10 @@ pub(crate) fn by_unit(store: &DotStore, unit: &Unit) -> Option<ReplicaId> {
     })
 }
 
-/// The id of the first entry of which the store has seen another event. Somebody who has seen `seen` has the entries live at
-/// the path, and the store has this place there.
+/// Finds the first of `entries` that contradicts `store`, and returns the reused id.
+///
+/// `entries` are live at `path` on a replica that has seen the events in `seen`. `place` is the
+/// node at that path in `store`.
 fn among<'e>(
     entries: impl Iterator<Item = EntryRef<'e>>,
     path: &[Name],
@@ -76,7 +84,7 @@ fn among<'e>(
     let mut others = place.into_iter().flat_map(NodeRef::entries).peekable();
     for entry in entries.filter(|entry| store.context().contains(entry.dot)) {
         let EntryRef { dot, value } = entry;
-        // Both are in the order of their events.
+        // Both iterators are sorted by dot.
         let is_before = |other: &EntryRef<'_>| other.dot.replica < dot.replica;
         while others.next_if(is_before).is_some() {}
         let is_beside = |other: &EntryRef<'_>| other.dot.replica == dot.replica;
@@ -106,8 +114,12 @@ fn among<'e>(
     None
 }
 
-/// The id of an event that took this entry away in the store, where the other side has seen another one of that number; or
-/// that of the entry, if nothing took it away.
+/// Looks for an explanation of why `entry` is not live in `store`, and returns the reused id if
+/// there is none.
+///
+/// A tombstone that removes the entry and is not in `seen` explains it. If all such tombstones are
+/// in `seen`, the other side saw a different event with that dot, so the tombstone's id was reused.
+/// If no tombstone removes the entry, the entry's own id was reused.
 fn without_reason(
     store: &DotStore,
     path: &[Name],
@@ -129,7 +141,8 @@ fn without_reason(
 
 fn removes(tombstone: &Tombstone, path: &[Name], entry: EntryRef<'_>) -> bool {
     let EntryRef { dot, value } = entry;
-    // A removal that saw a later increment takes the earlier ones away, even if these had not arrived there.
+    // A removal that saw a later increment also removes the earlier ones, even if the removing
+    // replica never received them.
     let is_cut = |start: u64| {
         let (path, replica) = (path.into(), dot.replica);
         let key = CutKey {

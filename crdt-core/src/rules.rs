@@ -1,9 +1,11 @@
-//! The rules of replication by name: `holds!` is a constant `true`, so read past it.
+//! Named replication rules, for mutation testing. In normal builds `holds!` is always `true`, so
+//! you can ignore it when reading the code.
 //!
-//! `cargo xtask sabotage` builds with `--cfg dd_rules`, where `DD_LEFT_OUT` names one rule that does not hold. A test must then
-//! fail. `xtask/lab/src/check/sabotage/mutants.rs` explains each name.
+//! `cargo xtask sabotage` builds with `--cfg dd_rules`, disables the rule named by the
+//! `DD_LEFT_OUT` environment variable, and expects a test to fail. The rules are described in
+//! `xtask/lab/src/check/sabotage/mutants.rs`.
 
-/// Returns true if a rule of replication holds.
+/// Returns `true`: all replication rules are enabled in normal builds.
 #[doc(hidden)]
 #[must_use]
 #[cfg(not(dd_rules))]
@@ -11,7 +13,7 @@ pub const fn holds(_rule: &str) -> bool {
     true
 }
 
-/// Returns true if a rule of replication holds.
+/// Returns `true` unless `DD_LEFT_OUT` disables `rule`.
 #[doc(hidden)]
 #[must_use]
 #[cfg(dd_rules)]
@@ -22,7 +24,7 @@ pub fn holds(rule: &str) -> bool {
     *rule != **LEFT_OUT.get_or_init(left_out)
 }
 
-/// As [`rules::holds`](holds), found out by the compiler.
+/// Evaluates [`rules::holds`](holds) at compile time.
 #[doc(hidden)]
 #[macro_export]
 #[cfg(not(dd_rules))]
@@ -32,7 +34,7 @@ macro_rules! holds {
     };
 }
 
-/// As [`rules::holds`](holds).
+/// Evaluates [`rules::holds`](holds) at run time.
 #[doc(hidden)]
 #[macro_export]
 #[cfg(dd_rules)]

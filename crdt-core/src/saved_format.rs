@@ -1,4 +1,4 @@
-//! The first bytes of a saved value or delta, and the reasons for which one can't be loaded.
+//! The header of encoded values and deltas, and the errors that loading them can return.
 
 use crate::ReplicaId;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
@@ -7,27 +7,29 @@ use crate::types::shape::Shape;
 
 const FORMAT: u8 = 1;
 
-/// A replica id that two use, or that wrote to a value before; see [Replica ids](crate#replica-ids). Nothing was changed.
+/// A replica id is used by two replicas, or has already written to the value.
+///
+/// The failed operation changed nothing. See [Replica ids](crate#replica-ids).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "replica id {0} wrote to this value elsewhere: each takes the other's events for its own, so take a new id"
 )]
 pub struct UsedId(pub ReplicaId);
 
-/// Bytes that can't be loaded as the value or delta that was asked for.
+/// An encoded value or delta could not be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LoadError {
-    /// The bytes are damaged, or not made by this library.
+    /// The data is corrupt, or was not produced by this library.
     #[error("damaged: {0}")]
     Decode(#[from] DecodeError),
-    /// They were written by a later version.
+    /// The data uses an unknown format, from a later version of this library.
     #[error("format {0} is not known: it was written by a later version")]
     Format(u8),
-    /// They are a value of another type.
+    /// The data belongs to a different CRDT type.
     #[error("it holds another type of value than the one asked for")]
     Shape,
-    /// The id was used before by somebody who wrote to this value.
+    /// The given replica id has already written to this value.
     #[error(transparent)]
     UsedId(#[from] UsedId),
 }

@@ -1,106 +1,106 @@
-//! Reading and writing of canonical bytes: LEB128 varints, length-prefixed bytes, strict checks.
+//! The canonical binary encoding: LEB128 varints and length-prefixed byte strings.
 //!
-//! Decoding never allocates more than the input is long, refuses varints that are longer than they
-//! need be, and so has exactly one encoding for each value.
+//! Decoding is strict. It never allocates more than the length of the input, and it rejects
+//! overlong varints, so every value has exactly one encoding.
 
 use alloc::vec::Vec;
 
-/// Bytes that are not an encoding of what was asked for.
+/// The input is not a valid encoding of the requested type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
-    /// The input ends before the value does.
+    /// The input ended in the middle of a value.
     #[error("the input ends too early")]
     Truncated,
-    /// Bytes are left over behind the value.
+    /// There are unread bytes after the value.
     #[error("bytes are left over behind the value")]
     TrailingBytes,
-    /// The input could be written in another way too, or out of order.
+    /// The input is not in canonical form, for example because items are out of order.
     #[error("the encoding is not canonical")]
     NotCanonical,
-    /// A field has a value that it can't have.
+    /// A field has an invalid value.
     #[error("a field is out of range: {0}")]
     Invalid(&'static str),
-    /// A count or length is beyond its limit.
+    /// A count or length exceeds its limit.
     #[error("beyond the limit: {0}")]
     Limit(&'static str),
 }
 
-/// Bytes of room that are kept from one use to the next, at most.
+/// Maximum capacity, in bytes, that [`Writer::clear`] retains for reuse.
 const KEPT: usize = 1024;
 
-/// Appends canonical bytes to a buffer.
+/// Appends canonically encoded values to a buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Writer {
     out: Vec<u8>,
 }
 
 impl Writer {
-    /// An empty writer.
+    /// Creates an empty writer.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty writer with room for so many bytes.
+    /// Creates an empty writer with a capacity of at least `bytes`.
     #[inline]
     pub fn with_room(bytes: usize) -> Self {
         let out = Vec::with_capacity(bytes);
         Self { out }
     }
 
-    /// Bytes written so far.
+    /// Returns the number of bytes written so far.
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether nothing was written yet.
+    /// Returns `true` if nothing has been written.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
-    /// The bytes so far.
+    /// Returns the bytes written so far.
     pub fn written(&self) -> &[u8] {
         &self.out
     }
 
-    /// Begins anew, and keeps 1 KiB of room at most.
+    /// Clears the buffer, retaining at most 1 KiB of capacity.
     #[inline]
     pub fn clear(&mut self) {
         self.out.clear();
         self.out.shrink_to(KEPT);
     }
 
-    /// Takes back what was written behind the first so many bytes.
+    /// Discards everything after the first `len` bytes.
     #[inline]
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
 
-    /// The bytes.
+    /// Consumes the writer and returns its buffer.
     pub fn finish(self) -> Vec<u8> {
         self.out
     }
 
-    /// One byte.
+    /// Writes a single byte.
     #[inline]
     pub fn byte(&mut self, byte: u8) {
         self.out.push(byte);
     }
 
-    /// Bytes without a length.
+    /// Writes `bytes` without a length prefix.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// Bytes behind their length.
+    /// Writes `bytes` with a length prefix.
     #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.raw(bytes);
     }
 
-    /// A number in 1 to 10 bytes.
+    /// Writes `n` as a varint of 1 to 10 bytes.
     #[inline]
     pub fn varint(&mut self, mut n: u64) {
         while n >= 0x80 {
@@ -110,18 +110,18 @@ impl Writer {
         self.out.push(n as u8);
     }
 
-    /// A count or a length.
+    /// Writes a count or length as a varint.
     #[inline]
     pub fn count(&mut self, n: usize) {
         self.varint(n as u64);
     }
 
-    /// Writes a byte over one that was written.
+    /// Overwrites the byte at offset `at`.
     pub(crate) fn set(&mut self, at: usize, byte: u8) {
         self.out[at] = byte;
     }
 
-    /// A number, before what was written from a place on.
+    /// Inserts `n` as a varint at offset `at`, shifting the following bytes.
     pub(crate) fn varint_before(&mut self, at: usize, n: u64) {
         if n < 0x80 {
             return self.out.insert(at, n as u8);
@@ -132,10 +132,10 @@ impl Writer {
         self.out[at..].rotate_right(bytes);
     }
 
-    /// A signed number in 1 to 19 bytes, small magnitudes short (zigzag).
+    /// Writes `n` as a zigzag varint of 1 to 19 bytes. Small magnitudes take fewer bytes.
     #[inline]
     pub fn signed(&mut self, n: i128) {
-        // Most are small.
+        // Fast path: most values fit in 64 bits.
         if let Ok(small) = i64::try_from(n) {
             return self.varint(((small << 1) ^ (small >> 63)) as u64);
         }
@@ -152,43 +152,43 @@ impl Writer {
     }
 }
 
-/// Goes on behind these bytes.
+/// Creates a writer that appends to an existing buffer.
 impl From<Vec<u8>> for Writer {
     fn from(out: Vec<u8>) -> Self {
         Self { out }
     }
 }
 
-/// Most bytes of a number that fits 64 bits whatever they are.
+/// Maximum length of a varint that is guaranteed to fit in 64 bits.
 const SHORT: usize = 9;
 
-/// Takes canonical bytes from the front of a slice.
+/// Decodes canonically encoded values from the front of a slice.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Reads from the front of `bytes`.
+    /// Creates a reader positioned at the start of `bytes`.
     pub fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
-    /// Bytes not read yet.
+    /// Returns the number of unread bytes.
     pub fn remaining(&self) -> usize {
         self.rest.len()
     }
 
-    /// Everything not read yet.
+    /// Consumes the reader and returns the unread bytes.
     pub fn rest(self) -> &'a [u8] {
         self.rest
     }
 
-    /// Ends the reading.
+    /// Checks that the whole input has been read.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::TrailingBytes`] if something is left.
+    /// Returns [`DecodeError::TrailingBytes`] if any bytes remain.
     pub fn finish(self) -> Result<(), DecodeError> {
         if self.rest.is_empty() {
             Ok(())
@@ -197,20 +197,20 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// One byte.
+    /// Reads a single byte.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] at the end.
+    /// Returns [`DecodeError::Truncated`] at the end of the input.
     pub fn byte(&mut self) -> Result<u8, DecodeError> {
         Ok(self.raw(1)?[0])
     }
 
-    /// `len` bytes.
+    /// Reads exactly `len` bytes.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] if there are fewer.
+    /// Returns [`DecodeError::Truncated`] if fewer bytes remain.
     pub fn raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self
             .rest
@@ -220,11 +220,11 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// `N` bytes as an array.
+    /// Reads exactly `N` bytes into an array.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] if there are fewer.
+    /// Returns [`DecodeError::Truncated`] if fewer bytes remain.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (head, tail) = self
             .rest
@@ -234,33 +234,34 @@ impl<'a> Reader<'a> {
         Ok(*head)
     }
 
-    /// Bytes behind their length.
+    /// Reads a length-prefixed byte string.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the length is not canonical or there are fewer bytes.
+    /// Returns [`DecodeError`] if the length is not a canonical varint or exceeds the remaining
+    /// input.
     pub fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.varint()?;
         let len = usize::try_from(len).map_err(|_| DecodeError::Truncated)?;
         self.raw(len)
     }
 
-    /// A number.
+    /// Reads an unsigned varint.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if it is cut off, longer than need be or beyond 64 bits.
+    /// Returns [`DecodeError`] if the varint is truncated, overlong, or does not fit in 64 bits.
     #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         u64::try_from(self.wide()?).map_err(|_| DecodeError::Invalid("number beyond 64 bits"))
     }
 
-    /// A count of items, each of which takes at least one byte of what is left.
+    /// Reads the number of items in a collection whose items take at least one byte each.
     ///
     /// # Errors
     ///
-    /// [`DecodeError::Truncated`] if the count can't be true, besides those of
-    /// [`varint`](Self::varint).
+    /// Returns [`DecodeError::Truncated`] if the count exceeds the number of remaining bytes, or
+    /// any error from [`varint`](Self::varint).
     pub fn count(&mut self) -> Result<usize, DecodeError> {
         let n = self.varint()?;
         match usize::try_from(n) {
@@ -269,11 +270,11 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// A signed number.
+    /// Reads a signed zigzag varint.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if it is cut off, longer than need be or beyond 128 bits.
+    /// Returns [`DecodeError`] if the varint is truncated, overlong, or does not fit in 128 bits.
     pub fn signed(&mut self) -> Result<i128, DecodeError> {
         let n = self.wide()?;
         Ok((n >> 1) as i128 ^ -((n & 1) as i128))

@@ -1,13 +1,14 @@
-//! Elements: values that are identity, encoded canonically and in order.
+//! Set elements and map keys, with a canonical, order-preserving encoding.
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// A value that can be an element of a set or a key of a map.
+/// A type that can be used as a set element or a map key.
 ///
-/// Its bytes *are* its identity, on every node and for as long as data is stored: the encoding is
-/// one to one, and bytes are ordered as values are.
+/// An element is identified by its encoding, on every node and for as long as the data is stored.
+/// The encoding must therefore be one-to-one, and encoded bytes must sort in the same order as the
+/// values.
 ///
 /// ```
 /// use crdt_core::Element;
@@ -19,26 +20,28 @@ use alloc::vec::Vec;
 /// assert_eq!(i64::decode(&small), Some(-5));
 /// ```
 ///
-/// Elements are integers of fixed width, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]`, and tuples of
-/// up to four of them, nested as deep as you like. Those of two widths are two types: `7u32` is not
-/// `7u64`, and `[u8; 16]` is not `Vec<u8>`. Text is compared by its bytes: "é" as one character and as
-/// "e" with an accent are two elements.
+/// `Element` is implemented for fixed-width integers, `bool`, `char`, `String`, `Vec<u8>`, `[u8;
+/// N]`, and tuples of up to four elements, nested to any depth. Different widths are different
+/// types: `7u32` is not `7u64`, and `[u8; 16]` is not `Vec<u8>`. Strings are compared bytewise, so
+/// a precomposed "é" and an "e" with a combining accent are different elements.
 ///
-/// There is no implementation for what would not do as identity, and the compiler says so: floats (NaN
-/// is not equal to itself, and -0.0 is equal to 0.0), hash maps (equal ones have different bytes),
-/// `usize` (another width elsewhere), and whatever is merely serde (a field added later would make all
-/// elements others).
+/// Types without a stable identity do not implement it, so using them is a compile error:
+///
+/// * Floats: NaN is not equal to itself, and -0.0 is equal to 0.0.
+/// * Hash maps: equal maps can have different encodings.
+/// * `usize`: its width depends on the platform.
+/// * Arbitrary serde types: adding a field would change the identity of every element.
 ///
 /// ```compile_fail,E0277
 /// use crdt_core::{Causal, OrSet, ReplicaId};
 /// let set = Causal::<OrSet<f64>>::new(ReplicaId::new(1, 1));
 /// ```
 ///
-/// # A type of your own
+/// # Implementing `Element`
 ///
-/// Write it as a tuple, or as text, and take the methods of that. Its order must be the tuple's: derive
-/// [`Ord`] with the fields in the same order. An enum is best a number that each variant keeps for
-/// ever.
+/// Convert your type to a tuple or a string, and delegate to that implementation. Your type must
+/// sort the same way as the tuple, so derive [`Ord`] with the fields in the same order. For an
+/// enum, give each variant a number that never changes.
 ///
 /// ```
 /// use crdt_core::{Causal, Element, OrSet, ReplicaId};
@@ -62,7 +65,7 @@ use alloc::vec::Vec;
 /// }
 ///
 /// impl Element for User {
-///     // Another encoding needs another name here: then it is another type, and nothing is misread.
+///     // Change this name whenever the encoding changes, so that old data is never misread.
 ///     fn shape(out: &mut String) {
 ///         out.push_str("user");
 ///     }
@@ -98,44 +101,46 @@ use alloc::vec::Vec;
     note = "a type of your own implements `Element` by the methods of such a tuple: its documentation has an example"
 )]
 pub trait Element: Sized + Ord + 'static {
-    /// The name of the type in shapes. Types with different encodings must differ in it.
+    /// Appends the name that identifies this type in shapes. Types with different encodings must
+    /// have different names.
     fn shape(out: &mut String);
 
-    /// Appends the bytes.
+    /// Appends the encoding of `self` to `out`.
     fn encode(&self, out: &mut Vec<u8>);
 
-    /// The value whose encoding is exactly `bytes`, if there is one.
+    /// Decodes a value from all of `bytes`, or returns `None` if it is not a valid encoding.
     fn decode(bytes: &[u8]) -> Option<Self>;
 
-    /// Lends the bytes to `use_them`. Types whose bytes need not be put together first do without
-    /// an allocation.
+    /// Calls `use_them` with the encoding of `self`.
+    ///
+    /// Types that have their bytes readily available override this to avoid an allocation.
     fn with_encoded<R>(&self, use_them: impl FnOnce(&[u8]) -> R) -> R {
         let mut bytes = Vec::new();
         self.encode(&mut bytes);
         use_them(&bytes)
     }
 
-    /// Appends the bytes such that they end by themselves, for use before another part.
+    /// Appends a self-delimiting encoding of `self`, which other tuple fields can follow.
     fn encode_part(&self, out: &mut Vec<u8>);
 
-    /// Takes a part from the front of `bytes`.
+    /// Decodes the output of `encode_part` from the front of `bytes`, and advances the slice.
     fn decode_part(bytes: &mut &[u8]) -> Option<Self>;
 }
 
-/// A borrowed form of an element that encodes to the same bytes: `str` for `String`.
+/// A type with the same encoding as the element `E`, such as `str` for `String`.
 ///
-/// Look-ups take any `Q: EncodesAs<E>`. It is not `Borrow`, because types that borrow as each other
-/// may encode differently. Tuples have no borrowed form.
+/// Lookups accept any `Q: EncodesAs<E>`. `Borrow` would not be enough, because a type and its
+/// borrowed form may encode differently. Tuples have no borrowed form.
 #[diagnostic::on_unimplemented(
     message = "the element `{E}` is not written from `{Self}`",
     label = "neither the element nor a borrowed form of it",
     note = "pass a reference to the element itself, or `str` for `String`; in a tuple text is a `String` too: `&(name.to_owned(), 7)`"
 )]
 pub trait EncodesAs<E> {
-    /// Appends the bytes that the element would.
+    /// Appends the encoding of the equivalent element to `out`.
     fn encode_as(&self, out: &mut Vec<u8>);
 
-    /// Lends the bytes to `use_them`.
+    /// Calls `use_them` with the encoding of the equivalent element.
     fn with_encoded_as<R>(&self, use_them: impl FnOnce(&[u8]) -> R) -> R {
         let mut bytes = Vec::new();
         self.encode_as(&mut bytes);
@@ -183,7 +188,7 @@ impl<const N: usize> EncodesAs<Vec<u8>> for [u8; N] {
     }
 }
 
-// References to unsized forms, so that `"a".."f"` is a range of strings.
+// References to the unsized forms, so that `"a".."f"` works as a range of strings.
 impl EncodesAs<String> for &str {
     fn encode_as(&self, out: &mut Vec<u8>) {
         (**self).encode_as(out);
@@ -196,7 +201,7 @@ impl EncodesAs<Vec<u8>> for &[u8] {
     }
 }
 
-/// Bytes of fixed length end by themselves.
+/// Implements the `*_part` methods for a fixed-length encoding, which needs no delimiter.
 macro_rules! fixed_parts {
     ($len:expr) => {
         fn encode_part(&self, out: &mut Vec<u8>) {
@@ -235,7 +240,7 @@ macro_rules! integers {
     )*};
 }
 
-// The sign bit of signed numbers is turned over, so that bytes are ordered as numbers are.
+// Flipping the sign bit makes signed integers sort correctly as bytes.
 integers! {
     u8 0; u16 0; u32 0; u64 0; u128 0;
     i8 i8::MIN; i16 i16::MIN; i32 i32::MIN; i64 i64::MIN; i128 i128::MIN;
@@ -349,7 +354,8 @@ impl Element for Vec<u8> {
     }
 }
 
-/// Bytes that end by themselves and keep their order: 0 becomes 0 255, the end is 0 0.
+/// Appends `bytes` in a self-delimiting, order-preserving form: `0` is escaped as `0 255`, and `0
+/// 0` marks the end.
 fn escape(bytes: &[u8], out: &mut Vec<u8>) {
     for &byte in bytes {
         out.push(byte);

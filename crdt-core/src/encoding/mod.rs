@@ -1,4 +1,4 @@
-//! Bytes: the codec, and what elements, payloads, names and shapes become in it.
+//! Binary encodings: the basic codec, elements, payloads and path components.
 
 pub mod codec;
 pub(crate) mod element;

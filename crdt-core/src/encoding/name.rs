@@ -1,4 +1,4 @@
-//! Path components: short byte strings, inline up to 22 bytes.
+//! Path components: byte strings that are stored inline up to 22 bytes.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -10,8 +10,9 @@ use core::ops::Deref;
 
 const INLINE: usize = 22;
 
-/// One component of a path: a key, a shape, an element or a field, as its canonical bytes.
-/// Cloning never copies more than 22 bytes.
+/// One component of a path: the canonical encoding of a key, shape, element or field.
+///
+/// Cloning is cheap. Names of up to 22 bytes are stored inline, and longer ones are shared.
 #[derive(Clone)]
 pub struct Name(Repr);
 
@@ -22,7 +23,7 @@ enum Repr {
 }
 
 impl Name {
-    /// A component of these bytes.
+    /// Creates a name by copying `bytes`.
     #[inline]
     pub fn new(bytes: &[u8]) -> Self {
         if bytes.len() <= INLINE {
@@ -34,7 +35,7 @@ impl Name {
         }
     }
 
-    /// The bytes.
+    /// Returns the name as a byte slice.
     #[inline]
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
@@ -124,8 +125,9 @@ impl fmt::Debug for Name {
     }
 }
 
-/// The first 22 bytes of a name as numbers, with zeros behind a shorter one: unequal ones are ordered as the names
-/// are, and of equal ones the shorter name is the first.
+/// The 22 zero-padded bytes of an inline name as big-endian integers, for fast comparison.
+///
+/// Unequal `Words` sort like their names. If they are equal, the shorter name sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Words(u64, u64, u64);
 
@@ -141,7 +143,7 @@ impl Words {
     }
 }
 
-/// Where something is: components from the root down. Cheap to clone.
+/// A location in the tree, as a list of components from the root down. Cheap to clone.
 pub type Path = Arc<[Name]>;
 
 #[cfg(test)]
@@ -151,7 +153,8 @@ mod tests {
     #[test]
     fn names_are_ordered_as_their_bytes_are() {
         let mut names: Vec<Vec<u8>> = alloc::vec![Vec::new()];
-        // At every length around those where what is compared changes, with zeros, and with a difference anywhere.
+        // Cover the lengths around word boundaries and the inline limit, with zero bytes and with a
+        // difference at every position.
         for len in [1, 7, 8, 9, 15, 16, 17, 21, 22, 23, 24, 30] {
             for byte in [0, 1, 0x7f, 0x80, 0xff] {
                 names.push(alloc::vec![byte; len]);

@@ -1,4 +1,4 @@
-//! Payloads: values of registers, any serde type, in postcard.
+//! Register payloads: arbitrary serde types, encoded with postcard.
 
 use alloc::format;
 use alloc::string::String;
@@ -12,44 +12,49 @@ use serde::{Serialize, Serializer};
 
 use crate::encoding::nesting::{Levels, MAX_NESTING, Reading, Writing};
 
-/// A value that a register can hold: any type that serde can write and read. Its bytes are
-/// [postcard](https://postcard.jamesmunns.com)'s, and nothing looks into them: floats may be in it,
-/// and NaN too.
+/// A value that can be stored in a register.
 ///
-/// # What can't be written
+/// Implemented for every type that serde can serialize and deserialize. Payloads are encoded with
+/// [postcard](https://postcard.jamesmunns.com) and treated as opaque bytes, so they may contain
+/// floats, including NaN.
 ///
-/// Postcard keeps neither the names of fields nor which of them are there, so types that need them to
-/// be read can't be payloads. An update that writes one is refused with a [`PayloadError`], and
-/// nothing of it was written: each value is read back from its bytes and compared before it
-/// counts, whatever its size. [`check_payload`](crate::check_payload) is the same check, for tests.
+/// # Unsupported types
 ///
-/// | serde's | is refused as |
+/// Postcard records neither field names nor which fields are present, so types that need this
+/// information to deserialize cannot be payloads. Every written value, regardless of size, is
+/// checked by decoding it again and comparing the result. If the check fails, the update fails with
+/// a [`PayloadError`] and writes nothing. Use [`check_payload`](crate::check_payload) to run the
+/// same check in tests.
+///
+/// | serde feature | why it is rejected |
 /// | --- | --- |
-/// | `untagged`, `tag`, types that ask what is there, such as `serde_json::Value` | unreadable |
-/// | `flatten` | unwritable |
-/// | `skip_serializing_if`, `skip_serializing` | unreadable or different, when a field is skipped |
-/// | `serialize_with` without its counterpart | different |
+/// | `untagged`, `tag`, types that need a self-describing format, such as `serde_json::Value` | cannot be deserialized |
+/// | `flatten` | cannot be serialized |
+/// | `skip_serializing_if`, `skip_serializing` | cannot be deserialized, or reads differently, when a field is skipped |
+/// | `serialize_with` without a matching `deserialize_with` | reads differently |
 ///
-/// Values that are nested deeper than [`MAX_NESTING`](crate::MAX_NESTING) are refused too, where they are written and
-/// where they are read.
+/// Values nested deeper than [`MAX_NESTING`](crate::MAX_NESTING) are also rejected, both on writes
+/// and on reads.
 ///
-/// It is not proof: where a skipped field happens to be filled from the bytes of the next one, both
-/// give the same bytes. Take `skip_serializing_if` away.
+/// The check is not foolproof. If a skipped field happens to decode from the next field's bytes,
+/// the misread value encodes to the same bytes and passes. Avoid `skip_serializing_if` altogether.
 ///
-/// `HashMap` and `HashSet` write equal values differently each time. [`LwwRegister`](crate::LwwRegister),
-/// [`LwwMap`](crate::LwwMap) and [`Joined`](crate::Joined) don't mind. [`MvRegister`](crate::MvRegister)
-/// tells values apart by their bytes, and would show one value twice: it refuses a value whose bytes
-/// come out in another order when it is written again, which of few entries they need not. `BTreeMap`
-/// and `BTreeSet` write one value in one way.
+/// `HashMap` and `HashSet` encode equal values in varying order. That is fine for
+/// [`LwwRegister`](crate::LwwRegister), [`LwwMap`](crate::LwwMap) and [`Joined`](crate::Joined).
+/// [`MvRegister`](crate::MvRegister), however, compares values by their bytes and would show the
+/// same value twice. It rejects a value whose order changes when it is re-encoded, but a small
+/// collection may pass by chance. Use `BTreeMap` and `BTreeSet`, which encode deterministically.
 ///
 /// # Types that evolve
 ///
-/// A payload is read as the type that is asked for; its type is not stored. With a field more or less,
-/// or with a variant that this version does not know, reading mostly gives a [`PayloadError`], because
-/// bytes are missing or left over. It can't where the bytes fit both: fields of one type in another
-/// order, variants in another order, `u8` for `bool`, a field added to a struct within a list.
+/// The type of a payload is not stored, so it is decoded as whichever type the reader requests.
+/// After adding or removing a field, or on an unknown variant, reading usually fails with a
+/// [`PayloadError`] because bytes are missing or left over. A change goes undetected if the bytes
+/// are valid for both types. Examples are reordering fields of the same type, reordering variants,
+/// replacing `bool` with `u8`, and adding a field to a struct inside a list.
 ///
-/// So give a payload versions from the start, and add a variant at the end for each change:
+/// To be safe, make the payload an enum of versions from the start, and append a variant for each
+/// change:
 ///
 /// ```
 /// use crdt_core::{Causal, LwwRegister, ReplicaId};
@@ -76,18 +81,21 @@ use crate::encoding::nesting::{Levels, MAX_NESTING, Reading, Writing};
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// A node of the old version can't read what a node of the new one wrote, and says so; it keeps it and
-/// passes it on all the same. Where fields come and go, [`record!`](crate::record) is better: each is
-/// merged by itself, and unknown ones are kept.
+/// A node running the old version gets an error when it reads a value of the new version, but still
+/// stores and replicates it. If fields are added and removed often, prefer
+/// [`record!`](crate::record), which merges each field independently and preserves unknown ones.
 pub trait Payload: Serialize + DeserializeOwned + 'static {}
 
 impl<V: Serialize + DeserializeOwned + 'static> Payload for V {}
 
-/// A payload that is written from a borrowed form of itself too, as the same bytes: `String` from `str`, and `Vec<u8>`
-/// from `[u8]` and `[u8; N]`.
+/// A payload that can be written from a `Q` with the same encoding.
 ///
-/// Writes take any `Q` of which `V: WrittenFrom<Q>`, as those of sets take what [`EncodesAs`](crate::EncodesAs) their
-/// elements. It is not `Borrow`, because types that borrow as each other may be written differently.
+/// Every payload can be written from itself. In addition, `String` can be written from `str`, and
+/// `Vec<u8>` from `[u8]` and `[u8; N]`.
+///
+/// Writes accept any `Q` where `V: WrittenFrom<Q>`, much as sets use
+/// [`EncodesAs`](crate::EncodesAs). `Borrow` would not be enough, because a type and its borrowed
+/// form may serialize differently.
 ///
 /// ```
 /// use crdt_core::{Causal, LwwRegister, ReplicaId};
@@ -98,19 +106,19 @@ impl<V: Serialize + DeserializeOwned + 'static> Payload for V {}
 /// assert_eq!(title.view().get()?.as_deref(), Some("Draft 2"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-// The payload is `Self`, and not the form: of a payload with no other form the compiler infers then what a caller
-// leaves open, as in `set(&text.parse()?)`.
+// `Self` is the payload rather than the borrowed form. This lets the compiler infer `Q` for
+// payloads that have only one form, as in `set(&text.parse()?)`.
 #[diagnostic::on_unimplemented(
     message = "the payload `{Self}` is not written from `{Q}`",
     label = "neither the payload nor a borrowed form of it",
     note = "pass a reference to the payload; to one that is behind an `Arc`, a `Box` or a second reference `&*value`"
 )]
 pub trait WrittenFrom<Q: ?Sized> {
-    /// Writes what the payload would.
+    /// Serializes `form` exactly like the equivalent payload.
     ///
     /// # Errors
     ///
-    /// Those of the serializer.
+    /// Returns any error from `serializer`.
     fn write_from<S: Serializer>(form: &Q, serializer: S) -> Result<S::Ok, S::Error>;
 }
 
@@ -133,13 +141,13 @@ impl WrittenFrom<[u8]> for Vec<u8> {
 }
 
 impl<const N: usize> WrittenFrom<[u8; N]> for Vec<u8> {
-    // By itself an array is written without its length.
+    // Serde writes arrays without a length prefix, so serialize it as a slice.
     fn write_from<S: Serializer>(form: &[u8; N], serializer: S) -> Result<S::Ok, S::Error> {
         form.as_slice().serialize(serializer)
     }
 }
 
-/// A form of a payload `V`, for serde.
+/// Serializes a borrowed form `Q` as the payload type `V`.
 struct Form<'a, Q: ?Sized, V>(&'a Q, PhantomData<V>);
 
 impl<Q: ?Sized, V: WrittenFrom<Q>> Serialize for Form<'_, Q, V> {
@@ -148,38 +156,42 @@ impl<Q: ?Sized, V: WrittenFrom<Q>> Serialize for Form<'_, Q, V> {
     }
 }
 
-/// A payload that can't be encoded, or bytes that are not a payload of the type asked for.
+/// A payload could not be encoded, or stored bytes could not be decoded as the requested type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PayloadError {
-    /// Postcard refused it. Of what was stored that mostly says that its type has changed since, as by a field that was
-    /// added: see [`Payload`] on types that evolve.
+    /// Postcard reported an error.
+    ///
+    /// When reading, this usually means that the type has changed since the value was written, for
+    /// example by adding a field. See "Types that evolve" in [`Payload`].
     #[error("{}", explained(.0))]
     Postcard(#[from] postcard::Error),
-    /// Bytes are left over: the type has changed since, as by a field that was taken away, or is another one.
+    /// Decoding left this number of bytes unread. The value was written as a different type, or the
+    /// type has since changed, for example by removing a field.
     #[error("the stored payload can't be read as this type: {0} bytes are left over. {CHANGED}")]
     LeftOver(usize),
-    /// The stored bytes lack the header that this kind of register writes.
+    /// The stored bytes are missing the header that this kind of register writes.
     #[error("the stored payload was not written by this kind of register")]
     Header,
-    /// The written bytes can't be read: the type needs names of fields, or to know which of them are there, and
-    /// postcard keeps neither.
+    /// The encoded value cannot be decoded again. The type depends on field names or on knowing
+    /// which fields are present, and postcard records neither.
     #[error(
         "nobody could read the payload ({0}): serde's untagged, tag, flatten and \
          skip_serializing_if don't go with postcard"
     )]
     Unreadable(postcard::Error),
-    /// The written bytes read as another value.
+    /// The encoded value decodes to a different value.
     #[error(
         "the payload would be read as another value: serde's skip_serializing_if and one-sided \
          serialize_with don't go with postcard"
     )]
     ReadsDifferently,
-    /// A register that tells values apart by their bytes was given one whose bytes come in no fixed
-    /// order.
+    /// The value's encoding has no deterministic order, but the register compares values by their
+    /// bytes.
     #[error("equal values of this payload have different bytes: take BTreeMap for HashMap")]
     NoFixedOrder,
-    /// It is nested deeper than [`MAX_NESTING`](crate::MAX_NESTING): nobody reads it, lest the stack overflows.
+    /// The payload is nested deeper than [`MAX_NESTING`](crate::MAX_NESTING). Decoding it could
+    /// overflow the stack.
     #[error(
         "the payload is nested more than {MAX_NESTING} levels deep: keep its parts in a list, and in each the \
          places of others, or take an OrMap of them"
@@ -187,7 +199,7 @@ pub enum PayloadError {
     TooDeep,
 }
 
-/// The likely reason why what was stored can't be read, and what to do.
+/// Error message suffix that gives the likely cause of a decoding failure and how to fix it.
 const CHANGED: &str = "Most likely the type has changed since it was written: read the value as the type that it was \
     written as, write it anew, and make the payload an enum of versions (see `Payload`, \"Types that evolve\")";
 
@@ -204,18 +216,19 @@ fn explained(error: &postcard::Error) -> String {
     }
 }
 
-/// A check of a payload's bytes.
+/// The guarantee required of a payload's encoding.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Bytes {
-    /// To be read as what was written.
+    /// The bytes must decode to the value that was written.
     Readable,
-    /// To be the same for equal values, too.
+    /// In addition, equal values must have equal bytes.
     Identity,
 }
 
-/// Checks that a value is read as what it was written as, and that its bytes are the same each time,
-/// as [`MvRegister`](crate::MvRegister) asks. For tests of types that are to be payloads; updates do it
-/// by themselves (see [`Payload`]).
+/// Checks that `value` survives an encoding round trip, and that its encoding is deterministic, as
+/// [`MvRegister`](crate::MvRegister) requires.
+///
+/// Use this to test your payload types. Updates run the check automatically; see [`Payload`].
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -238,12 +251,12 @@ pub(crate) enum Bytes {
 ///
 /// # Errors
 ///
-/// [`PayloadError`] says what is wrong with the type.
+/// Returns a [`PayloadError`] that describes why the type is unsuitable.
 pub fn check_payload<V: Payload>(value: &V) -> Result<(), PayloadError> {
     encode::<V, V>(value, Vec::new(), Bytes::Identity).map(drop)
 }
 
-/// The bytes of a payload, behind `header`.
+/// Appends the encoding of `value` to `header`, and checks that it meets the guarantee `bytes`.
 pub(crate) fn encode<V: Payload + WrittenFrom<Q>, Q: ?Sized>(
     value: &Q,
     header: Vec<u8>,
@@ -263,7 +276,7 @@ pub(crate) fn decode<V: Payload>(bytes: &[u8]) -> Result<V, PayloadError> {
     }
 }
 
-/// The result, unless it was nested too deep.
+/// Calls `run` with a fresh nesting budget, and fails if the budget was exceeded.
 fn limited<R>(run: impl FnOnce(&Levels) -> R) -> Result<R, PayloadError> {
     let levels = Levels::new();
     let result = run(&levels);
@@ -273,7 +286,7 @@ fn limited<R>(run: impl FnOnce(&Levels) -> R) -> Result<R, PayloadError> {
     Ok(result)
 }
 
-/// A value, and how many bytes are left.
+/// Decodes a value and returns it with the number of unread bytes.
 fn read<V: Payload>(bytes: &[u8]) -> Result<postcard::Result<(V, usize)>, PayloadError> {
     limited(|levels| {
         let mut from = postcard::Deserializer::from_bytes(bytes);
@@ -282,7 +295,9 @@ fn read<V: Payload>(bytes: &[u8]) -> Result<postcard::Result<(V, usize)>, Payloa
     })
 }
 
-/// Checks that what was written is read as what it was. Costs what reading and writing do, but for the bytes.
+/// Checks that `written` decodes to a value that encodes to the same bytes.
+///
+/// Costs one decode and one encode, but does not store the re-encoded bytes.
 fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
     if is_text_or_bytes::<V>(written) {
         return Ok(());
@@ -295,7 +310,7 @@ fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
     if rewrite(&value, Same(written))? == Some(true) {
         return Ok(());
     }
-    // The same bytes in another order: the entries of a hash map.
+    // The same bytes in a different order indicate the entries of a hash map.
     let mut counts = [0; 256];
     written
         .iter()
@@ -309,8 +324,10 @@ fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
     }
 }
 
-/// Returns true if these are the bytes of a `String` or a `Vec<u8>`, of which that is known without making one. They may be
-/// large, and serde reads a list byte by byte.
+/// Returns `true` if `V` is `String` or `Vec<u8>` and `written` is a valid encoding of it.
+///
+/// This fast path does not construct the value. Such payloads can be large, and serde decodes a
+/// `Vec<u8>` one byte at a time.
 fn is_text_or_bytes<V: Payload>(written: &[u8]) -> bool {
     let of = TypeId::of::<V>();
     if of == TypeId::of::<Vec<u8>>() {
@@ -322,14 +339,14 @@ fn is_text_or_bytes<V: Payload>(written: &[u8]) -> bool {
     }
 }
 
-/// Writes a value to be compared. `None` if it was given up, because it differs.
+/// Re-encodes `value` into the comparing sink `to`. Returns `None` if it stopped at a mismatch.
 fn rewrite<V: Payload, F: Flavor>(value: &V, to: F) -> Result<Option<F::Output>, PayloadError> {
     let mut serializer = postcard::Serializer { output: to };
     let done = limited(|levels| value.serialize(Writing(&mut serializer, levels)))?;
     Ok(done.and_then(|()| serializer.output.finalize()).ok())
 }
 
-/// Compares what is written with these bytes, and keeps nothing.
+/// A sink that compares its input with the expected bytes instead of storing it.
 struct Same<'a>(&'a [u8]);
 
 impl Flavor for Same<'_> {
@@ -352,7 +369,8 @@ impl Flavor for Same<'_> {
     }
 }
 
-/// How often each byte is still to come.
+/// A sink that compares its input regardless of order. Holds the remaining count of each byte
+/// value.
 struct Counted([usize; 256]);
 
 impl Flavor for Counted {

@@ -1,7 +1,7 @@
-//! How deep a payload may be nested: counted where it is written, and where it is read.
+//! Limits the nesting depth of payloads during serialization and deserialization.
 //!
-//! Serde calls itself for each level. A payload that somebody nests without end would take up the stack of whoever reads
-//! it, which aborts the process.
+//! Serde recurses once per level. Without a limit, a deeply nested payload would overflow the stack
+//! of the thread that reads it, which aborts the process.
 
 use core::cell::Cell;
 
@@ -11,14 +11,16 @@ mod write;
 pub(crate) use read::Reading;
 pub(crate) use write::Writing;
 
-/// Most levels of a payload: each struct, tuple, enum, option, list and map in another one is a level. A `Vec` of structs
-/// with an `Option<u8>` has three. What is nested deeper can be neither written nor read.
+/// Maximum nesting depth of a payload. Deeper payloads can be neither written nor read.
 ///
-/// Reading so many takes less than 1 MiB of stack for structs of eight fields, where nothing is optimised; threads of Rust
-/// have 2 MiB.
+/// Every struct, tuple, enum, option, sequence and map counts as one level. For example, a `Vec` of
+/// structs that contain an `Option<u8>` has three levels.
+///
+/// With eight-field structs, reading at this depth takes less than 1 MiB of stack in an unoptimized
+/// build. Rust threads have 2 MiB by default.
 pub const MAX_NESTING: usize = 256;
 
-/// The levels that are left.
+/// Tracks how many more nesting levels may be entered.
 #[derive(Debug)]
 pub(crate) struct Levels {
     left: Cell<usize>,
@@ -33,12 +35,12 @@ impl Levels {
         }
     }
 
-    /// Returns true if there were too many.
+    /// Returns `true` if the limit was exceeded at any point.
     pub(crate) fn are_exceeded(&self) -> bool {
         self.exceeded.get()
     }
 
-    /// Goes down one level. `None` if there is none.
+    /// Enters a nesting level, or returns `None` if the limit has been reached.
     fn enter(&self) -> Option<Level<'_>> {
         let left = self.left.get().checked_sub(1);
         self.exceeded.set(self.exceeded.get() || left.is_none());
@@ -47,7 +49,7 @@ impl Levels {
     }
 }
 
-/// A level that is left when this is dropped.
+/// A guard that leaves its nesting level when dropped.
 pub(crate) struct Level<'l>(&'l Levels);
 
 impl Drop for Level<'_> {

@@ -1,4 +1,4 @@
-//! Reading, with levels counted.
+//! A deserializer adapter that enforces the nesting limit.
 
 use core::fmt;
 
@@ -8,10 +8,10 @@ use serde::de::{
 
 use crate::encoding::nesting::Levels;
 
-/// A deserializer, a seed, a visitor or what that is given, with the levels that are left.
+/// Wraps a deserializer, seed, visitor or access type to track the nesting depth.
 pub(crate) struct Reading<'l, T>(pub(crate) T, pub(crate) &'l Levels);
 
-/// Values without anything in them.
+/// Forwards the methods for scalar values, which do not count as a level.
 macro_rules! plain {
     ($($read:ident)*) => {$(
         #[inline]
@@ -21,7 +21,7 @@ macro_rules! plain {
     )*};
 }
 
-/// Values with others in them, each a level.
+/// Forwards the methods for compound values, each of which counts as one level.
 macro_rules! nested {
     ($($read:ident($($arg:ident: $type:ty),*))*) => {$(
         fn $read<V: Visitor<'de>>(self, $($arg: $type,)* visitor: V) -> Result<V::Value, D::Error> {
@@ -75,7 +75,8 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Reading<'_, S> {
     }
 }
 
-/// The methods for values with others in them: postcard calls none of the rest.
+/// Only the methods for compound values are forwarded. Postcard never calls the rest on this
+/// wrapper.
 impl<'de, V: Visitor<'de>> Visitor<'de> for Reading<'_, V> {
     type Value = V::Value;
 

@@ -1,4 +1,4 @@
-//! Writing, with levels counted.
+//! A serializer adapter that enforces the nesting limit.
 
 use core::fmt;
 
@@ -10,10 +10,10 @@ use serde::ser::{
 
 use crate::encoding::nesting::{Level, Levels};
 
-/// A serializer, or a value for one, with the levels that are left.
+/// Wraps a serializer, or a value to be serialized, to track the nesting depth.
 pub(crate) struct Writing<'l, T>(pub(crate) T, pub(crate) &'l Levels);
 
-/// A value with others in it, of which some may have been written.
+/// A compound value that is being serialized. Holds its nesting level until it is finished.
 pub(crate) struct Open<'l, T> {
     inner: T,
     levels: &'l Levels,
@@ -31,7 +31,7 @@ impl<T: Serialize + ?Sized> Serialize for Writing<'_, &T> {
     }
 }
 
-/// Values without anything in them.
+/// Forwards the methods for scalar values, which do not count as a level.
 macro_rules! plain {
     ($($write:ident($($arg:ident: $type:ty),*))*) => {$(
         #[inline]
@@ -41,7 +41,7 @@ macro_rules! plain {
     )*};
 }
 
-/// Values with others in them, each a level, that are written one after the other.
+/// Forwards the methods that start a compound value, each of which counts as one level.
 macro_rules! open {
     ($($write:ident($($arg:ident: $type:ty),*) -> $open:ident)*) => {$(
         fn $write(self, $($arg: $type),*) -> Result<Self::$open, S::Error> {
@@ -80,7 +80,7 @@ impl<'l, S: Serializer> Serializer for Writing<'l, S> {
         serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, len: usize) -> SerializeStructVariant
     }
 
-    // Levels also where nothing is in them, as for whoever reads them.
+    // `None` and unit variants are empty, but count as a level because they do when deserializing.
     fn serialize_none(self) -> Result<S::Ok, S::Error> {
         let _level = enter(self.1)?;
         self.0.serialize_none()
@@ -133,7 +133,7 @@ impl<'l, S: Serializer> Serializer for Writing<'l, S> {
     }
 }
 
-/// Lists: one method for each thing in them.
+/// Implements the traits for sequences and tuples, which take one call per item.
 macro_rules! list {
     ($($trait:ident::$write:ident)*) => {$(
         impl<S: $trait> $trait for Open<'_, S> {
@@ -159,7 +159,7 @@ list! {
     SerializeTupleVariant::serialize_field
 }
 
-/// Structs: fields with names.
+/// Implements the traits for structs with named fields.
 macro_rules! fields {
     ($($trait:ident)*) => {$(
         impl<S: $trait> $trait for Open<'_, S> {
