@@ -1,4 +1,4 @@
-//! Reading is alike everywhere: in order, by range, compared, shown and serialised.
+//! Tests that all views behave consistently: ordering, ranges, equality, `Debug` and serialization.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::support::subject::Bits;
 use crate::support::{empty, property, update};
 
 record! {
-    /// A tombstone with a field of every kind that reads differently.
+    /// A record with one field for each kind of view.
     struct Account: "account", AccountView, AccountEdit {
         name: LwwRegister<String>,
         tags: OrSet<String>,
@@ -24,7 +24,7 @@ record! {
     }
 }
 
-/// An element without serde and without `Debug`.
+/// An element type that implements neither serde's traits nor `Debug`.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Bare(u8);
 
@@ -51,7 +51,7 @@ impl Element for Bare {
 }
 
 record! {
-    /// A tombstone may have fields that can't be serialised; then it can't either.
+    /// A record may have fields that are not serializable. The record then isn't either.
     struct OfBare: "of_bare", OfBareView, OfBareEdit {
         all: RemoveWinsSet<Bare>,
         visits: PnCounter,
@@ -255,7 +255,7 @@ fn every_view_serialises_as_what_it_reads_as() {
 fn what_cant_be_decoded_is_an_error_of_serde() {
     let text = after::<LwwMap<u8, String>, _>(|m| m.insert(&1, "long"));
     let as_numbers = Causal::<LwwMap<u8, u8>>::load(&text.encode(), crate::support::replica(2));
-    // The shape does not name the payload's type, so that it may evolve: reading reports it.
+    // The shape omits the payload type so that it can evolve. A mismatch only shows up on reading.
     let error = serde_json::to_value(as_numbers.expect("the same shape").view()).unwrap_err();
     assert!(error.to_string().contains("left over"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! Atomic groups: what a transaction over several keys leaves, how it is kept, sent and forgotten.
+//! Tests for atomic groups: how multi-key transactions are recorded, stored, sent and collected.
 
 use crdt_core::codec::{Reader, Writer};
 use crdt_core::kernel::{
@@ -25,7 +25,7 @@ fn transact(
         .map(drop)
 }
 
-/// Adds a dot at each of these paths, as one.
+/// Adds a dot at each of `paths` in a single atomic transaction.
 fn add_at(store: &mut DotStore, origin: u64, paths: &[&[&str]]) {
     let add = |tx: &mut Transaction<'_>| {
         tx.make_atomic();
@@ -50,7 +50,7 @@ fn group(origin: u64, (first, last): (u64, u64), paths: &[&[&str]]) -> AtomicGro
     }
 }
 
-/// Everything that a peer with this context lacks, with its atomic groups.
+/// Builds a unit with the atomic groups that `peer` is missing, and its missing events at `paths`.
 fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
     let mut unit = UnitBuilder::new(store, peer);
     store
@@ -85,7 +85,7 @@ fn a_transaction_at_several_places_leaves_an_atomic_group() {
     add_at(&mut store, 1, &[&["l", "x"], &["k", "x"], &["k", "x"]]);
     let expected = group(1, (3, 5), &[&["k", "x"], &["l", "x"]]);
     assert_eq!(atomic_groups(&store), std::slice::from_ref(&expected));
-    // A removal above takes in what is under it.
+    // The path of a removal subsumes the paths below it.
     let remove = |tx: &mut Transaction<'_>| {
         tx.make_atomic();
         tx.at(&path(&["k", "y"])).add(Value::Unit);
@@ -168,7 +168,7 @@ fn an_atomic_group_says_nothing_about_what_was_seen() {
     assert!(!b.context().contains(Dot::new(replica(1), 2)));
     assert_eq!(b.forget_atomic_groups(|_| true), 0, "an event is missing");
     assert_eq!(atomic_groups(&b), atomic_groups(&a));
-    // With the rest of it it may go; then it is not taken in again.
+    // Once all its events have arrived, the group can be collected, and it is not stored again.
     b.apply(&all_for(&a, b.context(), &[&["l"]]), &mut ());
     assert_eq!(b.forget_atomic_groups(|_| false), 0);
     assert_eq!(b.forget_atomic_groups(|_| true), 1);

@@ -1,4 +1,4 @@
-//! The concurrent cases in the documentation of each type, as a user would write them down.
+//! Checks the "Concurrent cases" tables in the documentation of each type, using the public API.
 
 use std::fmt::Debug;
 
@@ -11,12 +11,13 @@ use crdt_core::{
 use crate::support::subject::{Bits, Profile};
 use crate::support::{empty, replica};
 
-/// A minute past ten.
+/// Returns the timestamp for the given minute.
 fn at(minute: u64) -> Timestamp {
     Timestamp::from_millis(minute * 60_000)
 }
 
-/// A value that began as `begin` says, after A and B did theirs at a minute past ten each, and synced.
+/// Runs `begin` on a shared value, then `a` and `b` concurrently on two replicas, each at its given
+/// minute. Checks that the replicas converge and returns the merged value.
 fn at_minutes<T: Crdt, X: Debug, Y: Debug, Z: Debug>(
     begin: impl FnOnce(&mut T::Edit<'_>) -> X,
     (minute_a, a): (u64, impl FnOnce(&mut T::Edit<'_>) -> Y),
@@ -37,7 +38,7 @@ where
     at_a
 }
 
-/// As [`at_minutes`], where no clock matters.
+/// Like [`at_minutes`], but with equal timestamps.
 fn then<T: Crdt, X: Debug, Y: Debug, Z: Debug>(
     begin: impl FnOnce(&mut T::Edit<'_>) -> X,
     a: impl FnOnce(&mut T::Edit<'_>) -> Y,
@@ -49,7 +50,7 @@ where
     at_minutes(begin, (60, a), (60, b))
 }
 
-/// Shows a value as its case states it.
+/// Runs a concurrent case and checks the `Debug` output of the merged value.
 macro_rules! case {
     ($type:ty: $begin:expr, $a:expr, $b:expr => $then:literal) => {
         let done = then::<$type, _, _, _>($begin, $a, $b);
@@ -157,7 +158,7 @@ fn last_writer_wins_registers() {
     );
     assert_eq!(done.view().get(), Ok(Some('c')));
     assert_eq!(done.view().losers(), Ok(vec!['b']));
-    // An hour slow.
+    // The second write comes from a clock that is an hour behind.
     let mut slow = empty::<Register>(1);
     slow.update_at(at(60), |r| r.set(&'a')).expect("written");
     slow.update_at(at(0), |r| r.set(&'b')).expect("written");

@@ -1,4 +1,4 @@
-//! The hybrid logical clock, over time sources that jump.
+//! Tests for the hybrid logical clock, using time sources that jump.
 
 use std::time::Duration;
 
@@ -40,7 +40,8 @@ fn readings_come_after_what_was_observed_within_the_bound() {
                 let ahead = Duration::from_millis(seen.millis() - now);
                 prop_assert_eq!(observed, Err(Ahead { ahead }));
             }
-            // No timestamp moves it beyond the bound; the counter below the millisecond may run on.
+            // No timestamp moves the clock past the drift limit, though the logical counter may
+            // advance.
             prop_assert!(reading.millis() <= furthest);
         }
         Ok(())

@@ -1,4 +1,4 @@
-//! Sequence sets and contexts against sets of numbers.
+//! Tests `Seqs` and `Context` against a model based on `BTreeSet`.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::support::{property, replica};
 
 type Model = BTreeSet<u64>;
 
-/// Ranges to be added one after the other, small enough to meet.
+/// Generates ranges to insert, as (start, extra length), from a domain small enough to overlap.
 fn ranges() -> impl Strategy<Value = Vec<(u64, u64)>> {
     prop::collection::vec((1..60u64, 0..6u64), 0..20)
 }
@@ -28,7 +28,7 @@ fn numbers(ranges: impl Iterator<Item = (u64, u64)>) -> Vec<u64> {
     ranges.flat_map(|(first, last)| first..=last).collect()
 }
 
-/// The canonical bytes of something.
+/// Returns the bytes that `encode` writes.
 fn bytes(encode: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut w = Writer::new();
     encode(&mut w);
@@ -67,7 +67,7 @@ fn seqs_are_sets_of_numbers() {
             let from: Vec<_> = seqs.ranges().filter(|(_, last)| *last >= n).collect();
             prop_assert_eq!(seqs.ranges_from(n).collect::<Vec<_>>(), from);
         }
-        // Canonical: disjoint, ascending, with a gap between each two.
+        // Canonical form: the ranges are ascending, disjoint and not adjacent.
         let gaps: Vec<_> = seqs.ranges().collect();
         prop_assert!(gaps.windows(2).all(|w| w[0].1 + 1 < w[1].0));
         Ok(())
@@ -98,7 +98,7 @@ fn seqs_have_one_encoding() {
         let (seqs, model) = both(&ranges);
         let encoded = bytes(|w| seqs.encode(w));
         prop_assert_eq!(decode_seqs(&encoded), Ok(seqs));
-        // One number at a time, from above, comes to the same bytes.
+        // Inserting the numbers one by one in descending order gives the same encoding.
         let mut other = Seqs::default();
         model.iter().rev().for_each(|n| other.insert(*n));
         prop_assert_eq!(bytes(|w| other.encode(w)), encoded);
@@ -112,7 +112,7 @@ fn whatever_decodes_is_canonical() {
         if let Ok(seqs) = decode_seqs(&input) {
             prop_assert_eq!(bytes(|w| seqs.encode(w)), input.clone());
         }
-        // Ids of sixteen such bytes are rare enough to be in order now and then.
+        // With such a small alphabet, random 16-byte ids are occasionally in valid order.
         if let Ok(context) = decode_context(&input) {
             prop_assert_eq!(bytes(|w| context.encode(w)), input);
         }
@@ -120,7 +120,7 @@ fn whatever_decodes_is_canonical() {
     });
 }
 
-/// Dots of three origins.
+/// Generates dots from three origins.
 fn dots() -> impl Strategy<Value = BTreeSet<(u64, u64)>> {
     prop::collection::btree_set((1..4u64, 1..20u64), 0..30)
 }
@@ -168,7 +168,7 @@ fn contexts_do_the_arithmetic_of_sets() {
     });
 }
 
-/// Few and many origins are united differently.
+/// `union` takes different code paths depending on the number of origins on each side.
 #[test]
 fn contexts_of_many_origins_are_united_whichever_has_more() {
     let dots = |most| prop::collection::btree_set((1..60u64, 1..5u64), 0..most);
@@ -231,7 +231,7 @@ fn overlapping_clones_do_not_touch_each_other() {
     assert_eq!(a.get(replica(2)), None);
 }
 
-/// Bytes of sets that are not canonical, or beyond a limit.
+/// Decoding rejects non-canonical encodings and out-of-range sequence numbers.
 #[test]
 fn seqs_refuse_what_is_not_canonical_or_beyond_limits() {
     let seqs = |fields: &[u64]| decode_seqs(&bytes(|w| fields.iter().for_each(|n| w.varint(*n))));
@@ -290,7 +290,7 @@ fn contexts_refuse_what_is_not_canonical() {
     for bad in [[(2, 1), (1, 1)], [(1, 1), (1, 2)]] {
         assert_eq!(context(&bad), Err(DecodeError::NotCanonical));
     }
-    // Nothing seen of an origin is the beginning of a seal, which goes on with a digest.
+    // An origin with no events marks the start of a seal, so the decoder expects a digest next.
     assert_eq!(context(&[(1, 1), (2, 0)]), Err(DecodeError::Truncated));
     assert_eq!(decode_context(&[9]), Err(DecodeError::Truncated));
 }

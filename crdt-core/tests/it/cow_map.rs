@@ -1,4 +1,4 @@
-//! The copy-on-write map against the standard library's.
+//! Tests the copy-on-write map against `BTreeMap`.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,7 +13,7 @@ enum Op {
     Insert(u16, u32),
     Remove(u16),
     Change(u16, u32),
-    /// A clone is taken, which has to stay as it is from here on.
+    /// Takes a clone, which later operations must not affect.
     Clone,
 }
 
@@ -28,7 +28,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op, 1..800)
 }
 
-/// How many entries, and a sum over their keys and values.
+/// The number of entries, and the sum of their keys and values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Summed(usize, u64);
 
@@ -152,7 +152,7 @@ fn two_versions_of_one_map_are_joined_in_step() {
         let mut again = joined.clone();
         prop_assert!(again.join_in_step(&theirs, greater) && again.same(&joined));
 
-        // Another key somewhere, or another form: nothing is changed.
+        // If the keys or the tree structure differ, the join fails and changes nothing.
         let mut longer = theirs.clone();
         longer.insert(len, 1);
         let mut kept = joined.clone();
@@ -179,7 +179,7 @@ fn looks_up_and_iterates_from_every_bound() {
     });
 }
 
-/// Keys in an order that looks random and is the same always.
+/// Returns `n` keys in a deterministic pseudo-random order.
 fn scattered(n: u32) -> Vec<u32> {
     (0..n).map(|k| k.wrapping_mul(2_654_435_761)).collect()
 }
@@ -192,7 +192,7 @@ fn thousands_of_keys_in_any_order_come_and_go() {
     let orders = [ascending, descending, scattered(N)];
     for arrival in &orders {
         for (nth, departure) in orders.iter().enumerate() {
-            // The scattered keys are other ones than the ascending, so some removals find nothing.
+            // The scattered keys differ from the ascending ones, so some removals find nothing.
             let mut map: CowMap<u32, u32> = arrival.iter().map(|k| (*k, !k)).collect();
             let full = map.clone();
             assert_eq!(map.len(), N as usize);

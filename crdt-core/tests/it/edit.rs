@@ -1,4 +1,4 @@
-//! Local updates: whole or not at all, within limits; and the tombstones that they leave.
+//! Tests for local updates: atomicity, limits, and the tombstones they leave.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -19,7 +19,7 @@ const SMALL: Limits = Limits {
     depth: 3,
 };
 
-/// A store with something in it: at `kept` and, removed again, at `gone`.
+/// Returns a store with a live entry at `kept` and a removed one at `gone`.
 fn store() -> DotStore {
     let mut store = DotStore::new();
     transact(&mut store, |tx| {
@@ -50,7 +50,8 @@ fn transact(
         .map(drop)
 }
 
-/// Every kind of event, around one that has to be refused: nothing of it is left.
+/// Runs `change`, which must fail, in a transaction with every other kind of event. Checks that the
+/// whole transaction is rolled back, and returns the error.
 fn refused(change: impl FnOnce(&mut Transaction<'_>)) -> EditError {
     let mut store = store();
     let before = store.clone();
@@ -67,7 +68,7 @@ fn refused(change: impl FnOnce(&mut Transaction<'_>)) -> EditError {
     })
     .expect_err("beyond a limit");
     assert_eq!(store, before);
-    // Work goes on, with the very next dot.
+    // The next transaction succeeds and uses the next dot, leaving no gap.
     transact(&mut store, |tx| tx.at(&path(&["new"])).add(Value::Unit)).expect("within the limits");
     let next = before.context().max(replica(1)) + 1;
     assert_eq!(store.context().max(replica(1)), next);
@@ -112,7 +113,7 @@ fn payloads_at_the_limit_and_one_past_it() {
         refused(write(17)),
         EditError::PayloadTooLong { len: 17, max: 16 }
     );
-    // Over something that is there, as well.
+    // The limit also applies to overwrites.
     let over = |len| move |tx: &mut Transaction<'_>| tx.at(&path(&["kept"])).write(bytes(len));
     accepted(over(16));
     assert_eq!(
@@ -204,7 +205,7 @@ fn a_panic_in_the_closure_changes_nothing_and_work_goes_on() {
             m.entry("c").add(11);
             m.clear();
             m.entry("d").add(12);
-            // No panic hook: it would print a backtrace that looks like a failure.
+            // Bypass the panic hook, which would print a backtrace that looks like a test failure.
             std::panic::resume_unwind(Box::new("on purpose"));
         })
     }));
@@ -253,7 +254,7 @@ fn an_update_reads_what_it_did_so_far() {
     assert!(map.view().is_empty());
 }
 
-/// Where a run stands depends on its total, and on whether anything else is there.
+/// How a counter run is stored depends on its total and on the other entries at its path.
 #[test]
 fn counts_go_on_wherever_the_run_stands() {
     let mut map: Causal<OrMap<String, PnCounter>> = empty(1);
@@ -273,7 +274,7 @@ fn counts_go_on_wherever_the_run_stands() {
         expected += i128::from(n);
         let entry = map.view().get("k").map(|counter| counter.value());
         assert_eq!(entry, Some(expected), "after {n}");
-        // Undone where it was.
+        // A failed update is rolled back in every representation.
         let failed = map.update(|m| {
             m.entry("k").add(7);
             m.entry("k").add(-9);
@@ -293,7 +294,7 @@ fn counts_go_on_wherever_the_run_stands() {
             Some(expected)
         );
     }
-    // Beside another replica's run, and after a cut.
+    // Also count next to another replica's run, and after a reset.
     let mut other: Causal<OrMap<String, PnCounter>> = empty(2);
     other.merge(&map).expect("an id of its own");
     update(&mut other, |m| m.entry("k").add(10));
@@ -311,8 +312,8 @@ fn counts_go_on_wherever_the_run_stands() {
     assert_eq!(map.view().get("k").map(|counter| counter.value()), Some(7));
 }
 
-/// An event that the same update supersedes is known to everyone who has its delta: contexts become equal by deltas
-/// alone.
+/// A delta covers the events that were superseded within its own update, so deltas alone are enough
+/// for contexts to converge.
 #[test]
 fn a_delta_brings_the_events_that_its_update_made_void() {
     let mut a: Causal<OrMap<String, OrSet<String>>> = empty(1);
@@ -326,7 +327,7 @@ fn a_delta_brings_the_events_that_its_update_made_void() {
     });
     assert_eq!(b.apply(&done.delta), Ok(()));
     assert_eq!(kernel_state(&a), kernel_state(&b));
-    // The same by what one lacks.
+    // The same holds for `delta_since`.
     let mut c: Causal<OrMap<String, OrSet<String>>> = empty(3);
     let all = a.delta_since(c.context()).expect("nothing was forgotten");
     assert_eq!(c.apply(&all), Ok(()));
@@ -335,7 +336,8 @@ fn a_delta_brings_the_events_that_its_update_made_void() {
     assert!(nothing.is_empty());
 }
 
-/// A delta made for a replica leaves out what that one has: another one must not take it.
+/// A delta omits the events that its intended receiver has, so a replica that is missing them must
+/// reject it.
 #[test]
 fn a_delta_for_one_replica_is_refused_by_another_that_lacks_more() {
     let [mut a, mut b, mut c]: [Causal<PnCounter>; 3] = [1, 2, 3].map(empty);
@@ -353,7 +355,7 @@ fn a_delta_for_one_replica_is_refused_by_another_that_lacks_more() {
     assert_eq!(c.view().value(), 5);
 }
 
-/// Inserts and removes one element after the other.
+/// Inserts and then removes each of `elements`, leaving one tombstone per element.
 fn churn(set: &mut Causal<Set>, elements: Range<usize>) {
     for n in elements {
         let element = n.to_string();
@@ -383,14 +385,14 @@ fn tombstones_beyond_the_most_are_forgotten_and_deltas_then_refused() {
         let caught_up = merged(old, &a);
         assert_eq!(kernel_state(&caught_up), kernel_state(&a));
         assert_eq!(caught_up.view().iter().collect::<Vec<_>>(), ["kept", "new"]);
-        // And the stale one brings nothing back.
+        // Merging the stale replica does not resurrect removed elements.
         assert_eq!(kernel_state(&merged(&a, old)), kernel_state(&a));
     }
     let mut caught_up = merged(&stale, &a);
     assert_eq!(caught_up.apply(&done.delta), Ok(()));
 }
 
-/// A replica that lost a delta of an update that made nothing else is not behind for ever.
+/// Losing one delta does not stop a replica from applying later ones.
 #[test]
 fn a_replica_with_a_hole_above_the_floor_still_takes_deltas() {
     let mut a: Causal<Set> = empty(1);
@@ -405,7 +407,8 @@ fn a_replica_with_a_hole_above_the_floor_still_takes_deltas() {
     assert_eq!(kernel_state(&a), kernel_state(&b));
 }
 
-/// The owner of a run that was cut counts on, not knowing; the tombstone has to be there still.
+/// A replica increments a counter that was concurrently removed. The tombstone must still exist
+/// when the increment arrives.
 #[test]
 fn forgetting_never_brings_the_total_of_a_removed_counter_back() {
     let mut a: Causal<OrMap<u64, PnCounter>> = empty(1);
@@ -417,7 +420,7 @@ fn forgetting_never_brings_the_total_of_a_removed_counter_back() {
         update(&mut a, |m| m.entry(&key).add(1));
         update(&mut a, |m| m.remove(&key));
     }
-    // Its own removals went; the one that took something of another replica away did not.
+    // Tombstones for `a`'s own increments were collected, but not the one for `b`'s increment.
     assert_eq!(a.delta_since(&Context::new()).err(), Some(Behind));
     let on_the_way = update(&mut b, |m| m.entry(&0).add(1)).delta;
     let value = |at: &Causal<OrMap<u64, PnCounter>>| at.view().get(&0).map(|c| c.value());
@@ -472,8 +475,9 @@ fn one_transaction_of_everything_is_one_delta() {
     assert_eq!(b.view().keys().collect::<Vec<_>>(), ["l"]);
 }
 
-/// A removal names only what was there, or on tombstone, at its maker. So a delta that passes one on must
-/// not be taken by whoever lacks what its maker had forgotten. Found by the laws in a long run.
+/// A removal only covers the entries and tombstones that its author still had. A replica that is
+/// missing a removal that the author had collected must therefore reject any delta that forwards
+/// the later removal.
 #[test]
 fn a_delta_says_what_its_sender_had_forgotten() {
     type Counts = OrMap<String, PnCounter>;
@@ -483,11 +487,11 @@ fn a_delta_says_what_its_sender_had_forgotten() {
         a.fork(replica(2)).expect("an id of its own"),
         a.fork(replica(3)).expect("an id of its own"),
     );
-    // a and b have the removal of "c", and a forgets it as if there were no others.
+    // `a` and `b` have seen the removal of "c". `a` collects it without regard for replica `c`.
     update(&mut a, |m| m.remove("c"));
     b.merge(&a).expect("an id of its own");
     assert_eq!(a.forget([b.context()]), 1);
-    // a removes all, which names nothing at "c" any more; b is sent that, and writes.
+    // `a` clears the map, and that tombstone does not cover "c". `b` receives it and then writes.
     update(&mut a, |m| m.entry("a").add(1));
     update(&mut a, |m| m.clear());
     let delta = a
@@ -495,15 +499,15 @@ fn a_delta_says_what_its_sender_had_forgotten() {
         .expect("b lacks nothing that was forgotten");
     b.apply(&delta).expect("b has the rest");
     let passed_on = update(&mut b, |m| m.entry("a").add(7)).delta;
-    // c has not seen the first removal: with the second alone, "c" would stand though it was seen.
+    // Replica `c` missed the first removal. With only the second, "c" would wrongly stay live.
     assert_eq!(c.apply(&passed_on), Err(Behind.into()));
     c.merge(&b).expect("an id of its own");
     assert_eq!(c.view().get("c").map(|n| n.value()), None);
     assert_eq!(c.view().get("a").map(|n| n.value()), Some(7));
 }
 
-/// A replica that forgot a reset too early counts the old total again when the counter goes on elsewhere;
-/// it does not make those do so that still know of the reset.
+/// A replica that collects a reset too early sees the old total again after a concurrent increment.
+/// That must not spread to replicas that still have the tombstone.
 #[test]
 fn a_reset_that_one_replica_forgot_too_early_is_not_undone_elsewhere() {
     let mut counting = empty::<PnCounter>(1);

@@ -1,4 +1,4 @@
-//! Elements: bytes are ordered as values are, one to one, and decoded strictly.
+//! Tests that element encodings preserve order, are one-to-one, and are decoded strictly.
 
 use std::fmt::Debug;
 
@@ -13,7 +13,7 @@ fn encoded<E: Element>(element: &E) -> Vec<u8> {
     out
 }
 
-/// Order, equality and inverse, as a whole and as a part before others.
+/// Checks order preservation and round-tripping, both standalone and as a tuple part.
 fn faithful<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'static) {
     let values = values.boxed();
     property(256, (values.clone(), values), |(a, b)| {
@@ -26,7 +26,7 @@ fn faithful<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'stat
             out.push(then);
             out
         };
-        // Whatever follows a part decides between equal parts only.
+        // The bytes after a part only affect the order if the parts are equal.
         prop_assert_eq!(part(&a, 9).cmp(&part(&b, 9)), a.cmp(&b));
         prop_assert!(a >= b || part(&a, 255) < part(&b, 0));
         let bytes = part(&a, 7);
@@ -37,7 +37,7 @@ fn faithful<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'stat
     });
 }
 
-/// Whatever decodes, encodes to the same bytes again.
+/// Checks that any bytes that decode successfully re-encode to the same bytes.
 fn strict<E: Element>() {
     let few = prop::collection::vec(prop_oneof![Just(0u8), Just(255), any::<u8>()], 0..12);
     property(512, few, |bytes| {
@@ -65,7 +65,7 @@ macro_rules! elements {
     )*};
 }
 
-/// Strings with a zero now and then, which parts have to escape.
+/// Generates strings that sometimes contain NUL, which `encode_part` has to escape.
 fn text() -> impl Strategy<Value = String> {
     let letter = prop_oneof![Just('\0'), Just('\u{1}'), Just('a'), any::<char>()];
     prop::collection::vec(letter, 0..4).prop_map(String::from_iter)

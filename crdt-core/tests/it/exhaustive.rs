@@ -1,11 +1,15 @@
-//! Every history of a few steps: three replicas, all interleavings of operations, merges and
-//! deliveries, each checked after every step against the specification, and then for convergence.
+//! Exhaustively explores short histories of three replicas.
 //!
-//! `EXHAUSTIVE_STEPS` says how many steps. Histories that differ in the names of the replicas alone
-//! are all gone through: names decide between equal timestamps. Each replica has a clock of its own
-//! that stands, two the same and one slow, so writes meet with equal timestamps and against the order
-//! of the clocks. A step that changes nothing is checked and not gone on from: what could follow
-//! follows a shorter history as well.
+//! The search covers every interleaving of operations, merges and delta deliveries. After each
+//! step, it checks the state against the specification, and checks that the replicas can converge.
+//! `EXHAUSTIVE_STEPS` sets the number of steps.
+//!
+//! Histories that differ only in replica ids are not deduplicated, because ids break timestamp
+//! ties. Each replica has a fixed clock. Two are equal and the third is behind, which produces both
+//! ties and writes that contradict clock order.
+//!
+//! A step that changes nothing is checked but not explored further, because a shorter history
+//! covers the same continuations.
 
 use crdt_core::{
     CountedRegister, DwFlag, EwFlag, GCounter, GSet, Joined, LwwMap, LwwRegister, MaxRegister,
@@ -20,7 +24,7 @@ use crate::support::{from_env, replica};
 
 const REPLICAS: usize = 3;
 const STEPS: u64 = 3;
-/// The clock of each replica.
+/// The fixed clock reading of each replica.
 const CLOCKS: [u64; REPLICAS] = [5, 5, 1];
 
 macro_rules! exhaustive {
@@ -45,16 +49,16 @@ enum Move {
 }
 
 struct Search {
-    /// Makes replicas of the type.
+    /// Creates a world with the given number of replicas of the type under test.
     begin: fn(u64) -> World,
     alphabet: Vec<AnyOp>,
-    /// The moves up to where the search stands.
+    /// The moves that lead to the current search state.
     history: Vec<Move>,
     histories: u64,
 }
 
 impl Search {
-    /// Goes through all histories of up to so many steps; returns how many there were.
+    /// Explores all histories of up to `steps` moves, and returns how many there were.
     fn run(begin: fn(u64) -> World, alphabet: Vec<AnyOp>, steps: u64) -> u64 {
         let mut search = Self {
             begin,
@@ -88,7 +92,8 @@ impl Search {
         }
     }
 
-    /// The world where the search stands, once more: replicas can't be copied with their ids.
+    /// Rebuilds the current world by replaying the history, since replicas cannot be cloned with
+    /// their ids.
     fn again(&self) -> World {
         let mut world = (self.begin)(REPLICAS as u64);
         for step in &self.history {
@@ -111,7 +116,7 @@ impl Search {
     }
 }
 
-/// Does a step; returns which replica may have changed.
+/// Performs `step` and returns the index of the replica that it may have changed.
 fn take(world: &mut World, step: &Move) -> Result<usize, TestCaseError> {
     match step {
         Move::Update { at, op } => {
@@ -129,7 +134,7 @@ fn take(world: &mut World, step: &Move) -> Result<usize, TestCaseError> {
     }
 }
 
-/// Checks the replica that a step is about, and where everybody ends up from here.
+/// Checks replica `at`. If it changed, also checks that all ways of syncing converge.
 fn check(world: &World, at: usize, changed: bool) -> Result<(), TestCaseError> {
     world.check(&world.replicas[at])?;
     if !changed {
@@ -140,7 +145,7 @@ fn check(world: &World, at: usize, changed: bool) -> Result<(), TestCaseError> {
     let expected = state(&all);
     let other_way = everything(&world.replicas[2], world.replicas[..2].iter().rev());
     prop_assert_eq!(&state(&other_way), &expected);
-    // Deltas alone, the newest first; and the same in pieces.
+    // Sync with deltas only, newest first, both whole and decomposed.
     let mut by_deltas = all.empty(replica(99));
     let mut by_pieces = all.empty(replica(98));
     for delta in world.deltas.iter().rev() {

@@ -1,5 +1,5 @@
-//! Golden bytes: the encodings of values and deltas, as they were first given out. Whoever changes
-//! one makes a new format.
+//! Golden tests that pin the encoding of values and deltas. Changing any of these bytes requires a
+//! new format version.
 
 use crdt_core::{
     Causal, CountedRegister, Crdt, Delta, DwFlag, EwFlag, GCounter, GSet, Joined, List, LwwMap,
@@ -14,8 +14,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-/// The value that two replicas come to, and the delta of the last update: each has these bytes,
-/// and loads from them again.
+/// Runs `first` and `second` on two replicas, merges them, and runs `third`. Checks that the final
+/// value and the last delta encode to the hex strings `value` and `delta`, and load again.
 fn golden<T: Crdt>(
     first: impl FnOnce(&mut T::Edit<'_>),
     second: impl FnOnce(&mut T::Edit<'_>),
@@ -196,9 +196,7 @@ fn bytes_of_nested_or_maps() {
     );
 }
 
-/// Equal contexts by different routes: what is live is equal, and so are the bytes as long as both
-/// keep the same tombstones. Which ones a replica keeps is its own affair: one that never met a removal
-/// by itself, but in a whole value that had forgotten it, has no tombstone of it.
+/// Sibling elements are encoded in columns.
 #[test]
 fn bytes_of_a_set_in_columns() {
     golden::<OrSet<u64>>(
@@ -331,6 +329,9 @@ fn bytes_of_a_tombstone() {
     );
 }
 
+/// Replicas that reach the same context by different routes have the same live entries. Their bytes
+/// are equal too, as long as they keep the same tombstones. That can differ: a replica that learns
+/// of a removal from a value that has already collected it never gets the tombstone.
 #[test]
 fn equal_values_have_equal_bytes_by_whatever_route() {
     let mut a: Causal<OrSet<String>> = empty(1);

@@ -1,5 +1,5 @@
-//! Bytes from anywhere: decoding never panics, takes memory in proportion to the input, and
-//! whatever decodes encodes to the same bytes again.
+//! Tests for untrusted input. Decoding must never panic, must use memory proportional to the input,
+//! and must only accept bytes that re-encode identically.
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::kernel::{MAX_ITEMS, MAX_LINK_PATHS, MAX_TOTAL, Unit};
@@ -28,7 +28,7 @@ fn encode_unit(unit: &Unit) -> Vec<u8> {
     w.finish()
 }
 
-/// Does with a value that came from outside what one does with values.
+/// Exercises the whole API on a value that was decoded from untrusted bytes.
 fn use_value<T: Subject>(mut value: Causal<T>, change: impl Fn(&mut T::Edit<'_>))
 where
     for<'a> T::View<'a>: std::fmt::Debug,
@@ -43,7 +43,7 @@ where
     assert!(Causal::<T>::load(&value.encode(), replica(77)).is_ok());
 }
 
-/// Checks what can be made of bytes.
+/// Tries to decode `bytes` as a value, delta, unit and context, and checks each one that succeeds.
 fn digest<T: Subject>(bytes: &[u8], change: impl Fn(&mut T::Edit<'_>)) -> Result<(), TestCaseError>
 where
     for<'a> T::View<'a>: std::fmt::Debug,
@@ -71,7 +71,7 @@ where
     Ok(())
 }
 
-/// Damage: bytes changed, taken out, put in, cut off.
+/// A way to corrupt bytes: change, remove or insert a byte, or truncate.
 #[derive(Clone, Debug)]
 enum Damage {
     Change(Index, u8),
@@ -90,7 +90,8 @@ fn damage() -> impl Strategy<Value = Damage> {
     ]
 }
 
-/// Does it behind the first `spared` bytes, which name format and shape.
+/// Applies `damage` to `bytes`, except for the first `spared` bytes, which hold the format and
+/// shape.
 fn damaged(bytes: &[u8], spared: usize, damage: &[Damage]) -> Vec<u8> {
     let mut out = bytes[spared..].to_vec();
     for step in damage {
@@ -108,7 +109,8 @@ fn damaged(bytes: &[u8], spared: usize, damage: &[Damage]) -> Vec<u8> {
     [&bytes[..spared], &out].concat()
 }
 
-/// Values and deltas of random histories, damaged.
+/// Corrupts the values and deltas of random histories, and checks that they are rejected or
+/// harmless.
 fn survives_damage<T: Subject>(change: impl Fn(&mut T::Edit<'_>))
 where
     for<'a> T::View<'a>: std::fmt::Debug,
@@ -191,11 +193,11 @@ fn random_bytes_are_refused_or_harmless() {
     });
 }
 
-/// Writes a unit by hand.
+/// A builder for hand-crafted unit encodings.
 struct Crafted(Writer);
 
 impl Crafted {
-    /// With origins 1 to `n`.
+    /// Starts a unit whose origin table lists the replicas `origins`.
     fn with_origins(origins: &[u64]) -> Self {
         let mut w = Writer::new();
         w.count(origins.len());
@@ -217,7 +219,7 @@ impl Crafted {
         self
     }
 
-    /// A path that shares some components with the one before it.
+    /// Writes a path that reuses `shared` components of the previous path, followed by `more`.
     fn path(mut self, shared: usize, more: &[&str]) -> Self {
         self.0.count(shared);
         self.0.count(more.len());
@@ -228,7 +230,7 @@ impl Crafted {
         self
     }
 
-    /// A leaf with one dot of the first origin that carries nothing.
+    /// Writes a leaf with a single dot from the first origin and no payload.
     fn leaf(self, shared: usize, more: &[&str]) -> Self {
         self.path(shared, more).n(1).n(0).signed(1).n(0)
     }
@@ -238,7 +240,7 @@ impl Crafted {
         self
     }
 
-    /// Decodes; what decodes has to encode to the same bytes again.
+    /// Decodes the unit. On success, asserts that it re-encodes to the same bytes.
     fn decode(self) -> Result<Unit, DecodeError> {
         let bytes = self.0.finish();
         let unit = decode_unit(&bytes)?;
@@ -251,7 +253,7 @@ impl Crafted {
     }
 }
 
-/// A unit of no tombstones and this many leaves, of one origin.
+/// Starts a unit with one origin, no tombstones and `count` leaves.
 fn leaves(count: u64) -> Crafted {
     Crafted::with_origins(&[1]).ns([0, count])
 }
@@ -290,7 +292,7 @@ fn sequence_numbers_beyond_the_greatest_are_refused() {
     for seq in [greatest + 1, 0, -1, i128::MAX, i128::MIN] {
         assert_eq!(dot(seq).refused(), DecodeError::Limit("sequence number"));
     }
-    // As a difference, too: it must not wrap around.
+    // Sequence numbers that are encoded as differences must not wrap around either.
     let next = |seq| {
         dot(greatest).decode().and(
             leaves(1)
@@ -349,7 +351,7 @@ fn payloads_have_their_limit() {
 fn the_number_of_paths_is_bounded() {
     let name = |n: usize| (n as u32).to_be_bytes();
     let paths = |count: usize| {
-        // A group of siblings, four bytes each.
+        // One group of siblings with four-byte names.
         let Crafted(mut w) = leaves(1);
         w.raw(&[0, 1, 5]);
         w.raw(&name(0));
@@ -432,7 +434,7 @@ fn what_is_out_of_order_or_double_is_refused() {
     assert_eq!(kind.refused(), DecodeError::Invalid("kind of an entry"));
 }
 
-/// A unit of a group of the siblings a to d, up to the names behind the first.
+/// Starts a unit with a sibling group of size `members`, stopping after the first name, "a".
 fn group(members: u64) -> Crafted {
     group_of(leaves(1), members)
 }
@@ -441,7 +443,8 @@ fn group_of(before: Crafted, members: u64) -> Crafted {
     before.path(0, &["a"]).n(0).n(members)
 }
 
-/// Names of one byte each, the first origin, and the sequence numbers 5, 6, 7, 5 in two bits each.
+/// The rest of a group: the one-byte names b to d, the first origin, and the sequence numbers 5, 6,
+/// 7, 5 packed into two bits each.
 const COLUMNS: &[u8] = &[2, b'b', b'c', b'd', 1, 0, 5, 2, 0b0010_0100];
 
 #[test]
@@ -515,7 +518,7 @@ fn origins_of_groups_are_listed_in_order_and_all_used() {
         let unit = Crafted::with_origins(origins).ns([0, 1]);
         group_of(unit, 4).raw(&[2, b'b', b'c', b'd']).raw(columns)
     };
-    // Both origins, by turns; all numbers are 1.
+    // The two origins alternate, and all sequence numbers are 1.
     assert!(of(&[1, 2], &[2, 0, 1, 0b1010, 1, 0]).decode().is_ok());
     let refused = |origins: &[u64], columns: &[u8]| of(origins, columns).refused();
     let not_canonical = DecodeError::NotCanonical;
@@ -526,13 +529,13 @@ fn origins_of_groups_are_listed_in_order_and_all_used() {
     assert_eq!(refused(&[1], &[0, 1, 0]), not_canonical);
     let no_origin = DecodeError::Invalid("origin");
     assert_eq!(refused(&[1], &[1, 1, 1, 0]), no_origin);
-    // Three origins take two bits, of which one value means nothing.
+    // Three origins need two bits, which leaves one invalid value.
     let three = |packed| of(&[1, 2, 3], &[3, 0, 1, 2, packed, 1, 0]);
     assert!(three(0b0010_0100).decode().is_ok());
     assert_eq!(three(0b1110_0100).refused(), no_origin);
 }
 
-/// A unit with one tombstone of dot (1, 9) at "k", up to its set of seen dots.
+/// Starts a unit with one tombstone, dot (1, 9) at "k", stopping before its set of seen dots.
 fn tombstone() -> Crafted {
     Crafted::with_origins(&[1, 2])
         .n(2)
@@ -541,10 +544,10 @@ fn tombstone() -> Crafted {
         .signed(9)
 }
 
-/// The removal of an event that also stands there goes along with its entry, in one way.
+/// An overwrite's tombstone must be encoded together with its entry, in exactly one form.
 #[test]
 fn a_removal_with_an_entry_has_one_form() {
-    // A leaf with one entry, the ninth event of the second origin, and its kind.
+    // A leaf with one entry of the given kind, for event 9 of the second origin.
     let leaf = |heads: u64, kind: u64| {
         Crafted::with_origins(&[1, 2])
             .n(heads)
@@ -576,7 +579,7 @@ fn a_removal_with_an_entry_has_one_form() {
     assert_eq!(unit.tombstones[0].0, unit.adds[0].0);
     assert_eq!(unit.tombstones[0].1.dot, unit.adds[0].1[0].dot);
 
-    // The first event of an origin had seen none before it.
+    // An origin's first event has no earlier events that it could have seen.
     let first = Crafted::with_origins(&[2])
         .n(0)
         .n(1)
@@ -587,7 +590,7 @@ fn a_removal_with_an_entry_has_one_form() {
         .n(8);
     assert_eq!(first.refused(), DecodeError::Invalid("kind of an entry"));
 
-    // By itself, though its event stands in a leaf.
+    // A standalone tombstone is not canonical if the same event also has an entry in a leaf.
     let stands = |by: i128| {
         let alone = tombstone().n(1).ns([1, 8, 0]).n(0);
         let leaf = alone.n(1).path(0, &["k"]).n(1);
@@ -599,7 +602,7 @@ fn a_removal_with_an_entry_has_one_form() {
 
 #[test]
 fn tombstones_that_are_not_canonical_are_refused() {
-    // Seen: both origins up to 1; no cuts; no leaves.
+    // The tombstone has seen both origins up to 1. There are no cuts and no leaves.
     let seen = |first: u64, second: u64, prefix: u64| {
         tombstone()
             .n(2)
@@ -610,7 +613,7 @@ fn tombstones_that_are_not_canonical_are_refused() {
     assert!(seen(0, 1, 1).decode().is_ok());
     assert_eq!(seen(1, 0, 1).refused(), DecodeError::NotCanonical);
     assert_eq!(seen(1, 1, 1).refused(), DecodeError::NotCanonical);
-    // Nothing seen of an origin is the beginning of a seal, which goes on with a digest.
+    // An origin with no events marks the start of a seal, so the decoder expects a digest next.
     assert_eq!(seen(0, 1, 0).refused(), DecodeError::Truncated);
     let again = tombstone().n(1).ns([1, 1, 0]).n(0);
     let twice = |seq| {
@@ -641,7 +644,7 @@ fn tombstones_that_are_not_canonical_are_refused() {
 
 #[test]
 fn atomic_groups_that_can_not_be_are_refused() {
-    // An atomic group of the events up to this one, and so many before it.
+    // An atomic group that covers event `last` and the `before` events preceding it.
     let group = |last: i128, before: u64| {
         let w = Crafted::with_origins(&[1]).ns([1, 1, 0]);
         w.signed(last).n(before)
@@ -702,7 +705,7 @@ fn a_value_by_itself_has_no_atomic_groups() {
     };
     let mut a: Causal<OrSet<String>> = empty(1);
     let refused = DecodeError::Invalid("a transaction within one value");
-    // A value that has seen nothing ends with an empty unit, and so does its delta.
+    // An empty value and an empty delta both end with an empty unit, which we replace.
     let value = a.encode();
     let value = [&value[..value.len() - 3], &group()].concat();
     let loaded = Causal::<OrSet<String>>::load(&value, replica(9));
@@ -744,7 +747,7 @@ fn runs_that_can_not_be_are_refused() {
     for (start, cut_seq, cut_total) in [
         (0, 0, 0),
         (10, 0, 0),
-        (1, 9, 1), // all of it is cut: it is not live
+        (1, 9, 1), // the whole run is cut, so it cannot be live
         (1, 10, 1),
         (3, 2, 1),
         (1, 0, 1),
@@ -757,7 +760,7 @@ fn runs_that_can_not_be_are_refused() {
     assert_eq!(run(9, 1, 0, 1, i128::MIN).refused(), total);
 }
 
-/// The bytes of a value, from its parts.
+/// Assembles the encoding of a value from its parts.
 fn value_bytes<T: Crdt>(context: &Context, floor: &VersionVector, unit: &[u8]) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(1);
@@ -794,7 +797,7 @@ fn values_that_no_replica_holds_are_refused() {
         load(&floor, live(9)),
         Err(LoadError::Decode(DecodeError::Invalid(_)))
     ));
-    // A tombstone at "k" that saw what is live there.
+    // A tombstone at "k" that has seen events up to `seen`, and a live event 8 at the same path.
     let dead = |seen: u64| {
         let w = Crafted::with_origins(&[1])
             .n(2)
@@ -847,7 +850,7 @@ fn loading_says_what_is_wrong() {
     ));
 }
 
-/// Elements that are none, from a peer whose bytes are not of its type.
+/// A faulty peer sends set entries that are not valid encodings of the element type.
 #[test]
 fn bytes_that_are_no_element_are_passed_over_and_counted() {
     let mut context = Context::new();

@@ -1,4 +1,4 @@
-//! Values that are larger than a block of the tree: against a model, by every route.
+//! Tests values that span multiple tree blocks against a model, using every way to sync.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,8 @@ use crate::support::{copy, empty, kernel_state, property, replica, update};
 
 type Set = OrSet<Vec<u8>>;
 
-/// Names of many lengths, some of them equal in their first eight bytes; few are longer than a block.
+/// Returns the `n`-th test name. Lengths vary, some names share their first eight bytes, and a few
+/// are longer than a block.
 fn name(n: u16) -> Vec<u8> {
     let text = format!("{:05}", n.wrapping_mul(40_503));
     match n % 7 {
@@ -30,7 +31,7 @@ fn name(n: u16) -> Vec<u8> {
 enum Op {
     Insert(u16),
     Remove(u16),
-    /// A stretch of names, to fill and to empty blocks.
+    /// Inserts `STRETCH` names, to fill blocks. `RemoveFrom` removes as many, to empty them.
     InsertFrom(u16),
     RemoveFrom(u16),
 }
@@ -88,7 +89,7 @@ fn a_set_is_what_the_model_is() {
         for op in &ops {
             let (before, was) = (copy(&set), model.clone());
             run(&mut set, &mut model, op);
-            // A copy that was taken before is not touched.
+            // The update must not affect an earlier copy.
             prop_assert!(before.view().iter().eq(was.iter().cloned()));
             let (added, removed) = (set.view(), before.view());
             prop_assert!(
@@ -124,7 +125,7 @@ fn forks_merge_to_the_same_as_their_deltas() {
             by_delta.apply(&delta).expect("it has the base");
             prop_assert_eq!(kernel_state(&by_delta), kernel_state(&ab));
         }
-        // Elements that both have are there; those that neither has are not.
+        // The merge contains every element that both sides have, and none that neither has.
         let both: BTreeSet<_> = model.intersection(&model_b).cloned().collect();
         let all: BTreeSet<_> = model.union(&model_b).cloned().collect();
         let merged: BTreeSet<_> = ab.view().iter().collect();
@@ -135,13 +136,13 @@ fn forks_merge_to_the_same_as_their_deltas() {
     });
 }
 
-/// A block packs the origins of its dots into a byte.
+/// A block stores the origin of each dot as a one-byte index.
 #[test]
 fn more_replicas_than_a_block_has_room_for() {
     let mut all = empty::<OrSet<u64>>(0);
     for n in 1..=700u64 {
         let mut one = all.fork(replica(n)).expect("an id of its own");
-        // Always the same few elements: origins come and go in one block.
+        // Rewrite the same few elements, so that origins keep entering and leaving one block.
         update(&mut one, |set| set.insert(&(n % 5)));
         all.merge(&one).expect("an id of its own");
         assert_eq!(all.view().len(), n.min(5) as usize);
@@ -192,7 +193,7 @@ fn a_map_of_many_counters_takes_part_in_both_directions() {
     for k in 0..1500 {
         let expected = match k {
             1000.. => Some(5),
-            _ if k % 6 == 0 => Some(10), // removed at b, counted on at a
+            _ if k % 6 == 0 => Some(10), // removed at b, concurrently incremented at a
             _ if k % 2 == 0 => None,
             _ if k % 3 == 0 => Some(11),
             _ => Some(1),
@@ -201,8 +202,8 @@ fn a_map_of_many_counters_takes_part_in_both_directions() {
     }
 }
 
-/// The places of a block that has become sparse are put into the one before it, whose list of origins
-/// may be all but full of those that are gone.
+/// A sparse block is merged into the previous one, whose origin table may be almost full of origins
+/// that are no longer in use.
 #[test]
 fn blocks_are_merged_whatever_origins_they_have_had() {
     for gone in 248..260u64 {
@@ -212,7 +213,7 @@ fn blocks_are_merged_whatever_origins_they_have_had() {
                 set.insert(&n);
             }
         });
-        // Two at once, both new, where the second block begins.
+        // Two new origins write concurrently at the start of the second block.
         let (mut one, mut other) = (
             set.fork(replica(1001)).expect("an id of its own"),
             set.fork(replica(1002)).expect("an id of its own"),
@@ -223,7 +224,7 @@ fn blocks_are_merged_whatever_origins_they_have_had() {
         }
         set.merge(&one).expect("an id of its own");
         set.merge(&other).expect("an id of its own");
-        // Each writes over the one before, in the first block.
+        // In the first block, each new origin overwrites the previous one's entry.
         for n in 1..=gone {
             let mut next = set.fork(replica(n)).expect("an id of its own");
             update(&mut next, |set| set.insert(&5));
@@ -251,7 +252,7 @@ fn blocks_are_merged_whatever_origins_they_have_had() {
     }
 }
 
-/// A block packs a dot into eight bytes, one of which is its origin's.
+/// A block packs a dot into eight bytes, one of which is the origin index.
 #[test]
 fn the_greatest_sequence_number_fits_a_block() {
     let path: Path = [Name::from("k"), Name::from("x")].as_slice().into();
@@ -272,8 +273,8 @@ fn the_greatest_sequence_number_fits_a_block() {
     }
 }
 
-/// A place has one place under it, then two, then another one, hundreds of times: alone in its block, and beside one
-/// that always has several.
+/// A node alternates between one and two children hundreds of times, with a new child each time.
+/// Runs once with the node alone in its block, and once next to a node that has several children.
 #[test]
 fn what_stands_under_one_key_may_be_another_each_time() {
     for beside in [false, true] {
@@ -338,7 +339,7 @@ fn a_value_is_visited_in_parts_of_any_size() {
     for most in [1, 2, 300, 603, 604, 605, 10_000] {
         assert_eq!(root.count_up_to(most), most.min(604));
     }
-    // Behind a place that is not there.
+    // Resume after a path that does not exist.
     let gone = [Name::from("map"), Name::from("z"), Name::from("y")];
     let mut found = 0;
     let end = root.visit_some(Some(&gone), 1_000, &mut |path, _| {

@@ -1,5 +1,7 @@
-//! The laws of replication, for every type, over random histories: a merge is a join, deltas and
-//! whole states agree, deltas are minimal and come apart, and every replica reads at every step what the specification says.
+//! Property tests of the CRDT laws, for every type, over random histories.
+//!
+//! Merging is a join, deltas agree with whole-state merges, deltas are minimal and decomposable,
+//! and every replica matches the specification after every step.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +18,7 @@ use crate::support::subject::{Bits, Profile, for_all_types};
 use crate::support::world::{Step, World, copy, forgetful_histories, histories, state};
 use crate::support::{DeltaParts, load_store, property, replica};
 
-/// Histories of 3 and 4 replicas each.
+/// Number of random histories per property. Each has 3 or 4 replicas.
 const CASES: u32 = 48;
 const STEPS: usize = 40;
 
@@ -81,14 +83,14 @@ macro_rules! laws {
 
 for_all_types!(laws);
 
-/// `into` with everything that `from` has, both left alone.
+/// Returns the merge of `into` and `from`, without modifying either.
 fn merged(into: &AnyValue, from: &AnyValue) -> AnyValue {
     let mut out = copy(into);
     out.merge(from).expect("an id of its own");
     out
 }
 
-/// Both hold the same: what they read, what they have seen, what is live in them.
+/// Checks that `a` and `b` have the same value, context and live entries.
 fn same(a: &AnyValue, b: &AnyValue) -> Result<(), TestCaseError> {
     prop_assert_eq!(a.read(), b.read());
     prop_assert_eq!(state(a), state(b));
@@ -138,13 +140,13 @@ fn check_deltas(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), 
     let mut by_deltas = whole.empty(replica(99));
     for _ in 0..2 {
         for at in shuffled(world.deltas.len(), order) {
-            // Behind: the delta builds on what has not come yet.
+            // This can fail with `Behind` if the delta depends on events that have not arrived yet.
             let _ = by_deltas.apply(&world.deltas[at]);
             world.check(&by_deltas)?;
         }
     }
     same(&by_deltas, &whole)?;
-    // Replays change nothing, to what has everything least of all.
+    // Replaying deltas on a replica that has everything changes nothing.
     let before = whole.encode();
     for delta in &world.deltas {
         prop_assert!(whole.apply(delta).is_ok());
@@ -154,7 +156,7 @@ fn check_deltas(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), 
     Ok(())
 }
 
-/// Each delta of a history says what its update, or its receiver, needs it to say and no more.
+/// Checks that every delta in `history` contains only the data that its receiver needs.
 fn check_minimal(mut world: World, history: Vec<Step>) -> Result<(), TestCaseError> {
     for step in &history {
         let before: Vec<AnyValue> = world.replicas.iter().map(copy).collect();
@@ -169,9 +171,11 @@ fn check_minimal(mut world: World, history: Vec<Step>) -> Result<(), TestCaseErr
     Ok(())
 }
 
-/// A delta takes a replica from `before` to `after`. That of an update may say again what `before`
-/// had, if it is `known` tombstones at or above what is new, and what their events wrote, for receivers
-/// that don't have them.
+/// Checks that `delta` takes a replica from `before` to `after`, and contains nothing unnecessary.
+///
+/// `known` is `true` for the delta of a local update. Such a delta may repeat tombstones that
+/// `before` already had at or above the changed paths, along with the entries that those events
+/// wrote, because other receivers may be missing them.
 fn check_is_minimal(
     delta: &AnyDelta,
     before: &AnyValue,
@@ -224,7 +228,8 @@ fn check_is_minimal(
             let needed = known && unit.tombstones.iter().any(has_tombstone);
             prop_assert!(is_new || needed, "{:?}", entry);
             if !live_after.contains(&entry.dot) {
-                // The receiver has a removal that its context does not tell of: it saw this.
+                // The receiver has a tombstone that covers this entry, which its context did not
+                // reveal.
                 prop_assert!(!known, "{:?}", entry);
                 continue;
             }
@@ -244,8 +249,9 @@ fn check_is_minimal(
     Ok(())
 }
 
-/// The pieces of each delta, in a random order and twice, are the delta: to the bytes, to a replica
-/// that has nothing and to one in the middle of the history.
+/// Checks that each delta's pieces add up to the delta. Applying them twice in random order must
+/// have the same effect as the delta, both on an empty replica and on one from the middle of the
+/// history.
 fn check_decomposed(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), TestCaseError> {
     let (first, rest) = history.split_at(history.len() / 2);
     let mut world = world.after(first)?;
@@ -285,7 +291,7 @@ fn check_decomposed(world: World, (history, order): (Vec<Step>, u64)) -> Result<
     Ok(())
 }
 
-/// All pieces together say what the delta says; none says nothing, or can be decomposed further.
+/// Checks that `pieces` join to `delta`, and that no piece is empty or can be decomposed further.
 fn check_is_join(delta: &AnyDelta, pieces: &[AnyDelta]) -> Result<(), TestCaseError> {
     let whole = DeltaParts::load(&delta.encode());
     let mut joined = DeltaParts {
@@ -313,7 +319,7 @@ fn check_is_join(delta: &AnyDelta, pieces: &[AnyDelta]) -> Result<(), TestCaseEr
     Ok(())
 }
 
-/// The numbers below `n` in an order that depends on the seed.
+/// Returns a permutation of `0..n` that is determined by `seed`.
 fn shuffled(n: usize, mut seed: u64) -> Vec<usize> {
     let mut order: Vec<usize> = (0..n).collect();
     for at in (1..n).rev() {

@@ -1,4 +1,5 @@
-//! Leaves that hold dots of every kind: no type makes such, and the kernel does not ask.
+//! Tests for leaves that mix all kinds of entries. No CRDT type creates these, but the kernel
+//! allows them.
 
 use crdt_core::kernel::{Cursor, NodeRef, Value};
 use crdt_core::{Causal, Crdt, Delta};
@@ -7,7 +8,7 @@ use proptest::prelude::*;
 use crate::support::catching_up::caught_up;
 use crate::support::{copy, empty, kernel_state, merged, property, replica, store_of, update};
 
-/// Anything at one place.
+/// A CRDT that exposes the raw node and cursor.
 struct Anything;
 
 impl Crdt for Anything {
@@ -33,7 +34,7 @@ enum Step {
     Write(u8),
     Count(i8),
     Remove,
-    /// One of the deltas so far, by number.
+    /// Delivers one of the earlier deltas, selected by index.
     Deliver(u8),
 }
 
@@ -75,7 +76,7 @@ fn after(steps: &[(u8, Step)]) -> Replicas {
     replicas
 }
 
-/// The state is a function of the context, by whatever way that has come about.
+/// The state depends only on the context, not on how the events arrived.
 #[test]
 fn dots_of_every_kind_join_alike_on_every_way() {
     property(512, steps(), |steps| {
@@ -97,7 +98,7 @@ fn dots_of_every_kind_join_alike_on_every_way() {
     });
 }
 
-/// The counts of a replica are one run, whatever else of it stands between them.
+/// A replica's increments form a single run, even if its other events are interleaved with them.
 #[test]
 fn a_run_meets_its_own_past_between_other_dots() {
     let mut maker = empty::<Anything>(1);
@@ -113,7 +114,7 @@ fn a_run_meets_its_own_past_between_other_dots() {
     }
 }
 
-/// The last of several siblings that are written together may have places under it.
+/// The last of several siblings that are encoded as a group may have children of its own.
 #[test]
 fn an_element_with_places_under_it_is_read_as_it_was_written() {
     let mut whole = empty::<Anything>(1);

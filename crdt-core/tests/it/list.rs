@@ -1,5 +1,7 @@
-//! Lists against their definition, over random concurrent histories: an element is there while a write of it is that no
-//! removal saw, its value is that of the newest such write, and all replicas have all elements in one order at any time.
+//! Tests lists against their specification, over random concurrent histories.
+//!
+//! An element is present while it has a write that no removal has seen, and its value is the latest
+//! such write. All replicas agree on the order of elements at all times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +13,7 @@ use proptest::sample::Index;
 use crate::support::oracle::{Intent, Oracle, What};
 use crate::support::{copy, empty, kernel_state, property, replica, update};
 
-/// Elements know which they are, and have a value.
+/// A unique id and a value.
 type Element = (u16, u8);
 type Elements = List<Element>;
 
@@ -67,7 +69,7 @@ struct World {
     deltas: Vec<Delta<Elements>>,
     oracle: Oracle,
     next: u16,
-    /// Pairs of elements that somebody saw in this order.
+    /// Pairs of element ids that some replica has seen in this order.
     ordered: BTreeSet<(u16, u16)>,
 }
 
@@ -82,7 +84,7 @@ fn read(at: &Causal<Elements>) -> Vec<Element> {
 }
 
 impl World {
-    /// Does an operation on a vector, and returns what the specification makes of it.
+    /// Applies `op` to the model `list`, and returns the corresponding intents for the oracle.
     fn perform(&mut self, op: &Op, list: &mut Vec<Element>) -> Vec<Intent> {
         let place = |element: Element| vec![element.0.to_string()];
         let remove = |gone: Vec<Element>| -> Vec<Intent> {
@@ -204,7 +206,7 @@ impl World {
             Step::Deliver { delta, into } => {
                 let into = into.index(n);
                 if !self.deltas.is_empty() {
-                    // Refused where a removal was forgotten that it lacks.
+                    // This fails if the replica is missing a removal whose tombstone was collected.
                     let _ = self.replicas[into].apply(&self.deltas[delta.index(self.deltas.len())]);
                 }
                 into
@@ -247,7 +249,7 @@ fn lists_are_what_their_definition_says_in_any_history() {
     });
 }
 
-/// Three replicas push in turn, each as often as it likes and without a word from the others.
+/// Three replicas push repeatedly without syncing. Their elements must not interleave.
 #[test]
 fn runs_are_not_torn() {
     let mut begin = empty::<List<(u8, u8)>>(9);
@@ -275,7 +277,7 @@ fn runs_are_not_torn() {
     assert!(list[..5].is_sorted_by(|a, b| a.1 > b.1) && list[16..21].is_sorted());
 }
 
-/// Both ends of a long list, and its middle.
+/// Operates on both ends and the middle of a long list.
 #[test]
 fn long_lists_are_used_at_every_index() {
     const N: u32 = 5_000;
@@ -315,7 +317,8 @@ fn an_element_of_another_type_stays_until_it_is_removed() {
     assert_eq!(numbers.view(), vec![7]);
 }
 
-/// A position that has become too long is refused as any other name, and the list stays as it was.
+/// A position that exceeds the name limit is rejected like any other name, and the list stays
+/// usable.
 #[test]
 fn no_position_is_longer_than_the_limit_of_names() {
     let limits = Limits {
@@ -332,7 +335,7 @@ fn no_position_is_longer_than_the_limit_of_names() {
         });
         done.map(|done| done.value)
     };
-    // Each between the last two.
+    // Insert each element between the previous two, which makes positions grow.
     let refused = (0..100).find_map(|n| insert(|len| len / 2, n).err());
     let max = limits.element;
     assert!(

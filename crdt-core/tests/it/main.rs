@@ -1,4 +1,4 @@
-//! Tests of crdt-core through its public API.
+//! Integration tests for the public API of `crdt-core`.
 
 mod api;
 mod atomic_groups;

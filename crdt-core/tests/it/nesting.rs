@@ -1,4 +1,4 @@
-//! Payloads that are nested deep, and large ones that nobody could read.
+//! Tests for deeply nested payloads, and for large payloads that cannot be decoded.
 
 use std::fmt;
 
@@ -10,7 +10,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A payload that holds itself: two levels each time, the struct and its option.
+/// A recursive payload. Each link adds two nesting levels: the struct and its `Option`.
 #[derive(Serialize, Deserialize, Debug, PartialEq, Default)]
 struct Chain(Option<Box<Self>>);
 
@@ -21,7 +21,7 @@ impl Chain {
 }
 
 impl Drop for Chain {
-    /// Not atomic group within atomic group, which would take up the stack.
+    /// Drops the links iteratively, because recursion would overflow the stack.
     fn drop(&mut self) {
         let mut next = self.0.take();
         while let Some(mut link) = next {
@@ -30,10 +30,10 @@ impl Drop for Chain {
     }
 }
 
-/// More than any thread has stack for.
+/// A depth that would overflow any thread's stack.
 const DEEP: usize = 100_000;
 
-/// The bytes of a chain of so many atomic groups, as a payload that is flat.
+/// A flat payload with the same encoding as a `Chain` of `DEEP` links.
 struct Flat;
 
 impl Serialize for Flat {
@@ -68,7 +68,7 @@ fn register<V: Payload>(number: u64) -> Causal<LwwRegister<V>> {
     Causal::new(ReplicaId::new(number, 1))
 }
 
-/// Runs on a thread with the stack that threads have if nobody asks for more.
+/// Runs `run` on a thread with Rust's default stack size.
 fn on_a_thread(run: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(2 * 1024 * 1024);
     let thread = thread.spawn(run).expect("a thread");
@@ -81,7 +81,7 @@ fn a_payload_is_nested_as_deep_as_the_limit_and_no_deeper() {
         let mut at = register::<Chain>(1);
         at.update(|r| r.set(&Chain::of(MAX_NESTING / 2))).unwrap();
         assert_eq!(at.view().get(), Ok(Some(Chain::of(MAX_NESTING / 2))));
-        // One level more: a unit struct in a struct.
+        // Wrapping the chain in a tuple adds one level.
         let deeper = (Chain::of(MAX_NESTING / 2),);
         assert_eq!(check_payload(&deeper), Err(PayloadError::TooDeep));
         let refused = at.update(|r| r.set(&Chain::of(DEEP))).map(drop);
@@ -127,7 +127,7 @@ fn refused<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
     }
 }
 
-/// From some bytes to a megabyte.
+/// Covers sizes from one byte to a megabyte.
 #[test]
 fn what_nobody_could_read_is_refused_at_any_size() {
     for size in [1, 1024, 1025, 64 * 1024, 1024 * 1024] {

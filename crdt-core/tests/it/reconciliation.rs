@@ -1,4 +1,4 @@
-//! Reconciliations, which replicas of a store catch up by, against the join of the two stores.
+//! Tests that catching up by reconciliation gives the same result as joining the two stores.
 
 use crdt_core::kernel::{ComparisonPart, DotStore, ValueRef};
 use crdt_core::{Causal, OrMap, OrSet, PnCounter};
@@ -33,8 +33,9 @@ fn check<T: Subject>(history: Vec<Step>) -> Result<(), TestCaseError> {
     Ok(())
 }
 
-/// Names everything that the receiver has, and brings everything that it lacks, nothing twice. Runs with a cut come
-/// along in any case: the receiver may not know of the cut.
+/// Checks that the comparison lists the dots that the receiver has and sends the entries that it is
+/// missing, without duplicates. Runs with a cut are always sent, because the receiver may not know
+/// about the cut.
 fn check_minimal(from: &DotStore, to: &DotStore) -> Result<(), TestCaseError> {
     let mut expected = Vec::new();
     from.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -75,7 +76,7 @@ fn a_comparison_of_sets_comes_to_the_same_as_the_join() {
     property(128, forgetful_histories::<Sets>(40), check::<Sets>);
 }
 
-/// The case that comparisons are for: the removal's tombstone was collected, so only the sender's context tells of it.
+/// The main use case: a removal's tombstone was collected, so only the sender's context reveals it.
 #[test]
 fn who_is_behind_what_was_forgotten_catches_up() {
     let mut a: Causal<Sets> = empty(1);
@@ -103,7 +104,7 @@ fn who_is_behind_what_was_forgotten_catches_up() {
     assert!(!a.is_behind_floor(b.context()));
 }
 
-/// The receiver has counted on a run that the sender has cut, and the sender's tombstone of it is gone.
+/// The receiver has further incremented a run that the sender has reset.
 #[test]
 fn a_cut_reaches_a_run_that_was_counted_on() {
     let mut a: Causal<PnCounter> = empty(1);
@@ -124,7 +125,7 @@ fn a_cut_reaches_a_run_that_was_counted_on() {
     }
 }
 
-/// The whole run is gone at the sender, and so is its tombstone of the removal.
+/// The sender has neither the removed run nor its tombstone.
 #[test]
 fn a_removed_counter_goes_where_its_removal_was_forgotten() {
     let mut a: Causal<PnCounter> = empty(1);
@@ -141,7 +142,8 @@ fn a_removed_counter_goes_where_its_removal_was_forgotten() {
     assert_eq!(b.root(), a.root());
 }
 
-/// The sender brings what the receiver lacked when it stated its context, and has by now.
+/// The sender includes an event that was missing from the receiver's context, but has arrived by
+/// the time of the commit.
 #[test]
 fn what_arrived_while_a_comparison_was_under_way_stays() {
     let mut a: Causal<Sets> = empty(1);

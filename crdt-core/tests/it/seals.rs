@@ -1,4 +1,4 @@
-//! Seals: what is settled of incarnations that are gone takes no room in contexts.
+//! Tests for seals, which compact the context entries of dead incarnations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::support::property;
 
-/// Incarnations of three nodes.
+/// Returns the id of a node's incarnation. These tests use up to four nodes.
 fn replica(node: u64, incarnation: u64) -> ReplicaId {
     ReplicaId::new(node, incarnation)
 }
@@ -32,7 +32,8 @@ fn context(dots: &Dots, sealed: &Sealed) -> Context {
     context
 }
 
-/// Whether an event is in it, by the definition: it was put in, or its incarnation is sealed.
+/// The model of `Context::contains`: a dot is present if it was inserted or its incarnation is
+/// sealed.
 fn has(dots: &Dots, sealed: &Sealed, dot: (u64, u64, u64)) -> bool {
     dots.contains(&dot) || sealed.get(&dot.0).is_some_and(|last| dot.1 <= *last)
 }
@@ -111,7 +112,7 @@ fn a_seal_is_taken_over_where_the_same_was_seen() {
     assert_eq!(same, a);
     assert!(!less.adopt_seals(&a));
     assert!(!less.is_sealed(old) && less.is_subset(&a) && !a.is_subset(&less));
-    // A sealed incarnation keeps no numbers, and a later seal covers it.
+    // A sealed incarnation stores no sequence numbers, and a later seal subsumes its seal.
     a.insert(Dot::new(old, 100));
     assert_eq!(a, same);
     a.seal(new, 1);
@@ -137,7 +138,8 @@ fn who_has_the_latest_incarnation_alone_takes_no_seal_over() {
         !less.adopt_seals(&a),
         "of the first one it has seen nothing"
     );
-    // Nor does one that has seen all of both and does not know that the first is sealed: it is told.
+    // A context that has all events of both incarnations, but not the first seal, cannot adopt the
+    // second seal either. It has to be sent the seal.
     let mut more = less.clone();
     more.insert_range(first, 1, 7);
     assert!(!more.adopt_seals(&a));
@@ -216,7 +218,7 @@ fn who_has_seen_something_else_than_was_sealed_contradicts() {
     let mut sealed = seen.clone();
     sealed.seal(gone, seen.digest_up_to(gone));
     assert!(!seen.contradicts(&sealed) && !sealed.contradicts(&seen));
-    // Nor does who has seen nothing of it.
+    // A context with no events from the sealed incarnations does not contradict the seal.
     for nothing in [of(&[]), of(&[(later, 1), (replica(2, 1), 1)])] {
         assert!(!nothing.contradicts(&sealed), "{nothing:?}");
     }
@@ -225,7 +227,7 @@ fn who_has_seen_something_else_than_was_sealed_contradicts() {
         assert!(else_.contradicts(&sealed), "{else_:?}");
         assert!(!else_.contradicts(&seen), "nothing is sealed there");
     }
-    // A seal before it that was sealed with it, or was not.
+    // An earlier seal, which the later seal may or may not build on.
     let mut first = of(&[(before, 1)]);
     first.seal(before, first.digest_up_to(before));
     let mut both = first.clone();
@@ -234,7 +236,7 @@ fn who_has_seen_something_else_than_was_sealed_contradicts() {
     built.seal(gone, both.digest_up_to(gone));
     assert!(!both.contradicts(&built) && !built.contradicts(&both));
     assert!(first.contradicts(&built) && seen.contradicts(&built));
-    // The lesser or the earlier of two seals gives way.
+    // Between two seals, the one with the lower digest or the earlier incarnation yields.
     assert!(!first.contradicts(&sealed) || !sealed.contradicts(&first));
     assert!(built.contradicts(&sealed) != sealed.contradicts(&built));
     assert!(!built.contradicts(&built.clone()));
@@ -251,7 +253,7 @@ fn of_two_that_sealed_each_other_one_prevails_for_all_who_ask() {
         context
     };
     let [a, b, c, d] = [1, 2, 3, 4].map(|node| replica(node, 1));
-    // A replica with only a part of its side's seals gets the same answer.
+    // The result is the same for a replica that has only some of its side's seals.
     for (one, other) in [
         (sealed(&[b, d]), sealed(&[a, c])),
         (sealed(&[d]), sealed(&[a, c])),
@@ -259,14 +261,14 @@ fn of_two_that_sealed_each_other_one_prevails_for_all_who_ask() {
     ] {
         assert!(one.prevails_over(&other) && !other.prevails_over(&one));
     }
-    // Common seals decide nothing, nor does an earlier seal where a later one is.
+    // Shared seals are ignored, and so is a seal that a later one subsumes.
     let (one, other) = (sealed(&[a, d]), sealed(&[b, d]));
     assert!(other.prevails_over(&one) && !one.prevails_over(&other));
     let later = sealed(&[a, replica(4, 2)]);
     assert!(later.prevails_over(&other) && !other.prevails_over(&later));
     let same = sealed(&[a]);
     assert!(!same.prevails_over(&same.clone()));
-    // The greater digest of two seals of one incarnation decides.
+    // Between two seals for the same incarnation, the greater digest wins.
     let mut more = Context::new();
     more.insert_range(a, 1, 2);
     more.seal(a, more.digest_up_to(a));

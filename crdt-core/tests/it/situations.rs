@@ -1,5 +1,5 @@
-//! Situations that were defects, anomalies or hard cases in systems in production, 1 to 16: those
-//! that a value can meet by itself.
+//! Scenarios that caused bugs or anomalies, or proved difficult, in production systems. This file
+//! covers scenarios 1 to 16, which need only a standalone value.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn remove(set: &mut Set, element: &str) -> Delta<OrSet<String>> {
     update(set, |s| s.remove(element)).delta
 }
 
-/// A set with these elements at replica 1.
+/// Returns a set on replica 1 that contains `inserted`.
 fn set_of(inserted: &[&str]) -> Set {
     let mut set = empty(1);
     for element in inserted {
@@ -34,7 +34,7 @@ fn set_of(inserted: &[&str]) -> Set {
     set
 }
 
-/// Everybody gets what everybody has.
+/// Merges every replica into every other one.
 fn gossip<T: Crdt, const N: usize>(replicas: [&mut Causal<T>; N]) {
     for _ in 0..2 {
         for into in 0..N {
@@ -46,7 +46,7 @@ fn gossip<T: Crdt, const N: usize>(replicas: [&mut Causal<T>; N]) {
     }
 }
 
-/// The outcome of a merge, which has to be the same from both sides.
+/// Runs `check` on the result of merging in each direction.
 fn either_way<T: Crdt>(a: &Causal<T>, b: &Causal<T>, check: impl Fn(&Causal<T>)) {
     check(&merged(a, b));
     check(&merged(b, a));
@@ -147,7 +147,7 @@ fn situation_06_a_gap_between_deltas() {
     let theirs = insert(&mut b, "d");
     apply(&mut c, &later);
     apply(&mut c, &theirs);
-    // Held, and known to be missing: who asks for the rest gets it.
+    // The later delta is applied, and the context records the gap, so `delta_since` can fill it.
     assert_eq!(elements(&c), ["a", "c", "d"]);
     assert!(!a.context().is_subset(c.context()));
     let rest = a.delta_since(c.context()).expect("nothing was forgotten");
@@ -271,7 +271,7 @@ fn situation_12_two_hundred_concurrent_first_writes() {
         [up, down]
     }
     for register in all::<LwwRegister<u64>>(|r, n| r.set(&n)) {
-        // Clock 6, and of those who read that the greatest replica.
+        // The winner is the highest replica id among the writes with the latest clock, 6.
         assert_eq!(register.view().get(), Ok(Some(195 + 1 - 7 + 6)));
         assert_eq!(register.view().conflicts(), 199);
     }

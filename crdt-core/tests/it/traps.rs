@@ -1,5 +1,8 @@
-//! Bytes are identity, and bytes outlive the types that wrote them: what goes wrong with that is
-//! refused or reported. What the compiler refuses is in `src/refused.rs`.
+//! Tests for pitfalls around encodings, evolving types and replica ids.
+//!
+//! Elements are identified by their bytes, and stored bytes outlive the types that wrote them. The
+//! resulting mistakes should be rejected or reported. Compile-time checks are tested in
+//! `src/compile_fail.rs`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -12,7 +15,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::support::{empty, replica, update};
 
-/// The error that writing `value` gives, the same for every type that holds payloads; nothing is written.
+/// Asserts that both registers and `LwwMap` reject `value` with the same error and write nothing.
+/// Returns that error.
 fn refused<V: Payload>(value: &V) -> PayloadError {
     fn by<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
         let mut at = empty::<T>(1);
@@ -99,7 +103,7 @@ fn what_is_written_otherwise_than_read_is_refused() {
     assert_eq!(refused(&OneSided { n: 3 }), PayloadError::ReadsDifferently);
 }
 
-/// Where the bytes of the next field happen to be a value of the skipped one, too.
+/// The check misses a skipped field if the next field's bytes happen to decode as its value.
 #[test]
 fn a_skipped_field_that_is_filled_from_the_next_goes_unnoticed() {
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
@@ -130,7 +134,7 @@ fn serde_attributes_that_do_no_harm_are_let_through() {
     assert_eq!(check_payload(&value), Ok(()));
 }
 
-/// The bytes that one write of each kind that holds payloads leaves.
+/// Writes `value` to both registers and an `LwwMap`, and returns their encodings.
 fn written<V: Payload + WrittenFrom<Q>, Q: ?Sized>(value: &Q) -> [Vec<u8>; 3] {
     let mut lww = empty::<LwwRegister<V>>(1);
     let mut mv = empty::<MvRegister<V>>(1);
@@ -150,12 +154,12 @@ fn borrowed_forms_are_written_as_what_they_borrow() {
     for text in ["", "a", "it's \u{1f980}", &long] {
         assert_eq!(written::<String, _>(text), own(&text.to_owned()));
     }
-    // An array by itself has no length, and one that stands for a vector has.
+    // An array payload has no length prefix, but an array written as a `Vec<u8>` does.
     let bytes = b"abc";
     assert_eq!(written::<Vec<u8>, _>(bytes), own(&bytes.to_vec()));
     assert_eq!(written::<Vec<u8>, _>(&bytes[..]), own(&bytes.to_vec()));
     assert_ne!(own(bytes), own(&bytes.to_vec()));
-    // The same for registers that tell values apart by their bytes.
+    // Registers that compare values by their bytes also treat both forms as equal.
     let (mut a, mut b) = (
         empty::<MvRegister<String>>(1),
         empty::<MvRegister<String>>(2),
@@ -166,7 +170,7 @@ fn borrowed_forms_are_written_as_what_they_borrow() {
     assert_eq!(a.view().values(), Ok(vec!["x".to_owned()]));
 }
 
-/// A form that is not written as the payload is caught as what can't be read is.
+/// A borrowed form that does not encode like the payload is rejected as unreadable.
 #[test]
 fn a_borrowed_form_with_other_bytes_is_refused() {
     #[derive(Serialize, Deserialize)]
@@ -184,7 +188,7 @@ fn a_borrowed_form_with_other_bytes_is_refused() {
     assert!(at.view().is_empty());
 }
 
-/// Types that a caller leaves open are those of the payload still.
+/// If the caller leaves the argument's type open, it is inferred to be the payload type.
 #[test]
 fn the_type_of_a_payload_is_inferred() {
     let mut at = empty::<LwwRegister<u16>>(1);
@@ -205,7 +209,7 @@ fn the_type_of_a_payload_is_inferred() {
     update(&mut at, |r| r.set(&(1.0, BTreeMap::new())));
 }
 
-/// Payloads are opaque: floats are no identity in them.
+/// Payloads are opaque and need no identity, so they may contain floats.
 #[test]
 fn floats_are_payloads_and_nan_too() {
     let mut at = empty::<MvRegister<f64>>(1);
@@ -232,7 +236,7 @@ fn hash_maps_are_refused_where_bytes_tell_values_apart() {
     );
     let sorted: BTreeMap<u32, u32> = squares.clone().into_iter().collect();
     assert_eq!(check_payload(&sorted), Ok(()));
-    // Elsewhere the winner is chosen by timestamp and replica, and equal values need no equal bytes.
+    // Other types pick a winner by timestamp and replica, and need no deterministic encoding.
     let mut lww = empty::<LwwRegister<HashMap<u32, u32>>>(1);
     update(&mut lww, |r| r.set(&squares));
     assert_eq!(lww.view().get(), Ok(Some(squares)));
@@ -241,7 +245,7 @@ fn hash_maps_are_refused_where_bytes_tell_values_apart() {
     assert_eq!(joined.view().get().expect("readable").0, set);
 }
 
-/// A lattice with a hash set in it.
+/// A lattice that contains a `HashSet`.
 #[derive(Default, Serialize, Deserialize)]
 struct Seen(HashSet<u32>);
 
@@ -259,7 +263,7 @@ struct Person {
     age: u8,
 }
 
-/// Reads what was written as a `Was` as a `Now`.
+/// Writes a value of type `Was` and reads it back as a `Now`.
 fn reread<Was: Payload, Now: Payload>(written: &Was) -> Result<Option<Now>, PayloadError> {
     let mut was = empty::<LwwRegister<Was>>(1);
     update(&mut was, |r| r.set(written));
@@ -301,12 +305,12 @@ fn an_evolved_struct_or_enum_is_an_error_of_reading() {
         matches!(unknown, Err(PayloadError::Postcard(_))),
         "{unknown:?}"
     );
-    // A variant added at the end harms nobody.
+    // Appending a variant is compatible.
     assert_eq!(reread::<_, Three>(&Two::B), Ok(Some(Three::B)));
     assert_eq!(reread::<_, Three>(&Two::A), Ok(Some(Three::A)));
 }
 
-/// Mistakes that can't be noticed, as the documentation of `Payload` says.
+/// As documented on `Payload`, some type changes cannot be detected.
 #[test]
 fn a_struct_whose_bytes_fit_both_versions_is_misread() {
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
@@ -325,7 +329,7 @@ fn a_struct_whose_bytes_fit_both_versions_is_misread() {
     assert_eq!(now, Ok(Some(Now { height, width })));
 }
 
-/// A node that can't read a payload keeps it and passes it on.
+/// A node stores and replicates payloads that it cannot decode.
 #[test]
 fn an_unreadable_payload_is_kept_and_passed_on() {
     let mut new = empty::<LwwMap<u8, (u8, String)>>(1);
@@ -340,7 +344,7 @@ fn an_unreadable_payload_is_kept_and_passed_on() {
     assert_eq!(again.view().len(), 2);
 }
 
-/// Bytes of a `Was`, or of a delta of one, are not taken for a `Now`.
+/// Asserts that neither a value nor a delta of type `Was` can be loaded as a `Now`.
 fn are_told_apart<Was: Crdt, Now: Crdt>(write: impl FnOnce(&mut Was::Edit<'_>) -> bool) {
     assert_ne!(Shape::of::<Was>(), Shape::of::<Now>());
     let mut was = empty::<Was>(1);
@@ -373,7 +377,7 @@ fn widened_elements_and_keys_are_another_type() {
 
 mod before {
     super::record! {
-        /// A tombstone as it was.
+        /// The original version of the record.
         pub(super) struct Doc: "doc", DocView, DocEdit {
             ids: super::OrSet<u32>,
             name: super::LwwRegister<String>,
@@ -383,7 +387,7 @@ mod before {
 
 mod after {
     super::record! {
-        /// A tombstone of which a field was widened and one added.
+        /// A later version of the record, with one field widened and one added.
         pub(super) struct Doc: "doc", DocView, DocEdit {
             ids: super::OrSet<u64>,
             hits: super::PnCounter,
@@ -392,7 +396,7 @@ mod after {
     }
 }
 
-/// Within one value two types under one name stand side by side, as they do under a key of the store.
+/// Two fields with the same name and different types coexist, as two types do under one store key.
 #[test]
 fn a_field_that_was_widened_stands_beside_what_it_was() {
     let mut old = empty::<before::Doc>(1);
@@ -414,7 +418,7 @@ fn a_field_that_was_widened_stands_beside_what_it_was() {
     assert_eq!(forth.view().hits().value(), 1);
 }
 
-/// The id of a replica that wrote to a value is in its context: nobody else goes on under it.
+/// The context lists every id that has written to a value, and `load` refuses to reuse them.
 #[test]
 fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
     let mut a = empty::<OrSet<u8>>(1);
@@ -425,15 +429,14 @@ fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
         let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(used));
         assert_eq!(loaded.err(), Some(UsedId(replica(used)).into()));
     }
-    // Also where nothing of what it wrote is left.
+    // This holds even if all writes by that id have been removed.
     update(&mut b, |s| s.remove(&1));
     let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(1));
     assert_eq!(loaded.err(), Some(UsedId(replica(1)).into()));
     assert!(Causal::<OrSet<u8>>::load(&b.encode(), replica(3)).is_ok());
 }
 
-/// Nor does it come together unnoticed with what somebody else wrote under the own id, as far as one
-/// replica can see that.
+/// Merging fails if a replica can tell that another writer has used its id.
 #[test]
 fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     let taken = UsedId(replica(1));
@@ -444,7 +447,7 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     unheard.merge(&a).expect("an id of its own");
     assert_eq!(unheard.fork(replica(1)).err(), Some(taken));
 
-    // A value that began under the same id, with as many events, more, or none yet.
+    // A twin with the same id, which has generated no events, equally many, or more.
     for events in 0..4 {
         let mut twin = empty::<OrSet<u8>>(1);
         (0..events).for_each(|n| drop(update(&mut twin, |s| s.insert(&(10 + n)))));
@@ -454,7 +457,7 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
         assert_eq!(twin.merge(&a), Err(taken));
     }
 
-    // By way of a third replica it shows by the events that this one did not make.
+    // Through a third replica, the twin is revealed by events that `a` never generated.
     let mut twin = empty::<OrSet<u8>>(1);
     let deltas = [10, 11].map(|n| update(&mut twin, |s| s.insert(&n)).delta);
     let mut third = empty::<OrSet<u8>>(3);
@@ -464,7 +467,7 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     assert_eq!(a.apply(&deltas[1]), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // Nor may a delta bring them beside what it is about: tombstones that its maker had already.
+    // It is also revealed by older tombstones that a delta carries along with its own changes.
     let mut old = empty::<OrSet<u8>>(1);
     update(&mut old, |s| s.insert(&7));
     update(&mut old, |s| s.remove(&7));
@@ -474,7 +477,7 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     assert_eq!(a.apply(&done.delta), Err(taken.into()));
     assert_eq!(a.encode(), before);
 
-    // A removal may have seen what has not come here.
+    // An id also counts as used if only a tombstone has seen its events.
     let mut fifth = empty::<OrSet<u8>>(5);
     update(&mut fifth, |s| s.insert(&7));
     let mut remover = fifth.fork(replica(6)).expect("an id of its own");
@@ -485,7 +488,7 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     let loaded = Causal::<OrSet<u8>>::load(&without.encode(), replica(5));
     assert_eq!(loaded.err(), Some(UsedId(replica(5)).into()));
 
-    // Two that only read may have one id.
+    // Two replicas that never write may share an id.
     let (mut one, other) = (unheard.fork(replica(7)), a.fork(replica(7)));
     let (one, other) = (
         one.as_mut().expect("a fresh id"),
@@ -494,7 +497,8 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     assert_eq!(one.merge(&other), Ok(()));
 }
 
-/// Two that resume from the same bytes, as two tabs of one browser, and a server that both send to.
+/// Returns two replicas that resumed from the same bytes, like two browser tabs, and a server that
+/// both sync with.
 fn resumed_twice<T: Crdt>(first: impl FnOnce(&mut T::Edit<'_>)) -> [Causal<T>; 3] {
     let mut before = empty::<T>(1);
     update(&mut before, first);
@@ -504,7 +508,8 @@ fn resumed_twice<T: Crdt>(first: impl FnOnce(&mut T::Edit<'_>)) -> [Causal<T>; 3
     [resume(), resume(), server]
 }
 
-/// The server refuses what the second one sends, whole or as a delta, and has what the first one sent.
+/// Asserts that the server keeps the first replica's changes and rejects the second's, both as a
+/// whole value and as a delta.
 fn refused_at_a_server<T: Crdt>(
     first: impl FnOnce(&mut T::Edit<'_>),
     one: impl FnOnce(&mut T::Edit<'_>),
@@ -519,7 +524,7 @@ fn refused_at_a_server<T: Crdt>(
     assert_eq!(server.merge(&b), Err(taken));
     assert_eq!(server.apply(&done.delta), Err(taken.into()));
     assert_eq!(server.encode(), before);
-    // The second one is told as well if it asks before it sends.
+    // The second replica also gets the error if it pulls before it pushes.
     let before = b.encode();
     assert_eq!(b.merge(&server), Err(taken));
     assert_eq!(b.encode(), before);
@@ -534,7 +539,7 @@ fn a_server_notices_that_two_resumed_from_the_same_bytes() {
         }
     };
     refused_at_a_server::<OrSet<u8>>(insert(1), insert(2), insert(3));
-    // As well if the second one made more events.
+    // The same holds if the second replica generated more events.
     refused_at_a_server::<OrSet<u8>>(insert(1), insert(2), |s| {
         s.insert(&3);
         s.insert(&4);
@@ -559,7 +564,8 @@ fn a_server_notices_that_two_resumed_from_the_same_bytes() {
     );
 }
 
-/// A delta of a removal says too little: that of the second one is passed over, and the next whole value shows why.
+/// A removal's delta has too little information to reveal the duplicate id, and is silently
+/// ignored. The next merge of whole values detects it.
 #[test]
 fn two_who_removed_different_elements_are_noticed() {
     let taken = UsedId(replica(1));
@@ -576,8 +582,8 @@ fn two_who_removed_different_elements_are_noticed() {
     assert_eq!(b.merge(&server), Err(taken));
 }
 
-/// Nobody can see that there were two events of one number where a later one of that id took their place. Whoever made
-/// fewer is told.
+/// A duplicate dot is undetectable once a later event with the same id has superseded it. Only the
+/// replica that generated fewer events gets an error.
 #[test]
 fn of_two_who_write_over_their_own_the_one_with_fewer_events_is_told() {
     let [mut a, mut b, mut server] = resumed_twice::<PnCounter>(|c| c.add(1));
@@ -591,7 +597,8 @@ fn of_two_who_write_over_their_own_the_one_with_fewer_events_is_told() {
     assert_eq!(a.merge(&server), Err(UsedId(replica(1))));
 }
 
-/// A backup is older than what others have: it is told at its next merge if it has not made as many events since.
+/// A backup is missing events that other replicas have seen, so a replica that resumes from it gets
+/// an error at its next merge.
 #[test]
 fn who_resumes_from_a_backup_is_told() {
     let mut now = empty::<OrSet<u8>>(1);
@@ -607,7 +614,7 @@ fn who_resumes_from_a_backup_is_told() {
     }
 }
 
-/// Beginning with the same events, made by the same id from the same template, is no conflict.
+/// Identical events with the same id, generated from the same template, do not conflict.
 #[test]
 fn equal_events_of_one_id_are_one_event() {
     let template = || {
@@ -620,7 +627,7 @@ fn equal_events_of_one_id_are_one_event() {
     assert_eq!(a.merge(&b), Ok(()));
 }
 
-/// Values of which nobody took part in the other's history are united like any others.
+/// Values with no common history merge normally.
 #[test]
 fn values_with_unrelated_histories_are_united() {
     let mut a = empty::<OrSet<u8>>(1);

@@ -1,5 +1,7 @@
-//! Values, deltas and operations of any type under test. What goes through histories is written for these, so that it is
-//! compiled once: for each of the types by itself that takes minutes.
+//! Type-erased values, deltas and operations.
+//!
+//! The history runners use these so that they are compiled only once. Monomorphizing them for every
+//! type under test would take minutes.
 
 use std::any::Any;
 use std::fmt::{self, Debug};
@@ -14,7 +16,7 @@ use super::AnyDebug;
 use super::oracle::{Event, Intent};
 use super::subject::{Reading, Subject};
 
-/// An operation of one of the types.
+/// A type-erased operation.
 #[derive(Clone)]
 pub(crate) struct AnyOp(Rc<dyn AnyDebug>);
 
@@ -35,13 +37,14 @@ impl Debug for AnyOp {
     }
 }
 
-/// A [`Causal`] of one of the types.
+/// A type-erased [`Causal`].
 pub(crate) type AnyValue = Box<dyn Value>;
 
-/// A [`Delta`] of one of the types.
+/// A type-erased [`Delta`].
 pub(crate) type AnyDelta = Box<dyn Change>;
 
-/// The calls of [`Causal`], and what the specification says of its type. Values and deltas that meet are of one type.
+/// The methods of [`Causal`], plus the specification of its type. Values and deltas passed as
+/// arguments must have the same underlying type.
 pub(crate) trait Value: Any {
     fn replica(&self) -> ReplicaId;
     fn context(&self) -> &Context;
@@ -52,28 +55,28 @@ pub(crate) trait Value: Any {
     fn forget(&mut self, others: &[Context]) -> usize;
     fn fork(&self, replica: ReplicaId) -> Result<AnyValue, UsedId>;
     fn encode(&self) -> Vec<u8>;
-    /// The same replica, after a restart.
+    /// Simulates a restart by encoding the replica and resuming it with the same id.
     fn resumed(&self) -> AnyValue;
 
-    /// An empty value of the same type.
+    /// Creates an empty value of the same type.
     fn empty(&self, replica: ReplicaId) -> AnyValue;
-    /// A delta of the same type.
+    /// Decodes a delta of the same type.
     fn load_delta(&self, bytes: &[u8]) -> Result<AnyDelta, LoadError>;
     fn read(&self) -> Reading;
-    /// A store, read as a value of this type.
+    /// Reads `store` as a value of this type.
     fn read_from(&self, store: &DotStore) -> Reading;
     fn expected(&self, live: &[&Event]) -> Reading;
     fn intent(&self, op: &AnyOp) -> Intent;
 }
 
-/// The calls of [`Delta`].
+/// The methods of [`Delta`].
 pub(crate) trait Change: Any {
     fn is_empty(&self) -> bool;
     fn decompose(&self) -> Vec<AnyDelta>;
     fn encode(&self) -> Vec<u8>;
 }
 
-/// An empty value at a replica.
+/// Creates an empty value of type `T` with the id `replica`.
 pub(crate) fn empty<T: Subject>(replica: ReplicaId) -> AnyValue {
     Box::new(Causal::<T>::new(replica))
 }

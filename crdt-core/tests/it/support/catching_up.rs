@@ -1,11 +1,11 @@
-//! Stores that catch up by a reconciliation, whose changes are followed.
+//! Helpers that reconcile one store with another and observe the resulting changes.
 
 use std::collections::BTreeMap;
 
 use crdt_core::kernel::{Comparison, DotStore, Entry, EntryRef, Follow};
 use crdt_core::{Context, Dot, Name, Path};
 
-/// The statement of `from` to a peer that is `to`, staged.
+/// Stages the comparison that `from` would send to `to`.
 pub(crate) fn staged(from: &DotStore, to: &DotStore) -> Comparison {
     let mut comparison = Comparison::default();
     let parts = from.compare(to.context());
@@ -13,7 +13,7 @@ pub(crate) fn staged(from: &DotStore, to: &DotStore) -> Comparison {
     comparison
 }
 
-/// The live dots of a store that a sender has seen and of which it did not say that they live.
+/// Returns the live dots in `of` that the sender has seen but did not list as live.
 fn unnamed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
     let mut out = Vec::new();
     of.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -24,7 +24,7 @@ fn unnamed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(Path,
     out
 }
 
-/// Commits what `from` says.
+/// Commits to `to` a comparison that `from` sent.
 pub(crate) fn commit(
     to: &mut DotStore,
     comparison: &Comparison,
@@ -35,7 +35,8 @@ pub(crate) fn commit(
     to.commit(comparison, from.context(), from.floor(), unnamed, follow);
 }
 
-/// `to` after a reconciliation with `from`, whose follower knows what is live then.
+/// Returns the state of `to` after reconciling with `from`, and asserts that the observer was
+/// notified of every change.
 pub(crate) fn caught_up(from: &DotStore, to: &DotStore) -> DotStore {
     let (mut out, mut followed) = (to.clone(), Followed::of(to));
     let comparison = staged(from, to);
@@ -44,7 +45,7 @@ pub(crate) fn caught_up(from: &DotStore, to: &DotStore) -> DotStore {
     out
 }
 
-/// The live dots, by being told of each change.
+/// A copy of the live entries, maintained only from change notifications.
 #[derive(Debug, PartialEq)]
 struct Followed(BTreeMap<(Path, Dot), Entry>);
 
@@ -77,7 +78,7 @@ impl Follow for Followed {
     }
 }
 
-/// Counts changes.
+/// Counts the notifications that change an entry.
 impl Follow for Changes {
     fn follow(
         &mut self,
@@ -90,6 +91,6 @@ impl Follow for Changes {
     }
 }
 
-/// How many changes there were.
+/// The number of changes observed.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Changes(pub(crate) usize);

@@ -1,5 +1,5 @@
-//! Shared by several test modules: seeded property runs, replicas by number, and the state that the kernel holds under
-//! a value.
+//! Shared test helpers: seeded property tests, numbered replicas, and access to a value's kernel
+//! state.
 
 pub(crate) mod any;
 pub(crate) mod catching_up;
@@ -16,17 +16,17 @@ use crdt_core::{Causal, Context, Crdt, Limits, Path, ReplicaId, Updated, Version
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestError, TestRunner};
 
-/// The `n`-th replica of a test.
+/// Returns the id of the `n`-th test replica.
 pub(crate) fn replica(n: u64) -> ReplicaId {
     ReplicaId::new(n, 1)
 }
 
-/// An empty value at the `n`-th replica.
+/// Creates an empty value on the `n`-th replica.
 pub(crate) fn empty<T: Crdt>(n: u64) -> Causal<T> {
     Causal::new(replica(n))
 }
 
-/// An update that no limit refuses.
+/// Performs an update that is expected to succeed.
 pub(crate) fn update<T: Crdt, R: Debug>(
     at: &mut Causal<T>,
     change: impl FnOnce(&mut T::Edit<'_>) -> R,
@@ -34,26 +34,27 @@ pub(crate) fn update<T: Crdt, R: Debug>(
     at.update(change).expect("within the limits")
 }
 
-/// The id for a copy of a value: one of two that never write, and not the value's own.
+/// Returns an id for a copy: one of two reserved ids that never write, and different from `own`.
 fn id_of_copy(own: ReplicaId) -> ReplicaId {
     let [one, other] = [u64::MAX, u64::MAX - 1].map(replica);
     if own == one { other } else { one }
 }
 
-/// A second copy of a value.
+/// Forks a value under a reserved id.
 pub(crate) fn copy<T: Crdt>(of: &Causal<T>) -> Causal<T> {
     let id = id_of_copy(of.replica());
     of.fork(id).expect("an id that never writes")
 }
 
-/// `into` with everything that `from` has, both left alone.
+/// Returns the merge of `into` and `from`, without modifying either.
 pub(crate) fn merged<T: Crdt>(into: &Causal<T>, from: &Causal<T>) -> Causal<T> {
     let mut out = copy(into);
     out.merge(from).expect("an id of its own");
     out
 }
 
-/// A replica's context, and its live dots. Not the tombstones that it keeps: those are its own affair.
+/// A replica's context and live entries. Tombstones are excluded, because replicas collect them
+/// independently.
 #[derive(Debug, PartialEq)]
 pub(crate) struct KernelState {
     pub(crate) context: Context,
@@ -61,7 +62,7 @@ pub(crate) struct KernelState {
 }
 
 impl KernelState {
-    /// Reads it from the bytes of a value.
+    /// Decodes the state from an encoded value.
     pub(crate) fn load(bytes: &[u8]) -> Self {
         let mut r = Reader::new(bytes);
         r.byte().expect("format");
@@ -77,17 +78,17 @@ impl KernelState {
     }
 }
 
-/// The kernel's state under a value.
+/// Returns the kernel state of a value.
 pub(crate) fn kernel_state<T: Crdt>(of: &Causal<T>) -> KernelState {
     KernelState::load(&of.encode())
 }
 
-/// The store under a value.
+/// Returns a copy of the value's underlying store.
 pub(crate) fn store_of<T: Crdt>(of: &Causal<T>) -> DotStore {
     load_store(&of.encode())
 }
 
-/// The store under a value, from the bytes of that.
+/// Decodes the underlying store from an encoded value.
 pub(crate) fn load_store(bytes: &[u8]) -> DotStore {
     let mut r = Reader::new(bytes);
     r.byte().expect("format");
@@ -97,7 +98,7 @@ pub(crate) fn load_store(bytes: &[u8]) -> DotStore {
     DotStore::decode_whole(&mut r, &Limits::default(), context, floor).expect("store")
 }
 
-/// A delta's content, read from its bytes.
+/// The decoded contents of a delta.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct DeltaParts {
     pub(crate) shape: Vec<u8>,
@@ -126,7 +127,7 @@ impl DeltaParts {
         }
     }
 
-    /// The bytes of a delta that says this.
+    /// Encodes these parts as a delta.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
         w.byte(1);
@@ -139,14 +140,15 @@ impl DeltaParts {
     }
 }
 
-/// A number from the environment.
+/// Parses the environment variable `name` as a number. Returns `None` if it is not set.
 pub(crate) fn from_env(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text}")))
 }
 
-/// Runs a property `cases` times, or as often as `LAW_CASES` says, from a fixed seed, or that of
-/// `TEST_SEED`, and shrinks what fails.
+/// Runs a property test `cases` times with a fixed seed, and shrinks any failure.
+///
+/// The environment variables `LAW_CASES` and `TEST_SEED` override the number of cases and the seed.
 pub(crate) fn property<S: Strategy + 'static>(
     cases: u32,
     inputs: S,
@@ -158,7 +160,7 @@ pub(crate) fn property<S: Strategy + 'static>(
     });
 }
 
-/// An input of any type: what runs properties is compiled once, and not for each of them.
+/// A type-erased input, so that the property runner is compiled only once.
 type Input = Box<dyn AnyDebug>;
 
 trait AnyDebug: Any + Debug {}

@@ -1,37 +1,43 @@
-//! The specification as a program: what is live is a function of the events that were seen, and of
-//! which of them had seen which when they were made. Quadratic, without contexts, tombstones or runs.
+//! An executable specification of the CRDT semantics.
 //!
-//! "Saw" is direct: in the context of the maker. For counters an add brings the earlier adds of its
-//! run, and a removal takes away what the removals that it saw had taken away.
+//! Which events are live depends only on the set of events seen, and on which events each of them
+//! had seen when it was created. The implementation is quadratic, and uses no compact contexts,
+//! tombstones or running totals.
+//!
+//! "Saw" is not transitive: it means that the event was in the author's context. Counters have two
+//! exceptions. An increment implies the earlier increments of its run, and a removal also removes
+//! the increments that were removed by the removals it saw.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
 use crdt_core::{Context, Dot, ReplicaId};
 
-/// Where an event acts: keys and elements from the root down.
+/// The path that an event applies to: keys and elements from the root down.
 pub(crate) type Place = Vec<String>;
 
-/// The change that an operation of a type intends.
+/// The intended effect of an operation, independent of the CRDT type.
 #[derive(Clone, Debug)]
 pub(crate) enum Intent {
-    /// Write over everything seen at a place.
+    /// Overwrites everything seen at a path.
     Write(Place, u8),
-    /// Write, unless something is there.
+    /// Writes only if the path is empty.
     Ensure(Place),
-    /// Remove everything seen at a place and under it; no event if there is nothing.
+    /// Removes everything seen at and below a path. Generates no event if there is nothing.
     Remove(Place),
-    /// Add to the counter at a place.
+    /// Adds to the counter at a path.
     Count(Place, i64),
-    /// Write a value that replaces others unless one of them compares so with it; then it stands
-    /// beside them and replaces those there with which it compares so.
+    /// Writes to a max or min register. The `Ordering` is how a winner compares to a loser.
+    ///
+    /// If no existing value beats the new one, it replaces them all. Otherwise it is stored as a
+    /// child, and replaces the children that it beats.
     Push(Place, u8, Ordering),
-    /// Write the union of these bits and those of everything seen at a place.
+    /// Writes the union of these bits and all bits seen at a path.
     Join(Place, u8),
 }
 
 impl Intent {
-    /// Where it acts.
+    /// Returns the path that the intent applies to.
     pub(crate) fn place_mut(&mut self) -> &mut Place {
         match self {
             Self::Write(place, _)
@@ -44,14 +50,14 @@ impl Intent {
     }
 }
 
-/// An event, with the numbers of those that it saw.
+/// An event, with the indexes of the events it saw.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) dot: Dot,
     pub(crate) place: Place,
     pub(crate) what: What,
     saw: BTreeSet<usize>,
-    /// The adds that it takes away.
+    /// The indexes of the increments that this event removes.
     cuts: BTreeSet<usize>,
 }
 
@@ -61,7 +67,7 @@ pub(crate) enum What {
         value: u8,
         stamp: u64,
     },
-    /// `first` is the number of the first add of the same run.
+    /// An increment. `first` is the index of the first increment in the same run.
     Count {
         n: i64,
         first: usize,
@@ -69,15 +75,15 @@ pub(crate) enum What {
     Remove,
 }
 
-/// All events of a history, in the order in which they were made.
+/// All events of a history, in creation order.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Oracle {
     events: Vec<Event>,
 }
 
 impl Oracle {
-    /// Takes note of what `maker` wants to do, whose context is `context`: the events of one
-    /// update. Returns how many there are.
+    /// Records the events of one update by `maker`, whose context is `context`. Returns the number
+    /// of events.
     pub(crate) fn perform(
         &mut self,
         maker: ReplicaId,
@@ -101,7 +107,7 @@ impl Oracle {
         made
     }
 
-    /// Breaks an intent into single events.
+    /// Expands `intent` into basic intents that generate at most one event each.
     fn basic(&self, intent: Intent, saw: &BTreeSet<usize>) -> Vec<Intent> {
         let live: Vec<&Event> = self
             .live_of(saw)
@@ -141,7 +147,7 @@ impl Oracle {
         }
     }
 
-    /// The events that are live for a replica with this context.
+    /// Returns the events that are live on a replica with `context`.
     pub(crate) fn live(&self, context: &Context) -> Vec<&Event> {
         let live = self.live_of(&self.seen(context));
         live.into_iter().map(|at| &self.events[at]).collect()
@@ -196,7 +202,8 @@ impl Oracle {
         })
     }
 
-    /// A timestamp is the clock's, or one more than the greatest that is replaced.
+    /// Returns the timestamp for a write: `clock`, or one more than the latest replaced timestamp
+    /// if that is greater.
     fn stamp(&self, replaced: &[usize], clock: u64) -> u64 {
         let stamps = replaced
             .iter()
@@ -207,7 +214,8 @@ impl Oracle {
         stamps.max().unwrap_or(0).max(clock)
     }
 
-    /// An add goes on with the run of the replica's adds before it, unless all of these are gone.
+    /// Returns the run that a new increment by `maker` continues, or `None` if all its earlier
+    /// increments were removed.
     fn run_going_on(&self, live: &[usize], place: &Place, maker: ReplicaId) -> Option<usize> {
         live.iter().rev().find_map(|at| {
             let event = &self.events[*at];
@@ -222,7 +230,7 @@ impl Oracle {
         })
     }
 
-    /// The adds at or under a place that a removal there, which saw these events, takes away.
+    /// Returns the increments that a removal at `place` discards, given the events it `saw`.
     fn cuts(&self, place: &Place, saw: &BTreeSet<usize>) -> BTreeSet<usize> {
         let by_others = saw.iter().flat_map(|at| &self.events[*at].cuts).copied();
         let mut cuts: BTreeSet<usize> = self.with_runs(saw).into_iter().chain(by_others).collect();
@@ -233,7 +241,7 @@ impl Oracle {
         cuts
     }
 
-    /// With the earlier adds of each run.
+    /// Extends `seen` with the earlier increments of each run.
     fn with_runs(&self, seen: &BTreeSet<usize>) -> BTreeSet<usize> {
         let run = |at: usize| match self.events[at].what {
             What::Count { first, .. } => Some(first),

@@ -1,5 +1,4 @@
-//! The types under test: their operations, what each wants to do to the tree, and what a value
-//! reads as.
+//! The types under test: their operations, the intended effect of each, and how to read a value.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::oracle::{Event, Intent, What};
 
-/// A value as read, of any type.
+/// A type-independent representation of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
     Number(i128),
@@ -24,31 +23,33 @@ pub(crate) enum Reading {
     Map(BTreeMap<String, Reading>),
 }
 
-/// A type under test.
+/// A CRDT type under test.
 pub(crate) trait Subject: Crdt {
-    /// One of its operations.
+    /// An operation on this type.
     type Op: Clone + Debug + 'static;
 
-    /// Random operations.
+    /// Returns a strategy for random operations.
     fn ops() -> BoxedStrategy<Self::Op>;
 
-    /// A few that meet, for histories that are gone through exhaustively; the first two most.
+    /// Returns a few conflicting operations for the exhaustive search, the two most important
+    /// first.
     fn alphabet() -> Vec<Self::Op>;
 
-    /// Does it.
+    /// Applies `op` to the real implementation.
     fn apply(edit: &mut Self::Edit<'_>, op: &Self::Op);
 
-    /// The operation as the specification has it.
+    /// Translates `op` for the specification.
     fn intent(op: &Self::Op) -> Intent;
 
-    /// The value as the type reads it.
+    /// Reads the value from the real implementation.
     fn read(view: Self::View<'_>) -> Reading;
 
-    /// The value that the live events, `depth` levels above which the value stands, ought to give.
+    /// Computes the expected value from the `live` events. `depth` is the length of the value's
+    /// path.
     fn expected(live: &[&Event], depth: usize) -> Reading;
 }
 
-/// Few keys and elements, so that histories meet at them.
+/// Generates keys and elements from a small set, so that operations often conflict.
 fn names() -> BoxedStrategy<String> {
     prop::sample::select(vec!["a".to_owned(), "b".to_owned(), "c".to_owned()]).boxed()
 }
@@ -395,7 +396,7 @@ fn map_ops<O: Clone + Debug + 'static>(inner: BoxedStrategy<O>) -> BoxedStrategy
     .boxed()
 }
 
-/// The live events by the name that they have at this depth, each group as `read` gives it.
+/// Groups the live events by their path component at `depth`, and applies `read` to each group.
 fn by_name(live: &[&Event], depth: usize, read: impl Fn(&[&Event]) -> Reading) -> Reading {
     let mut groups: BTreeMap<String, Vec<&Event>> = BTreeMap::new();
     for event in live {
@@ -492,13 +493,13 @@ impl<V: Subject> Subject for OrMap<String, V> {
     }
 }
 
-/// The same intent one level further down.
+/// Nests `intent` under `key`.
 fn under(key: &str, mut intent: Intent) -> Intent {
     intent.place_mut().insert(0, key.to_owned());
     intent
 }
 
-/// Something put in or taken away.
+/// An insertion or a removal. For flags, enabling or disabling.
 #[derive(Clone, Debug)]
 pub(crate) enum Either<T> {
     In(T),
@@ -510,7 +511,7 @@ fn either<T: Clone + Debug + 'static>(of: BoxedStrategy<T>) -> BoxedStrategy<Eit
     prop_oneof![3 => of.prop_map(Either::In), 2 => out].boxed()
 }
 
-/// Returns true for a leaf with a plus and no minus.
+/// Returns `true` if the leaf has a live plus and no live minus.
 fn is_on(live: &[&Event]) -> bool {
     let wrote = |sign| {
         let mut all = live.iter();
@@ -696,7 +697,7 @@ impl Subject for MinRegister<u8> {
     }
 }
 
-/// Sets of eight bits, joined by union.
+/// A set of eight bits, whose join is the union.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Bits(pub(crate) u8);
 
@@ -737,7 +738,7 @@ impl Subject for Joined<Bits> {
 }
 
 crdt_core::record! {
-    /// One of each kind of leaf.
+    /// A record with one field for each kind of leaf entry.
     pub(crate) struct Profile: "profile", ProfileView, ProfileEdit {
         name: LwwRegister<u8>,
         tags: OrSet<String>,
@@ -818,7 +819,7 @@ impl Subject for Profile {
     }
 }
 
-/// Calls a macro with all types under test, each with a name for a module.
+/// Invokes the macro `$then` with a list of all types under test, each with a module name.
 macro_rules! for_all_types {
     ($then:ident) => {
         $then! {

@@ -1,4 +1,4 @@
-//! A few replicas of one value, and random histories of them.
+//! Simulates several replicas of one value, and generates random histories for them.
 
 use crdt_core::{ApplyError, Context, ReplicaId, Timestamp};
 use proptest::prelude::*;
@@ -9,33 +9,33 @@ use super::oracle::Oracle;
 use super::subject::{Reading, Subject};
 use super::{KernelState, id_of_copy, replica};
 
-/// One step of a history.
+/// One step in a history.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// One update of one or more operations, at a reading of a clock that nobody set right.
+    /// Applies one or more operations in a single update, at an arbitrary clock reading.
     Update {
         at: Index,
         ops: Vec<AnyOp>,
         clock: u8,
     },
-    /// A whole state is merged.
+    /// Merges one replica's whole state into another.
     Merge { from: Index, into: Index },
-    /// One of the deltas of all updates so far arrives, perhaps again.
+    /// Delivers one of the earlier deltas, possibly as a duplicate.
     Deliver { delta: Index, into: Index },
-    /// One replica sends what another lacks, as one delta.
+    /// Sends a replica all the events it is missing from another, as a single delta.
     Since { from: Index, into: Index },
-    /// A replica forgets the tombstones that all have.
+    /// Collects the tombstones that all replicas have seen.
     Forget { at: Index },
-    /// A replica goes on from its bytes.
+    /// Restarts a replica from its encoded state.
     Resume { at: Index },
 }
 
-/// Random histories of updates, merges and deltas in any order.
+/// Generates histories of fewer than `most` updates, merges and delta deliveries, in any order.
 pub(crate) fn histories<T: Subject>(most: usize) -> BoxedStrategy<Vec<Step>> {
     prop::collection::vec(steps(ops::<T>()), 1..most).boxed()
 }
 
-/// The same, in which replicas also forget, and start again.
+/// Like [`histories`], but replicas also collect tombstones and restart.
 pub(crate) fn forgetful_histories<T: Subject>(most: usize) -> BoxedStrategy<Vec<Step>> {
     let forget = any::<Index>().prop_map(|at| Step::Forget { at });
     let resume = any::<Index>().prop_map(|at| Step::Resume { at });
@@ -63,26 +63,26 @@ fn steps(ops: BoxedStrategy<AnyOp>) -> BoxedStrategy<Step> {
     .boxed()
 }
 
-/// Replicas of one value, every delta that was made, and the specification's view of it all.
+/// The replicas of one value, all deltas created so far, and the oracle that tracks their events.
 pub(crate) struct World {
     pub(crate) replicas: Vec<AnyValue>,
     pub(crate) deltas: Vec<AnyDelta>,
     oracle: Oracle,
 }
 
-/// A second copy of a value.
+/// Forks a value under a reserved id.
 pub(crate) fn copy(of: &AnyValue) -> AnyValue {
     let id = id_of_copy(of.replica());
     of.fork(id).expect("an id that never writes")
 }
 
-/// The kernel's state under a value.
+/// Returns the kernel state of a value.
 pub(crate) fn state(of: &AnyValue) -> KernelState {
     KernelState::load(&of.encode())
 }
 
 impl World {
-    /// Replicas that have seen nothing.
+    /// Creates a world of empty replicas.
     pub(crate) fn new<T: Subject>(replicas: u64) -> Self {
         let replicas = (1..=replicas).map(|n| empty::<T>(replica(n)));
         Self {
@@ -92,13 +92,13 @@ impl World {
         }
     }
 
-    /// The world after a history, checked against the specification after every step.
+    /// Runs `history` and returns the resulting world, checking the specification after every step.
     pub(crate) fn after(mut self, history: &[Step]) -> Result<Self, TestCaseError> {
         self.go_on(history)?;
         Ok(self)
     }
 
-    /// Does more steps, checked likewise.
+    /// Runs `history` in place, checking the specification after every step.
     pub(crate) fn go_on(&mut self, history: &[Step]) -> Result<(), TestCaseError> {
         for step in history {
             let changed = self.step(step)?;
@@ -107,7 +107,7 @@ impl World {
         Ok(())
     }
 
-    /// Does one step; returns which replica it changed.
+    /// Performs `step` and returns the index of the affected replica.
     pub(crate) fn step(&mut self, step: &Step) -> Result<usize, TestCaseError> {
         let n = self.replicas.len();
         let changed = match step {
@@ -144,7 +144,7 @@ impl World {
         Ok(changed)
     }
 
-    /// Merges the whole state of one replica into another.
+    /// Merges the whole state of replica `from` into replica `into`.
     pub(crate) fn merge(&mut self, from: usize, into: usize) {
         let sender = copy(&self.replicas[from]);
         self.replicas[into]
@@ -152,14 +152,15 @@ impl World {
             .expect("an id of its own");
     }
 
-    /// A delta arrives at a replica. It may be refused: the replica then lacks removals that were
-    /// forgotten, and has to stay as it is.
+    /// Delivers a delta to replica `into`. If the replica is missing collected removals, it may
+    /// reject the delta, and must then stay unchanged.
     pub(crate) fn deliver(&mut self, delta: usize, into: usize) {
         let applied = self.replicas[into].apply(&self.deltas[delta]);
         assert!(matches!(applied, Ok(()) | Err(ApplyError::Behind(_))));
     }
 
-    /// An update, which has to make just the events that the specification says.
+    /// Performs an update, and checks that it generates as many events as the specification
+    /// expects.
     pub(crate) fn update(
         &mut self,
         at: usize,
@@ -180,13 +181,13 @@ impl World {
         Ok(())
     }
 
-    /// The value that a replica ought to read.
+    /// Returns the value that `replica` should have according to the specification.
     fn expected(&self, replica: &AnyValue) -> Reading {
         replica.expected(&self.oracle.live(replica.context()))
     }
 
-    /// Checks a replica: it reads what the specification says, its bytes load again, and whoever
-    /// has an equal context has equal dots live.
+    /// Checks that `replica` matches the specification, that its encoding can be decoded, and that
+    /// all replicas with an equal context have the same live entries.
     pub(crate) fn check(&self, replica: &AnyValue) -> Result<(), TestCaseError> {
         prop_assert_eq!(replica.read(), self.expected(replica));
         let own = state(replica);
