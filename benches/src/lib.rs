@@ -1,5 +1,5 @@
-//! Shared by the benches and the comparisons: data that is the same in every run, measuring, and the types of each
-//! library behind one trait for each kind.
+//! Shared benchmark code: deterministic test data, measurement helpers, and traits that abstract
+//! over the CRDTs of different libraries.
 
 pub mod measure;
 #[cfg(feature = "libraries")]
@@ -7,7 +7,7 @@ pub mod others;
 pub mod ours;
 pub mod subject;
 
-/// Numbers spread over 64 bits.
+/// Maps sequential numbers to values that are spread over the whole 64-bit range.
 pub fn spread(at: u64) -> u64 {
     at.wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }

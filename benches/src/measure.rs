@@ -1,22 +1,23 @@
-//! How things are measured, and the tables of it.
+//! Measurement helpers and result tables.
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region};
 
-/// The measurements of an operation. All but times need a program whose allocator counts.
+/// The quantity to measure. All except `Time` require the instrumented global allocator.
 #[derive(Clone, Copy, Debug)]
 pub enum Quantity {
-    /// Nanoseconds.
+    /// Elapsed time, in nanoseconds.
     Time,
-    /// How often memory was asked for, or for more in place of what there was.
+    /// Number of allocations and reallocations.
     Allocations,
-    /// How many bytes that was.
+    /// Number of bytes allocated.
     AllocatedBytes,
 }
 
-/// The quantity of `op` over fresh outcomes of `set_up`; of times the median.
+/// Measures `quantity` for `op` on a fresh input from `set_up`. Times are the median of `repeats`
+/// runs.
 pub fn measure<T, R>(
     quantity: Quantity,
     repeats: usize,
@@ -39,7 +40,7 @@ pub fn measure<T, R>(
     }
 }
 
-/// The median time of `op`, in nanoseconds, over fresh outcomes of `set_up`.
+/// Returns the median time of `op` in nanoseconds, over `repeats` fresh inputs from `set_up`.
 pub fn time<T, R>(
     repeats: usize,
     mut set_up: impl FnMut() -> T,
@@ -59,7 +60,7 @@ pub fn time<T, R>(
     times[times.len() / 2]
 }
 
-/// Live bytes of what is made.
+/// Returns the number of heap bytes held by the result of `make`.
 pub fn heap<T>(make: impl FnOnce() -> T) -> f64 {
     let region = Region::new(&INSTRUMENTED_SYSTEM);
     let made = make();
@@ -68,7 +69,7 @@ pub fn heap<T>(make: impl FnOnce() -> T) -> f64 {
     change.bytes_allocated as f64 - change.bytes_deallocated as f64
 }
 
-/// Ours beside another's.
+/// A table that compares our results with another library's.
 #[derive(Debug)]
 pub struct Table {
     rows: Vec<(String, f64, f64)>,
@@ -77,7 +78,7 @@ pub struct Table {
 }
 
 impl Table {
-    /// An empty one, beside the library `other`.
+    /// Creates an empty table for a comparison with the library `other`.
     pub fn new(title: &str, other: &'static str) -> Self {
         Self {
             rows: Vec::new(),
@@ -86,12 +87,12 @@ impl Table {
         }
     }
 
-    /// Adds a row.
+    /// Adds a row with both results.
     pub fn row(&mut self, name: &str, ours: f64, theirs: f64) {
         self.rows.push((name.to_owned(), ours, theirs));
     }
 
-    /// Adds a row for the time of an operation, and one for each of its allocations and their bytes.
+    /// Measures an operation and adds three rows: time, allocations and allocated bytes.
     pub fn rows(
         &mut self,
         name: &str,
@@ -107,7 +108,7 @@ impl Table {
         }
     }
 
-    /// Prints it.
+    /// Prints the table to stdout.
     pub fn print(&self) {
         println!(
             "{:<34} {:>12} {:>12} {:>8}",

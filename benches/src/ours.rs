@@ -1,4 +1,4 @@
-//! The types of this project.
+//! Implements the benchmark traits for `crdt-core`.
 
 use std::hint::black_box;
 
@@ -6,7 +6,7 @@ use crdt_core::{Causal, Crdt, Delta, LwwRegister, MvRegister, OrMap, OrSet, PnCo
 
 use crate::subject::{Counter, Element, Map, Register, Set};
 
-/// A value of this project's.
+/// A `crdt-core` value under benchmark.
 pub struct Ours<T: Crdt>(pub Causal<T>);
 
 fn new<T: Crdt>(replica: u64) -> Ours<T> {

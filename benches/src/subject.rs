@@ -1,4 +1,5 @@
-//! The types that are compared: a set, a counter, registers and a map, as each library has them.
+//! Traits for the benchmarked types, implemented once per library: sets, counters, registers and
+//! maps.
 
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -6,11 +7,11 @@ use std::ops::Range;
 
 use crate::spread;
 
-/// Elements that are the same in every run.
+/// An element type with deterministic test values.
 pub trait Element: crdt_core::Element + Copy + Debug + Eq + Hash {
-    /// For titles.
+    /// The type's name, for table titles.
     const NAME: &'static str;
-    /// One of them.
+    /// Returns the `n`-th test value.
     fn nth(n: usize) -> Self;
 }
 
@@ -25,63 +26,65 @@ impl Element for u64 {
 impl Element for [u8; 16] {
     const NAME: &'static str = "[u8; 16]";
 
-    /// 16 hexadecimal digits.
+    /// Returns 16 hexadecimal digits.
     fn nth(n: usize) -> Self {
         let text = format!("{:016x}", spread(n as u64));
         text.as_bytes().try_into().expect("16 digits")
     }
 }
 
-/// A set at a replica.
+/// One replica of a set.
 pub trait Set<E: Element>: Sized {
-    /// An empty one.
+    /// Creates an empty set.
     fn new(replica: u64) -> Self;
-    /// A copy that goes on at another replica.
+    /// Creates a copy with the id `replica`.
     fn fork(&self, replica: u64) -> Self;
-    /// Inserts all in one transaction, if there are any.
+    /// Inserts `elements`, in a single transaction if the library supports them.
     fn insert_all(&mut self, elements: impl Iterator<Item = E>);
-    /// Removes one.
+    /// Removes `element`.
     fn remove(&mut self, element: &E);
-    /// Whether it is there.
+    /// Returns `true` if the set contains `element`.
     fn contains(&self, element: &E) -> bool;
-    /// Looks at each.
+    /// Counts the elements by iterating over them.
     fn count(&self) -> usize;
-    /// Takes in what the other has.
+    /// Merges `other` into `self`.
     fn merge(&mut self, other: Self);
-    /// The whole as bytes.
+    /// Encodes the whole set.
     fn encode(&self) -> Vec<u8>;
-    /// The set of these bytes.
+    /// Decodes the output of `encode`.
     fn decode(bytes: &[u8]) -> Self;
-    /// The message to a replica that has all but the newest insertions, in the smallest form that the library has.
+    /// The library's smallest message for updating a replica that is missing only the latest
+    /// insertions.
     type News: Clone;
-    /// Inserts all, and says what to send.
+    /// Inserts `elements` and returns the message that replicates them.
     fn insert_with_news(&mut self, elements: impl Iterator<Item = E>) -> Self::News;
-    /// Takes that in.
+    /// Applies a message from `insert_with_news`.
     fn merge_news(&mut self, news: Self::News);
 }
 
-/// A set of the elements of a range.
+/// Creates a set with the test values whose indexes are in `range`.
 pub fn set<E: Element, S: Set<E>>(replica: u64, range: Range<usize>) -> S {
     let mut set = S::new(replica);
     set.insert_all(range.map(E::nth));
     set
 }
 
-/// A counter at a replica.
+/// One replica of a counter.
 pub trait Counter: Sized {
-    /// At zero.
+    /// Creates a counter at zero.
     fn new(replica: u64) -> Self;
-    /// A copy that goes on at another replica.
+    /// Creates a copy with the id `replica`.
     fn fork(&self, replica: u64) -> Self;
-    /// Adds so many times, in one transaction if there are any.
+    /// Increments the counter `times` times, in a single transaction if the library supports them.
     fn add_often(&mut self, times: u64);
-    /// Takes in what the other has.
+    /// Merges `other` into `self`.
     fn merge(&mut self, other: Self);
-    /// The value.
+    /// Returns the current value.
     fn value(&self) -> u64;
 }
 
-/// Two counters to which so many replicas added, once in the first and once more in the second.
+/// Returns two counters with contributions from `replicas` replicas. Each replica has incremented
+/// the first counter once and the second twice.
 pub fn counters<C: Counter>(replicas: u64) -> (C, C) {
     let (mut once, mut twice) = (C::new(0), C::new(0));
     for replica in 1..=replicas {
@@ -94,23 +97,23 @@ pub fn counters<C: Counter>(replicas: u64) -> (C, C) {
     (once, twice)
 }
 
-/// A register of a number at a replica.
+/// One replica of a `u64` register.
 pub trait Register: Sized {
-    /// An empty one.
+    /// Creates an empty register.
     fn new(replica: u64) -> Self;
-    /// Writes over what is there.
+    /// Overwrites the register with `value`.
     fn set(&mut self, value: u64);
 }
 
-/// A map of strings to registers of numbers at a replica.
+/// One replica of a map from strings to `u64` registers.
 pub trait Map: Sized {
-    /// An empty one.
+    /// Creates an empty map.
     fn new(replica: u64) -> Self;
-    /// Sets all in one transaction, if there are any.
+    /// Writes `entries`, in a single transaction if the library supports them.
     fn set_all(&mut self, entries: &[(String, u64)]);
 }
 
-/// Entries whose keys are in no order.
+/// Returns the test entries whose indexes are in `range`. The keys are in scattered order.
 pub fn entries(range: Range<usize>) -> Vec<(String, u64)> {
     let entry = |n: usize| (format!("key-{:08x}", spread(n as u64) >> 32), n as u64);
     range.map(entry).collect()

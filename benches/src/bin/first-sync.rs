@@ -1,5 +1,7 @@
-//! The first sync of an empty node, for stores of several sizes: the time of both sides for each key, and their longest step,
-//! for which readers and writers wait. `cargo xtask bench first-sync`
+//! Benchmarks the initial sync of an empty node, for several store sizes.
+//!
+//! For both sender and receiver, reports the time per key and the longest single step, which blocks
+//! readers and writers. Run with `cargo xtask bench first-sync`.
 
 use std::time::Duration;
 
@@ -28,7 +30,7 @@ fn main() {
     }
 }
 
-/// The time that one of the replicas took.
+/// The CPU time used by one replica: in total, and in its longest step.
 #[derive(Clone, Copy, Debug, Default)]
 struct Side {
     all: Duration,
@@ -46,7 +48,7 @@ impl Side {
     }
 }
 
-/// The time that this thread had a processor: other programs take their turns meanwhile.
+/// Returns this thread's CPU time, which unlike wall time excludes other processes.
 #[cfg(unix)]
 fn cpu_time() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
@@ -65,7 +67,7 @@ fn replica(at: u64) -> Replica {
     let node = |at: u64| -> NodeId { format!("n{at}").parse().expect("a name") };
     let config = Config {
         peers: vec![node(0), node(1)],
-        // As between stores (`CHUNK` of `dd-store`): a step makes or takes one frame.
+        // Same as `CHUNK` in `dd-store`. Each step produces or handles one frame.
         chunk: 4 * 1024,
         ..Config::new(
             "bench".parse::<ClusterId>().expect("a name"),
@@ -77,7 +79,7 @@ fn replica(at: u64) -> Replica {
     Replica::new(config, Time::ZERO)
 }
 
-/// The times of the sender and of the receiver.
+/// Syncs `keys` counters to an empty replica, and returns the sender's and receiver's times.
 fn sync(keys: u64) -> [Side; 2] {
     let mut replicas = [0, 1].map(replica);
     let mut now = Time::ZERO;

@@ -1,5 +1,7 @@
-//! Nodes of `chitchat` in one process, over its own UDP sockets on loopback: bytes and times, as a row of
-//! `cargo xtask experiment chitchat`, which runs this.
+//! Runs a `chitchat` cluster in one process, over its UDP transport on loopback, and measures
+//! traffic and latency.
+//!
+//! Invoked by `cargo xtask experiment chitchat`, and prints one row of its results.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -69,7 +71,7 @@ async fn measure(
 
     let (mut times, mut bytes) = (Vec::new(), Vec::new());
     for change in 0..changes {
-        // Anywhere between two rounds.
+        // Vary the timing of the write within the gossip interval.
         sleep(INTERVAL * (change * 7 % 10) as u32 / 10).await;
         let (before, began) = (nodes.sent(), Instant::now());
         nodes.set(change * 7919 % keys, change).await;
@@ -79,7 +81,7 @@ async fn measure(
         let beside = idle * began.elapsed().as_secs_f64();
         bytes.push(((nodes.sent() - before) as f64 - beside) / receivers);
     }
-    // There are no frames of its own below UDP.
+    // The frame columns are null, because chitchat has no framing layer apart from UDP datagrams.
     Ok(json!([
         format!("chitchat {version:?}"),
         count,
@@ -106,13 +108,14 @@ struct Nodes {
 }
 
 impl Nodes {
-    /// Starts nodes that meet through the first, and waits until each takes all for alive.
+    /// Starts `count` nodes with the first as their seed, and waits until they all see each other
+    /// as live.
     async fn start(count: u64, protocol_version: ProtocolVersion) -> Result<Self> {
         let sent = Arc::new(AtomicU64::new(0));
         let transport = Counting(sent.clone());
         let mut handles: Vec<ChitchatHandle> = Vec::new();
         for at in 0..count {
-            // Free a moment ago: it has to know its own address before it listens.
+            // A node must know its address before it binds, so find a port that is currently free.
             let listen_addr = std::net::UdpSocket::bind("127.0.0.1:0")?.local_addr()?;
             let seed = handles.first().map(|first| first.chitchat_id());
             let config = ChitchatConfig {
@@ -146,7 +149,7 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Writes a key at the first node.
+    /// Writes a key on the first node.
     async fn set(&self, key: u64, value: u64) {
         let (key, value) = (spread(key), spread(value));
         let (key, value) = (format!("value/{key:016x}"), format!("{value:016x}"));
@@ -156,7 +159,7 @@ impl Nodes {
             .await;
     }
 
-    /// Waits until all have what the first has written.
+    /// Waits until all nodes have received the first node's writes.
     async fn equal(&self) -> Result<()> {
         let deadline = Instant::now() + PATIENCE;
         let first = self.handles[0].chitchat_id();
@@ -180,13 +183,13 @@ impl Nodes {
         Ok(())
     }
 
-    /// Bytes of all datagrams.
+    /// Returns the total number of bytes sent in datagrams.
     fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 }
 
-/// Its UDP transport, with the bytes counted that are handed to the sockets.
+/// Wraps chitchat's UDP transport to count the bytes passed to the sockets.
 struct Counting(Arc<AtomicU64>);
 
 struct CountingSocket {

@@ -1,4 +1,4 @@
-//! The same of the `crdts` crate.
+//! Implements the benchmark traits for the `crdts` crate.
 
 use std::hint::black_box;
 
@@ -6,7 +6,7 @@ use crdts::{CmRDT, CvRDT, GCounter, LWWReg, MVReg, Orswot};
 
 use crate::subject::{Counter, Element, Map, Register, Set};
 
-/// A set, and who writes to it.
+/// An `Orswot` and the actor that writes to it.
 #[derive(Debug)]
 pub struct CrdtsSet<E: Element> {
     set: Orswot<E, u64>,
@@ -67,7 +67,7 @@ macro_rules! subject {
                 }
             }
 
-            /// There are no deltas: the whole state.
+            /// `crdts` has no deltas, so the whole state is sent.
             type News = Orswot<$element, u64>;
 
             fn insert_with_news(&mut self, elements: impl Iterator<Item = $element>) -> Self::News {
@@ -85,7 +85,7 @@ macro_rules! subject {
 subject!(u64);
 subject!([u8; 16]);
 
-/// A counter, and who counts.
+/// A `GCounter` and the actor that increments it.
 #[derive(Debug)]
 pub struct CrdtsCounter {
     counter: GCounter<u64>,
@@ -123,7 +123,7 @@ impl Counter for CrdtsCounter {
     }
 }
 
-/// A last-writer-wins register, and the time of its last write.
+/// A last-writer-wins register, whose marker is the logical time of the last write.
 #[derive(Debug)]
 pub struct CrdtsLww {
     register: LWWReg<u64, u64>,
@@ -141,7 +141,7 @@ impl Register for CrdtsLww {
     }
 }
 
-/// A multi-value register, and who writes to it.
+/// A multi-value register and the actor that writes to it.
 #[derive(Debug)]
 pub struct CrdtsMv {
     register: MVReg<u64, u64>,
@@ -163,7 +163,7 @@ impl Register for CrdtsMv {
     }
 }
 
-/// A map of multi-value registers, and who writes to it.
+/// A map of multi-value registers and the actor that writes to it.
 #[derive(Debug)]
 pub struct CrdtsMap {
     map: crdts::Map<String, MVReg<u64, u64>, u64>,

@@ -1,3 +1,3 @@
-//! The types of other libraries.
+//! Adapters for other CRDT libraries.
 
 pub mod crdts;

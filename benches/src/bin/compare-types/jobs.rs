@@ -1,4 +1,4 @@
-//! The jobs that are measured.
+//! The benchmarked operations.
 
 use std::collections::HashSet;
 
@@ -7,15 +7,15 @@ use benches::subject::{Counter, Element, Set, counters, set};
 use lattices::Merge;
 use lattices::set_union::SetUnionHashSet;
 
-/// Operations that one repeat times together.
+/// Number of operations that are timed together in one repetition.
 const BATCH: usize = 1_000;
 
-/// Fewer repeats of what takes long.
+/// Returns the number of repetitions, which is lower for large, slow inputs.
 fn repeats(size: usize) -> usize {
     if size > 10_000 { 9 } else { 101 }
 }
 
-/// Into a set that nobody shares.
+/// Measures one insertion into a set that shares no memory with another.
 pub(crate) fn insert<E: Element, S: Set<E>>(quantity: Quantity, size: usize) -> f64 {
     measure(
         quantity,
@@ -38,7 +38,7 @@ pub(crate) fn contains<E: Element, S: Set<E>>(size: usize) -> f64 {
     ) / BATCH as f64
 }
 
-/// One by one, out of a set that nobody shares.
+/// Measures one removal, in its own update, from a set that shares no memory with another.
 pub(crate) fn remove<E: Element, S: Set<E>>(quantity: Quantity, size: usize) -> f64 {
     let few = BATCH.min(size / 2);
     measure(
@@ -88,7 +88,7 @@ pub(crate) fn merge_forks<E: Element, S: Set<E>>(size: usize) -> f64 {
 
 pub(crate) fn merge_delta<E: Element, S: Set<E>>(size: usize) -> f64 {
     let mut other: S = set(1, 0..size);
-    // Another replica, that shares nothing with it.
+    // Decode the receiver from bytes, so that it shares no memory with `other`.
     let bytes = other.encode();
     let news = other.insert_with_news((size..size + size / 100).map(E::nth));
     time(
@@ -131,7 +131,7 @@ pub(crate) fn encoded<E: Element, S: Set<E>>(size: usize) -> f64 {
     set::<E, S>(1, 0..size).encode().len() as f64 / size as f64
 }
 
-/// The union of two plain sets, half of which overlaps: what a merge can't be faster than.
+/// Times the union of two half-overlapping plain hash sets, as a lower bound for a merge.
 pub(crate) fn union<E: Element>(size: usize) -> f64 {
     let plain = |range: std::ops::Range<usize>| {
         SetUnionHashSet::new(range.map(E::nth).collect::<HashSet<E>>())
@@ -149,7 +149,7 @@ pub(crate) fn union<E: Element>(size: usize) -> f64 {
 
 const ADDS: u64 = 100_000;
 
-/// One of many additions.
+/// Measures one increment, averaged over `ADDS` increments.
 pub(crate) fn counter_add<C: Counter>(quantity: Quantity) -> f64 {
     let begin = || {
         let mut counter = C::new(1);
@@ -163,7 +163,7 @@ pub(crate) fn counter_add<C: Counter>(quantity: Quantity) -> f64 {
     measure(quantity, 21, begin, add) / ADDS as f64
 }
 
-/// The merge of counters that so many replicas counted in, per replica.
+/// Measures merging two counters that `replicas` replicas have incremented, per replica.
 pub(crate) fn counter_merge<C: Counter>(quantity: Quantity, replicas: u64) -> f64 {
     let (once, twice) = counters::<C>(replicas);
     let forks = || (once.fork(1), twice.fork(2));

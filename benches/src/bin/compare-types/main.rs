@@ -1,5 +1,7 @@
-//! The data types side by side with those of `crdts` and `lattices`, in one run: times as medians of
-//! alternating repeats, bytes as the allocator counts them. `cargo xtask bench types` runs it.
+//! Compares our data types with the `crdts` and `lattices` crates in a single run.
+//!
+//! Times are medians over repeated runs, and memory is counted by an instrumented allocator. Run
+//! with `cargo xtask bench types`.
 
 mod jobs;
 
@@ -16,7 +18,8 @@ use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 const SIZES: [usize; 2] = [1_000, 100_000];
-/// Sizes at which heap bytes are counted besides: the load of a hash table swings with them.
+/// Additional sizes for measuring heap usage, because a hash table's load factor varies with its
+/// size.
 const HEAP_SIZES: [usize; 4] = [10_000, 70_000, 114_000, 116_000];
 
 type OurSet<E> = Ours<OrSet<E>>;

@@ -1,4 +1,5 @@
-//! The operations. Each sets up, runs what is counted, and returns how many operations that was.
+//! Operations on the data types. Each function does its setup, runs the counted part, and returns
+//! the number of operations in it.
 
 use std::hint::black_box;
 
@@ -6,10 +7,10 @@ use benches::subject::{Counter, Element, Map, Register, Set, counters, entries, 
 
 use crate::counted;
 
-/// Operations that are counted together.
+/// Number of operations that are counted together.
 const BATCH: usize = 1_000;
 
-/// Runs `operation` once, counted, on `input`; what comes out is dropped after that.
+/// Counts the instructions of `operation(input)`, excluding the cost of dropping the result.
 fn count<T, R>(input: T, operation: impl FnOnce(T) -> R) {
     let mut before = Some((black_box(input), operation));
     let mut after = None;
@@ -17,7 +18,7 @@ fn count<T, R>(input: T, operation: impl FnOnce(T) -> R) {
     black_box(&after);
 }
 
-/// All in one update.
+/// Inserts a batch of elements in a single update.
 pub(crate) fn insert<S: Set<u64>>(size: usize) -> usize {
     let elements: Vec<u64> = (size..size + BATCH).map(u64::nth).collect();
     count(set::<u64, S>(1, 0..size), |mut set| {
@@ -27,7 +28,7 @@ pub(crate) fn insert<S: Set<u64>>(size: usize) -> usize {
     BATCH
 }
 
-/// An update for each.
+/// Inserts a batch of elements, with one update per element.
 pub(crate) fn update<S: Set<u64>>() -> usize {
     let elements: Vec<u64> = (1_000..1_000 + BATCH).map(u64::nth).collect();
     count(set::<u64, S>(1, 0..1_000), |mut set| {
@@ -39,7 +40,7 @@ pub(crate) fn update<S: Set<u64>>() -> usize {
     BATCH
 }
 
-/// Half of them are there.
+/// Looks up a batch of elements, half of which are present.
 pub(crate) fn contains<S: Set<u64>>(size: usize) -> usize {
     let asked: Vec<u64> = (0..BATCH)
         .map(|n| u64::nth(n * 7919 % (2 * size)))
@@ -51,7 +52,7 @@ pub(crate) fn contains<S: Set<u64>>(size: usize) -> usize {
     BATCH
 }
 
-/// An update for each.
+/// Removes a batch of elements, with one update per element.
 pub(crate) fn remove<S: Set<u64>>(size: usize) -> usize {
     let few = BATCH.min(size / 2);
     let removed: Vec<u64> = (0..few).map(|n| u64::nth(n * 2)).collect();
@@ -62,7 +63,7 @@ pub(crate) fn remove<S: Set<u64>>(size: usize) -> usize {
     few
 }
 
-/// Merges two that overlap by half, per element of both.
+/// Merges two half-overlapping sets. Each element of either set counts as one operation.
 pub(crate) fn merge<S: Set<u64>>(size: usize) -> usize {
     let one: S = set(1, 0..size);
     let other: S = set(2, size / 2..size / 2 * 3);
@@ -73,13 +74,13 @@ pub(crate) fn merge<S: Set<u64>>(size: usize) -> usize {
     2 * size
 }
 
-/// Per element.
+/// Encodes a set. Each element counts as one operation.
 pub(crate) fn encode<S: Set<u64>>(size: usize) -> usize {
     count(set::<u64, S>(1, 0..size), |set| (set.encode(), set));
     size
 }
 
-/// Per element.
+/// Decodes a set. Each element counts as one operation.
 pub(crate) fn decode<S: Set<u64>>(size: usize) -> usize {
     count(set::<u64, S>(1, 0..size).encode(), |bytes| {
         S::decode(&bytes)
@@ -87,7 +88,7 @@ pub(crate) fn decode<S: Set<u64>>(size: usize) -> usize {
     size
 }
 
-/// All in one update.
+/// Performs a batch of increments in a single update.
 pub(crate) fn add<C: Counter>() -> usize {
     count(C::new(1), |mut counter| {
         counter.add_often(BATCH as u64);
@@ -96,7 +97,7 @@ pub(crate) fn add<C: Counter>() -> usize {
     BATCH
 }
 
-/// An update for each.
+/// Performs a batch of increments, with one update per increment.
 pub(crate) fn add_one<C: Counter>() -> usize {
     count(C::new(1), |mut counter| {
         (0..BATCH).for_each(|_| counter.add_often(1));
@@ -105,7 +106,7 @@ pub(crate) fn add_one<C: Counter>() -> usize {
     BATCH
 }
 
-/// Per replica that counted.
+/// Merges two counters. Each contributing replica counts as one operation.
 pub(crate) fn merge_counters<C: Counter>() -> usize {
     let replicas = 1_000;
     count(counters::<C>(replicas as u64), |(mut once, twice)| {
@@ -115,7 +116,7 @@ pub(crate) fn merge_counters<C: Counter>() -> usize {
     replicas
 }
 
-/// An update for each.
+/// Performs a batch of register writes, with one update per write.
 pub(crate) fn set_register<R: Register>() -> usize {
     count(R::new(1), |mut register| {
         (0..BATCH).for_each(|n| register.set(black_box(n as u64)));
@@ -124,7 +125,7 @@ pub(crate) fn set_register<R: Register>() -> usize {
     BATCH
 }
 
-/// All in one update.
+/// Inserts a batch of map entries in a single update.
 pub(crate) fn insert_entries<M: Map>(size: usize) -> usize {
     let mut map = M::new(1);
     map.set_all(&entries(0..size));

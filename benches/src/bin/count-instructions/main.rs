@@ -1,8 +1,9 @@
-//! One operation of ours or of `crdts`, for a tool that counts the instructions of
-//! [`counted`]. `cargo xtask bench instructions` runs it under callgrind.
+//! Runs a single benchmark, so that an external tool can count the instructions in [`counted`].
+//! `cargo xtask bench instructions` runs this under callgrind.
 //!
-//! Without arguments it lists the operations; with the name of one, `ours` or `crdts`, and a number of keys for those of a
-//! store, it runs that, and says how often.
+//! Without arguments, it lists the benchmarks. Otherwise it takes a benchmark name, the library
+//! (`ours` or `crdts`), and the number of keys for store benchmarks. It runs that benchmark and
+//! prints the number of operations performed.
 
 #[cfg(feature = "libraries")]
 mod jobs;
@@ -17,17 +18,18 @@ use passing_on::{Phase, after_others, increments, overwrites};
 #[cfg(feature = "libraries")]
 use types::TYPES;
 
-/// Sets up and runs; returns how many operations were counted.
+/// Sets up and runs a data type benchmark, and returns the number of counted operations.
 type Job = fn() -> usize;
 
-/// One of a store, by its name: sets up so many keys, runs, and returns how many operations were counted.
+/// A store benchmark: its name, and a function that takes the number of keys and returns the number
+/// of counted operations.
 type Operation = (&'static str, fn(u64) -> usize);
 
-/// Those of the types, which need the libraries beside which they are counted.
+/// Empty, because the data type benchmarks need the libraries that they compare against.
 #[cfg(not(feature = "libraries"))]
 const TYPES: [(&str, Job, Job); 0] = [];
 
-/// Those of a store, for which nothing stands beside.
+/// The store benchmarks, which have no counterpart in other libraries.
 const STORE: [Operation; 29] = [
     ("store: add to a new counter", store::add_new),
     ("store: add to a counter", store::add_again),
@@ -99,8 +101,10 @@ const STORE: [Operation; 29] = [
     }),
 ];
 
-/// The function that is counted. It stands in no other name, is not generic and never inlined: callgrind switches
-/// itself on and off by its name.
+/// Runs `operation` while instructions are being counted.
+///
+/// Callgrind toggles collection by this function's name. It must therefore not be generic or
+/// inlined, and its name must not appear in any other symbol.
 #[inline(never)]
 fn counted(operation: &mut dyn FnMut()) {
     operation();

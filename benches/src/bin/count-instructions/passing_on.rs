@@ -1,4 +1,5 @@
-//! The cost of a write in phases, from the node that makes it to the end of its tombstone on all.
+//! The cost of each phase of a write, from the local update until all nodes have collected its
+//! tombstone.
 
 use std::io;
 use std::time::Duration;
@@ -11,26 +12,26 @@ use dd_gossip::{DiskLog, Files, Replica, Time};
 use crate::counted;
 use crate::store::{BATCH, add, config, replica, set, some};
 
-/// A part of the work.
+/// The phase whose instructions are counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// All of the others.
+    /// All phases together.
     All,
     Write,
-    /// To one peer.
+    /// Building the push for one peer.
     Push,
-    /// The commit to the disk of the node that wrote.
+    /// Committing to disk on the writing node.
     Disk,
     Merge,
-    /// On both sides.
+    /// Sending and handling the acknowledgement.
     Acknowledge,
-    /// Their collection, on both sides.
+    /// Collecting tombstones, on both nodes.
     Tombstones,
-    /// The list of changed keys for subscribers, on both sides.
+    /// Listing the changed keys for subscribers, on both nodes.
     Notice,
 }
 
-/// Increments among so many counters, all of which go in one push and one commit.
+/// Performs a batch of increments in a store of `keys` counters, with a single push and commit.
 pub(crate) fn increments(keys: u64, phase: Phase) -> usize {
     let mut pair = Pair::new(keys, add, phase);
     pair.write(some(keys), add);
@@ -38,7 +39,8 @@ pub(crate) fn increments(keys: u64, phase: Phase) -> usize {
     BATCH as usize
 }
 
-/// Writes over so many registers, with a push and a commit for each.
+/// Performs a batch of overwrites in a store of `keys` registers, with a push and a commit for
+/// each.
 pub(crate) fn overwrites(keys: u64, phase: Phase) -> usize {
     let mut pair = Pair::new(keys, set, phase);
     for n in some(keys) {
@@ -51,7 +53,8 @@ pub(crate) fn overwrites(keys: u64, phase: Phase) -> usize {
     BATCH as usize
 }
 
-/// Increments of one counter, with a push and a commit for each, where so many nodes wrote that are gone.
+/// Increments one counter repeatedly, with a push and a commit each time, in a store whose context
+/// has seals for `gone` departed nodes.
 pub(crate) fn after_others(gone: u64, phase: Phase) -> usize {
     let seen = || {
         let mut seen = Context::new();
@@ -67,7 +70,7 @@ pub(crate) fn after_others(gone: u64, phase: Phase) -> usize {
     BATCH as usize
 }
 
-/// The node that writes, with its disk, and one that takes its pushes.
+/// A writing node with its disk, and a peer that receives its pushes.
 struct Pair {
     nodes: [Replica; 2],
     disk: DiskLog<Nowhere>,
@@ -76,7 +79,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Both have a store of so many keys.
+    /// Creates two synced nodes with `keys` keys, each written by `one`.
     fn new(keys: u64, one: fn(&mut Replica, u64), phase: Phase) -> Self {
         Self::of([0, 1].map(replica), keys, one, phase)
     }
@@ -112,7 +115,7 @@ impl Pair {
         });
     }
 
-    /// Runs a step, and counts it if it is of the phase.
+    /// Runs `step`, and counts its instructions if `phase` is being measured.
     fn step<R>(&mut self, phase: Phase, step: impl FnOnce(&mut Self) -> R) -> R {
         let (mut step, mut result) = (Some(step), None);
         let is_counted = self.phase == Some(phase) || self.phase == Some(Phase::All);
@@ -125,7 +128,7 @@ impl Pair {
         result.expect("it ran")
     }
 
-    /// Time goes on, and everything that is due by then is done.
+    /// Advances the time, then runs all due timers, transfers, notifications and disk commits.
     fn pass_on(&mut self) {
         self.now = self.now + Duration::from_millis(2);
         let now = self.now;
@@ -146,7 +149,8 @@ impl Pair {
         });
     }
 
-    /// Sends what one has for the other. Returns false if there is nothing.
+    /// Delivers one frame from node `from` to its peer. Returns `false` if there was nothing to
+    /// send.
     fn transmit(&mut self, from: usize) -> bool {
         let now = self.now;
         let names = [0, 1].map(|at| self.nodes[at].node().clone());
@@ -171,7 +175,7 @@ impl Pair {
     }
 }
 
-/// Takes everything and keeps nothing: what counts is the work until then.
+/// Storage that discards all writes, so that only the work before the I/O is counted.
 struct Nowhere;
 
 impl Files for Nowhere {

@@ -1,4 +1,4 @@
-//! Operations of a store's replica.
+//! Benchmarks for operations on a store replica.
 
 use std::hint::black_box;
 
@@ -8,11 +8,11 @@ use dd_gossip::{ClusterId, Config, NodeId, Replica, Time, UpdateError};
 
 use crate::counted;
 
-/// Operations that are counted together.
+/// Number of operations that are counted together.
 pub(crate) const BATCH: u64 = 1_000;
 const SET: &[u8] = b"set";
 
-/// Time stands still for what is measured.
+/// The fixed time at which local operations run.
 const NOW: Time = Time::ZERO;
 
 pub(crate) fn replica(at: u64) -> Replica {
@@ -67,7 +67,7 @@ fn counters(size: u64) -> Replica {
     replica
 }
 
-/// Some of what there is, in no order, each once.
+/// Returns `BATCH` distinct numbers below `size`, in scattered order.
 pub(crate) fn some(size: u64) -> impl Iterator<Item = u64> {
     (0..BATCH).map(move |n| n * 7919 % size)
 }
@@ -139,7 +139,7 @@ pub(crate) fn contains(size: u64) -> usize {
     })
 }
 
-/// The receiver's work on frames, for each event that it did not have.
+/// Counts the receiver's frame handling for new counters, per new event.
 pub(crate) fn merge_new(size: u64) -> usize {
     merge(size, size..size + BATCH, add)
 }
@@ -163,7 +163,8 @@ fn merge(size: u64, numbers: impl Iterator<Item = u64>, one: fn(&mut Replica, u6
     numbers.len()
 }
 
-/// Connects both until the second has what the first has, and parts them. Counts the work of the second on frames.
+/// Connects the replicas, syncs them, and disconnects them. If `counts` is set, counts the second
+/// replica's frame handling.
 fn meet(pair: &mut [Replica; 2], counts: bool) {
     let nodes = [pair[0].node().clone(), pair[1].node().clone()];
     let mut now = NOW;

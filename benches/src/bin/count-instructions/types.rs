@@ -1,4 +1,4 @@
-//! The operations of types, ours beside those of `crdts`.
+//! The data type benchmarks, for this project and for the `crdts` crate.
 
 use benches::others::crdts::{CrdtsCounter, CrdtsLww, CrdtsMap, CrdtsMv, CrdtsSet};
 use benches::ours::Ours;
@@ -9,7 +9,7 @@ use crate::{Job, jobs};
 type OurSet = Ours<OrSet<u64>>;
 type CrdtsNumbers = CrdtsSet<u64>;
 
-/// A name, ours, and that of `crdts`.
+/// Each entry holds a name, the job for our type, and the job for the `crdts` type.
 pub(crate) const TYPES: [(&str, Job, Job); 20] = [
     (
         "set of 1000: insert",
