@@ -1,4 +1,4 @@
-//! A place in a transaction, from which types make their events.
+//! Cursors, through which the data types create events within a transaction.
 
 use alloc::vec::Vec;
 
@@ -11,9 +11,9 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{MAX_TOTAL, Run, Value, ValueRef};
 use crate::{Dot, ReplicaId, Timestamp};
 
-/// A place in a transaction, from which a type makes its events.
+/// A handle to one path within a transaction, through which a data type creates its events.
 ///
-/// An event that goes beyond a limit is not made; the transaction then fails as a whole.
+/// If an event would exceed a limit, it is not created and the whole transaction fails.
 #[derive(Debug)]
 pub struct Cursor<'a> {
     pub(super) tx: Transaction<'a>,
@@ -21,27 +21,27 @@ pub struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    /// The live tree here, with the changes of this transaction.
+    /// Returns the live node at the cursor, including this transaction's changes.
     pub fn node(&self) -> Option<NodeRef<'_>> {
         self.tx.store.root.get(&self.path)
     }
 
-    /// The reading of the clock for this transaction.
+    /// Returns the transaction's timestamp.
     pub fn clock(&self) -> Timestamp {
         self.tx.state.clock
     }
 
-    /// The replica that writes.
+    /// Returns the id of the replica that is writing.
     pub fn replica(&self) -> ReplicaId {
         self.tx.state.replica
     }
 
-    /// The dot that the next event will have: no other event anywhere has the same.
+    /// Returns the globally unique dot that the next event will get.
     pub fn next_event(&self) -> Dot {
         self.tx.peek()
     }
 
-    /// The same place, for a shorter time.
+    /// Reborrows the cursor with a shorter lifetime.
     pub fn reborrow(&mut self) -> Cursor<'_> {
         Cursor {
             tx: self.tx.reborrow(),
@@ -49,7 +49,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// The place one level below.
+    /// Returns a cursor at the child `name`.
     pub fn child(&mut self, name: Name) -> Cursor<'_> {
         let path = self.tx.state.undo.path_below(&self.path, &name);
         Cursor {
@@ -58,12 +58,12 @@ impl Cursor<'_> {
         }
     }
 
-    /// Makes the transaction fail.
+    /// Fails the transaction with `error`, unless it has already failed.
     pub fn fail(&mut self, error: EditError) {
         self.tx.state.error.get_or_insert(error);
     }
 
-    /// An event that adds a dot and leaves what is here.
+    /// Creates an event that adds `value` and keeps the existing entries.
     pub fn add(&mut self, value: Value) {
         self.add_ref(value.as_ref());
     }
@@ -77,12 +77,12 @@ impl Cursor<'_> {
         }
     }
 
-    /// An event that replaces everything that was seen here.
+    /// Creates an event that replaces everything seen at this path with `value`.
     pub fn write(&mut self, value: Value) {
         self.write_over(|_| Ok(value));
     }
 
-    /// As [`write`](Self::write), of a value that depends on what is here.
+    /// Like [`write`](Self::write), but computes the value from the current live node.
     pub fn write_over(
         &mut self,
         value: impl FnOnce(Option<NodeRef<'_>>) -> Result<Value, EditError>,
@@ -90,12 +90,12 @@ impl Cursor<'_> {
         self.write_with(value, Value::as_ref);
     }
 
-    /// As [`write`](Self::write), of bytes.
+    /// Like [`write`](Self::write), for borrowed bytes.
     pub(crate) fn write_bytes(&mut self, bytes: &[u8]) {
         self.write_with(|_| Ok(bytes), |bytes| ValueRef::Bytes(bytes));
     }
 
-    /// As [`write_over`](Self::write_over), of bytes.
+    /// Like [`write_over`](Self::write_over), for a value that is a byte string.
     pub(crate) fn write_bytes_over(
         &mut self,
         bytes: impl FnOnce(Option<NodeRef<'_>>) -> Result<Vec<u8>, EditError>,
@@ -141,8 +141,8 @@ impl Cursor<'_> {
         }
     }
 
-    /// An event that adds a dot with nothing at a name below, where nothing is. Returns whether it
-    /// did; no event if something is there.
+    /// Creates an event that adds a unit value at the child `name`, unless that child already has a
+    /// live entry of its own. Returns `true` if an event was created.
     pub fn fill(&mut self, name: &Name) -> bool {
         if !self.tx.check(&self.path, Some(name), 0) {
             return false;
@@ -167,10 +167,10 @@ impl Cursor<'_> {
         fills
     }
 
-    /// An event that removes everything that was seen here and below. None if there is nothing.
-    /// Returns whether there was.
+    /// Creates an event that removes everything seen at and below this path, unless nothing there
+    /// is live. Returns `true` if an event was created.
     pub fn remove(&mut self) -> bool {
-        // It may be beyond the limits: others may have greater ones.
+        // Don't check the limits: the path may have been written by a replica with higher ones.
         let is_there = self.node().is_some_and(|place| !place.is_empty());
         if !is_there || self.tx.state.error.is_some() {
             return false;
@@ -179,7 +179,7 @@ impl Cursor<'_> {
         true
     }
 
-    /// As [`remove`](Self::remove), where mostly nothing is below.
+    /// Like [`remove`](Self::remove), but optimized for a path that usually has no descendants.
     pub(crate) fn remove_leaf(&mut self) -> bool {
         if self.tx.state.error.is_some() {
             return false;
@@ -194,7 +194,8 @@ impl Cursor<'_> {
         if is_leaf { is_there } else { self.remove() }
     }
 
-    /// An event that adds `n` to this replica's run here. The total stays within [`MAX_TOTAL`](crate::kernel::MAX_TOTAL).
+    /// Creates an event that adds `n` to this replica's counter run. The total is clamped to
+    /// ±[`MAX_TOTAL`](crate::kernel::MAX_TOTAL).
     pub fn count(&mut self, n: i128) {
         if !self.tx.check(&self.path, None, 0) || self.inherit(n) {
             return;
@@ -213,9 +214,14 @@ impl Cursor<'_> {
         });
     }
 
-    /// Counts in a run that takes over those of earlier incarnations of this node, and the own one, if there are any and may
-    /// be [inherited](Transaction::inherit_up_to). The two numbers before that of its event stand for what a concurrent removal
-    /// may have seen of those runs, and are no events.
+    /// Adds `n` by starting an heir's run, which takes over the runs of this node's earlier
+    /// incarnations and our own current run.
+    ///
+    /// Returns `false` without doing anything if there are no earlier runs, or if they cannot be
+    /// [inherited](Transaction::inherit_up_to) yet.
+    ///
+    /// The two sequence numbers before the event's are not used for events. They represent the
+    /// parts of the inherited runs that a concurrent removal may have seen.
     pub(super) fn inherit(&mut self, n: i128) -> bool {
         let Some(last) = self.tx.state.inherits else {
             return false;

@@ -1,4 +1,7 @@
-//! Collection of tombstones and atomic groups: drops those that the caller says every replica has, and raises the floor.
+//! Garbage collection of tombstones and atomic groups.
+//!
+//! The caller decides which of them every replica has seen. This module drops those and raises the
+//! floor.
 
 use alloc::vec::Vec;
 use core::ops::ControlFlow;
@@ -13,23 +16,29 @@ use crate::kernel::tree::sweep::Sweep;
 use crate::{Context, Dot, Seqs, holds};
 
 impl DotStore {
-    /// Forgets the tombstone of an event.
+    /// Drops the tombstone of the event `dot` at `path`.
     pub(super) fn forget_one(&mut self, path: &[Name], dot: Dot) {
         self.change(path, &mut (), |rewrite, former| {
             rewrite.change_one(former, dot, |event| event.removal = None)
         });
     }
 
-    /// Forgets the tombstones that `stable` says every other replica has, and that may go: all that
-    /// they saw is in this context. Raises the floor. Returns how many went.
+    /// Collects tombstones, raises the floor, and returns the number collected.
+    ///
+    /// A tombstone is collected if our context includes everything that it saw, and `stable`
+    /// confirms that every other replica has it.
     pub fn forget(&mut self, stable: impl FnMut(&Context, &Path, &Tombstone) -> bool) -> usize {
         self.forget_some(&[], usize::MAX, stable).0
     }
 
-    /// As [`forget`](Self::forget), a part at a time: looks at the tombstones of paths from `from` on, in order, until
-    /// `effort` is spent, of which one that stays takes 1 and one that goes 8. Those of one path are done together, so
-    /// that more may be spent. Returns how many went, and the path to go on from, if there are more; it need not have
-    /// any by then.
+    /// An incremental version of [`forget`](Self::forget).
+    ///
+    /// Examines tombstones in path order, starting at `from`, until the budget `effort` is used up.
+    /// Keeping a tombstone costs 1 and collecting it costs 8. The tombstones at one path are
+    /// processed together, so the budget may be exceeded.
+    ///
+    /// Returns the number collected and, if more remain, the path to resume from. That path need
+    /// not have any tombstones by the next call.
     pub fn forget_some(
         &mut self,
         from: &[Name],
@@ -65,17 +74,23 @@ impl DotStore {
         (gone.len(), next)
     }
 
-    /// All others have what was removed by now, so nobody asks for its places again.
+    /// Clears the recent paths once no tombstones remain. All other replicas have seen the removals
+    /// by then, so none will ask for these paths again.
     fn release_recent_places(&mut self) {
         if self.tombstone_count() == 0 {
             self.forget_recent_places();
         }
     }
 
-    /// Forgets, in place, that live events removed earlier ones of their own origins and nothing else: most tombstones say that, and
-    /// go at a fraction of what [`forget_some`](Self::forget_some) takes for each. Those of events go for which `may_go` says that
-    /// every other replica has them. Looks from a path on, in order, at the blocks of about `effort` places. Returns how many went,
-    /// and the path to go on from, if there are more.
+    /// Collects, in place, the tombstones of live events that removed only earlier events from
+    /// their own origin.
+    ///
+    /// Most tombstones are of this kind, and collecting them here costs a fraction of what it does
+    /// in [`forget_some`](Self::forget_some). `may_go` must return whether every other replica has
+    /// the given event.
+    ///
+    /// Starts at the path `from` and examines whole blocks in path order, about `effort` subtrees
+    /// in total. Returns the number collected and, if more remain, the path to resume from.
     pub fn forget_overwrites(
         &mut self,
         from: &[Name],
@@ -102,16 +117,20 @@ impl DotStore {
         (gone.dead as usize, next)
     }
 
-    /// Forgets the atomic groups that `stable` says every other replica has the events of, and that may go: all of
-    /// the events were seen here. Raises the floor, so that whoever lacks one of the events all the same
-    /// gets all there is as one. Returns how many went.
+    /// Collects atomic groups and returns the number collected.
+    ///
+    /// A group is collected if we have seen all its events, and `stable` confirms that every other
+    /// replica has too. Also raises the floor, so that a replica that is nevertheless missing one
+    /// of the events receives the whole state atomically.
     pub fn forget_atomic_groups(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
         self.forget_some_atomic_groups(None, usize::MAX, stable).0
     }
 
-    /// As [`forget_atomic_groups`](Self::forget_atomic_groups), a part at a time: looks at so many atomic groups at the most, in the order of
-    /// their last events and from one on. Returns how many went, and the event to go on from, if there are more. Each goes
-    /// for reasons of its own, so a part may.
+    /// An incremental version of [`forget_atomic_groups`](Self::forget_atomic_groups). Groups are
+    /// independent of each other, so it is safe to collect only some of them.
+    ///
+    /// Examines up to `most` groups in the order of their last events, starting at `from`. Returns
+    /// the number collected and, if more remain, the event to resume from.
     pub fn forget_some_atomic_groups(
         &mut self,
         from: Option<Dot>,
@@ -144,8 +163,8 @@ mod tests {
     use crate::kernel::{EditError, NodeRef, Transaction, Value};
     use crate::{Limits, ReplicaId, Timestamp};
 
-    /// Registers with a key of their own, some with another beside them, and many under one key. Two replicas wrote over most of
-    /// them, and removed some.
+    /// Builds a store of registers: some alone under their key, some with a sibling, and many under
+    /// one shared key. Two replicas overwrite most of them and remove some.
     fn store() -> DotStore {
         let mut store = DotStore::new();
         for step in 0..18_000_u64 {
@@ -196,7 +215,7 @@ mod tests {
             assert_eq!(swept.tombstone_count(), swept.tombstones().count());
             assert!(steps >= least, "{steps} steps");
         }
-        // The first store shares its blocks with the others.
+        // The original store shares blocks with its clones, and must be unaffected.
         assert!(store.tombstones().eq(former));
     }
 }

@@ -1,18 +1,18 @@
-//! Why an update was refused.
+//! The error type for rejected local updates.
 
 use crate::encoding::name::Name;
 use crate::limits::Limits;
 
-/// Why an update was refused. Nothing of it was written.
+/// The reason why an update was rejected. None of its changes were applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EditError {
-    /// An element or map key is too long.
+    /// A set element or map key is too long.
     #[error("an element or map key of {len} bytes; at most {max} are allowed")]
     ElementTooLong {
-        /// Its encoded length.
+        /// Encoded length of the element or key, in bytes.
         len: usize,
-        /// The limit.
+        /// Maximum allowed length, in bytes.
         max: usize,
     },
     /// A payload is too long.
@@ -20,57 +20,59 @@ pub enum EditError {
         "a payload of {len} bytes; at most {max} are allowed: split the value over several keys"
     )]
     PayloadTooLong {
-        /// Its encoded length.
+        /// Encoded length of the payload, in bytes.
         len: usize,
-        /// The limit.
+        /// Maximum allowed length, in bytes.
         max: usize,
     },
-    /// A removal would take away more counters' shares than one tombstone can name.
+    /// A removal covers more counter shares than one tombstone can list.
     #[error("a removal of {count} shares of counters; at most {max}: remove them in parts")]
     TooManyCounters {
-        /// How many there are at and under the path: one per counter and replica that counted.
+        /// Number of shares at and below the removed path. A counter has one share for each replica
+        /// that changed it.
         count: usize,
-        /// The limit.
+        /// Maximum allowed number of shares.
         max: usize,
     },
-    /// A removal would take away counters whose names are more than one tombstone can hold.
+    /// The names of the counters that a removal covers do not fit in one tombstone.
     #[error(
         "a removal of counters whose names have {bytes} bytes; at most {max}: remove them in parts"
     )]
     CounterNamesTooLong {
-        /// The bytes of all names below the path, once for each replica that counted.
+        /// Total length in bytes of the counters' names below the removed path, counted once for
+        /// each replica that changed the counter.
         bytes: usize,
-        /// The limit.
+        /// Maximum allowed total length, in bytes.
         max: usize,
     },
-    /// A transaction writes at too many keys.
+    /// A transaction writes to too many keys.
     #[error(
         "a transaction over {count} keys; at most {max}: what has to be seen together must be fewer"
     )]
     TooManyKeys {
-        /// How many keys it writes at.
+        /// Number of keys that the transaction writes to.
         count: usize,
-        /// The limit.
+        /// Maximum allowed number of keys.
         max: usize,
     },
-    /// This replica has no sequence numbers left, or was told that it has none.
+    /// This replica id has run out of sequence numbers, or merged state claims that it has.
     #[error("no sequence numbers are left for this replica id: load the value under a new one")]
     Exhausted,
     /// Maps are nested too deeply.
     #[error("nested {depth} deep; at most {max} levels are allowed")]
     TooDeep {
-        /// The depth asked for.
+        /// The requested nesting depth.
         depth: usize,
-        /// The limit.
+        /// Maximum allowed depth.
         max: usize,
     },
-    /// A payload can't be encoded.
+    /// A payload could not be encoded.
     #[error("the payload can't be encoded: {0}")]
     Payload(#[from] crate::encoding::payload::PayloadError),
 }
 
 impl Limits {
-    /// Checks an event at a path, or at a name below it.
+    /// Checks the limits for an event with `payload` bytes at `path`, or at its child `below`.
     pub(crate) fn check(
         &self,
         path: &[Name],

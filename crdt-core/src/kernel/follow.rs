@@ -1,12 +1,14 @@
-//! Following a store: sums over everything live, and lists of what changed, are kept by being told of each change.
+//! Change observers, used to maintain checksums of the live state and lists of changes
+//! incrementally.
 
 use crate::encoding::name::Name;
 use crate::kernel::value::EntryRef;
 
-/// Is told what changes in a store.
+/// An observer that is notified of changes to a store's live entries.
 pub trait Follow {
-    /// At a path a live entry goes, and another one comes in its place; either may be none. Returns by how much the store's
-    /// [sum](crate::kernel::DotStore::sum) grows.
+    /// Called when the live entry `gone` at `path` is replaced by `new`. Either may be `None`.
+    ///
+    /// Returns the amount to add to the store's [sum](crate::kernel::DotStore::sum).
     fn follow(
         &mut self,
         path: &[Name],
@@ -15,7 +17,7 @@ pub trait Follow {
     ) -> u128;
 }
 
-/// Does not care.
+/// Ignores all changes.
 impl Follow for () {
     fn follow(&mut self, _: &[Name], _: Option<EntryRef<'_>>, _: Option<EntryRef<'_>>) -> u128 {
         0

@@ -1,4 +1,5 @@
-//! The events that a peer lacks: a walk that passes over the parts of the tree without anything new for it.
+//! Finds the events that a peer is missing, by a walk that skips the parts of the tree with nothing
+//! new for it.
 
 use alloc::vec::Vec;
 use core::cell::Cell;
@@ -17,23 +18,24 @@ use crate::kernel::tree::walk::{PathTo, Wants, everything};
 use crate::kernel::value::EntryRef;
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// So many places that a walk passes over take as long as one that it looks at.
+/// Number of skipped subtrees that cost as much as visiting one node.
 const PASSED: usize = 16;
 
-/// Leads a walk to events that a peer lacks, until it has taken long enough.
+/// A walk filter that selects the events a peer is missing, within a work budget.
 struct Lacking {
-    /// In the order of the numbers of their origins.
+    /// Sorted by origin index.
     news: Vec<News>,
-    /// How many places it may still pass over. At zero it leads to the next one, whatever that has.
+    /// Remaining budget, in skipped subtrees. At zero, the filter selects the next subtree
+    /// regardless of its contents.
     left: Cell<usize>,
 }
 
-/// The events of an origin that a peer lacks.
+/// The events from one origin that a peer is missing.
 struct News {
     origin: u32,
-    /// All of them are at or behind this one.
+    /// The lowest missing sequence number.
     first: u64,
-    /// Those of them that are asked for.
+    /// The range of sequence numbers that the caller asked for.
     asked: RangeInclusive<u64>,
     window: Window,
 }
@@ -43,14 +45,15 @@ impl Lacking {
         let (context, tables) = (&store.context, &store.root.tables);
         let mut firsts: Vec<(u64, ReplicaId, u64)> = Vec::new();
         for (origin, first, _) in context.without(peer) {
-            // The first range of an origin comes first.
+            // Each origin's ranges are ascending, so only its first one is needed.
             if firsts.last().is_none_or(|(_, last, _)| *last != origin)
                 && let Some(number) = tables.number(origin)
             {
                 firsts.push((number, origin, first));
             }
         }
-        // All events of a sealed incarnation count as seen here.
+        // All events of a sealed incarnation count as seen here, so a peer without the seal may be
+        // missing any of them.
         if !context.has_seals_in(peer) {
             for (number, origin) in (0..).zip(tables.origins()) {
                 if context.is_sealed(origin) && !peer.is_sealed(origin) {
@@ -60,7 +63,7 @@ impl Lacking {
             }
         }
         firsts.sort_unstable();
-        // Where a bound is among the events of an origin.
+        // Converts a bound on dots into a bound on the sequence numbers of `origin`.
         let place = |bound: Bound<&Dot>, unbounded: u64, origin: ReplicaId| match bound {
             Bound::Unbounded => unbounded,
             Bound::Included(dot) | Bound::Excluded(dot) => match origin.cmp(&dot.replica) {
@@ -97,7 +100,7 @@ impl Lacking {
         Some(&self.news[at?])
     }
 
-    /// Takes from what is left.
+    /// Deducts `places` from the budget and returns the remainder.
     fn spend(&self, places: usize) -> usize {
         self.left.set(self.left.get().saturating_sub(places));
         self.left.get()
@@ -131,12 +134,16 @@ impl Wants for Lacking {
 }
 
 impl DotStore {
-    /// Shows each path where a peer with this context lacks a live dot or a tombstone, with the first event that it lacks
-    /// there, if that is `within` some; in the order of the paths. `from`: where to begin. Looks at so many places at most, and
-    /// returns the last one then, to go on behind it.
+    /// Calls `visit` in path order for each path with a live dot or tombstone that is missing from
+    /// the context `peer`. It receives the first missing dot at that path, and is only called if
+    /// that dot is in the range `within`.
     ///
-    /// Events come in about the order of their numbers, so what a peer lacks is mostly newer than all that is in most parts
-    /// of the tree. Those are passed over.
+    /// The walk starts at the lower bound `from`. `looks` is the work budget in visited nodes, and
+    /// is updated to the remaining amount. If it runs out, returns the last visited path, so that
+    /// the caller can resume after it.
+    ///
+    /// Events arrive roughly in sequence order, so the missing ones are usually newer than
+    /// everything in most parts of the tree. Those parts are skipped.
     pub fn each_lacking(
         &self,
         peer: &Context,
@@ -175,7 +182,7 @@ impl DotStore {
         last
     }
 
-    /// Shows each event of a live dot or a tombstone, in the order of the paths. O(n).
+    /// Calls `visit` for each event that is live or has a tombstone, in path order. Takes O(n).
     pub fn each_event(&self, visit: &mut dyn FnMut(&[Name], Dot)) {
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
             Heads(place.events).for_each(|event| visit(to.names(), event.dot(place.tables)));
@@ -185,7 +192,7 @@ impl DotStore {
         let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &everything, &mut each);
     }
 
-    /// Shows everything live, in the order of the paths.
+    /// Calls `visit` for each live entry, in path order.
     pub fn each_live(&self, visit: &mut dyn FnMut(&mut PathTo<'_, '_>, EntryRef<'_>)) {
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
             place.entries().for_each(|entry| visit(to, entry));
@@ -196,7 +203,7 @@ impl DotStore {
         let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &wants, &mut each);
     }
 
-    /// The live dots for which `is` says yes, with their paths. O(n).
+    /// Returns the live dots that satisfy `is`, with their paths. Takes O(n).
     pub fn live_where(&self, is: impl Fn(Dot) -> bool) -> Vec<(Path, Dot)> {
         let mut found = Vec::new();
         self.each_live(&mut |to, entry| {
@@ -224,7 +231,8 @@ mod tests {
         ReplicaId::new(node, 1)
     }
 
-    /// Counters, registers and sets that three replicas write, some of them large, and some deleted.
+    /// Builds a store of counters, registers and sets written by three replicas. Some are large,
+    /// and some are deleted.
     fn store(steps: u64) -> DotStore {
         let mut store = DotStore::new();
         write(&mut store, 0..steps);
@@ -233,7 +241,7 @@ mod tests {
 
     fn write(store: &mut DotStore, steps: core::ops::Range<u64>) {
         for step in steps {
-            // Spread by a prime, and the same in each run.
+            // Scatters the steps deterministically, using a prime multiplier.
             let spread = step * 7919 + step * step % 31;
             let key = Name::from(format!("{}", spread % NAMES).as_str());
             let element = Name::from(format!("{}", spread % 97).as_str());
@@ -255,7 +263,7 @@ mod tests {
         }
     }
 
-    /// By its path, the first event that a peer lacks.
+    /// Maps each path to the first event there that a peer is missing.
     type Places = BTreeMap<Path, Dot>;
 
     fn all(store: &DotStore, peer: &Context, within: &(Bound<Dot>, Bound<Dot>)) -> Places {
@@ -270,7 +278,8 @@ mod tests {
         all
     }
 
-    /// Finds them, so many looks at one time.
+    /// Runs `each_lacking` to completion with a budget of `looks` per call. Also returns the number
+    /// of calls.
     fn found(
         store: &DotStore,
         peer: &Context,
@@ -340,10 +349,10 @@ mod tests {
         a.keep_recent_places();
         b.keep_recent_places();
         let (mut seen, mut views, mut by_places) = (Vec::new(), Vec::new(), 0);
-        // More than both lists have room for.
+        // Write more events than the two lists can hold.
         for from in (50..20_000).step_by(300) {
             seen.push(a.context().clone());
-            // A view, as each push takes one, ends a list of places.
+            // Take a snapshot, as every push does. This ends the current list segment.
             views.push(a.clone());
             write(&mut a, from..from + 300);
             let mut unit = UnitBuilder::new(&a, b.context());
@@ -370,7 +379,7 @@ mod tests {
                 }
             }
         }
-        // Those of whom the store knows no places any more go by a walk.
+        // Peers that are too far behind for the index need a tree walk instead.
         assert!((150..300).contains(&by_places), "{by_places}");
     }
 

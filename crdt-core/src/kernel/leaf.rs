@@ -1,4 +1,5 @@
-//! Writes at a leaf where nothing above and under it matters: most writes are such, and take one way down the tree.
+//! The fast path for writing to a leaf that has no events above it and no descendants. It covers
+//! most writes and needs only one descent of the tree.
 
 use core::ops::Range;
 
@@ -12,12 +13,15 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::value::ValueRef;
 
-/// Makes the event, with the value that it leaves.
+/// A callback that creates the event with the given value, or a pure removal for `None`.
 pub(super) type Make<'m> = dyn FnMut(Option<ValueRef<'_>>) + 'm;
 
 impl Transaction<'_> {
-    /// Shows `write` the live place at a path, for an event in the place of everything there. Returns false, and did
-    /// nothing, if anything is above or under the path, or there are runs or removals of what others wrote.
+    /// Tries to replace everything at `path` with a single event.
+    ///
+    /// Calls `write` with the node, if it is live, and a callback that creates the event. Returns
+    /// `false` without doing anything if the fast path does not apply: the path has events above
+    /// it, descendants, counter runs, or removals of other origins' events.
     pub(super) fn write_leaf(
         &mut self,
         path: &Path,
@@ -33,7 +37,8 @@ impl Transaction<'_> {
                 is_own &= other.origin == event.origin;
                 is_plain &= other.is_plain();
             }
-            // The tables may lack the incarnation that a seal names.
+            // A sealed origin needs the slow path, because the incarnation that its seal names may
+            // not be interned.
             let is_open = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
                 !rewrite.context.is_sealed(origin)
@@ -69,7 +74,8 @@ impl Transaction<'_> {
     }
 }
 
-/// Writes an event over others, with a tombstone for what was seen of their origins.
+/// Replaces the events in `former` with `event`, whose tombstone covers everything that we have
+/// seen from their origins.
 fn supersede(
     rewrite: &mut Rewrite<'_>,
     former: &[u8],

@@ -1,8 +1,11 @@
-//! Merges two whole stores: walks over both trees at once, and builds the tree of what either has seen.
-//! [`Causal::merge`](crate::Causal::merge) calls this. Replicas send each other units instead, which [`DotStore::apply`] merges.
+//! State-based merge of two whole stores, which walks both trees in lockstep and builds a new one.
 //!
-//! A live dot stays if the other side has it too, or has not seen it, and no removal of either side saw it. A tombstone of
-//! the other side comes along if this side has not seen its event.
+//! This implements [`Causal::merge`](crate::Causal::merge). Replicas in a cluster exchange units
+//! instead, and merge them with [`DotStore::apply`].
+//!
+//! A live dot survives if the other side either has it too or has not seen it, and if no tombstone
+//! on either side covers it. A tombstone from the other side is copied if we have not seen its
+//! event.
 
 use alloc::vec::Vec;
 
@@ -21,7 +24,7 @@ use crate::kernel::value::ValueRef;
 use crate::{Context, Dot};
 
 impl DotStore {
-    /// Takes in everything that another whole store has seen.
+    /// Merges the entire state of `other` into this store.
     pub fn join(&mut self, other: &Self) {
         let lacking = other.atomic_groups_lacked_by(&self.context);
         let lacking: Vec<_> = lacking.cloned().collect();
@@ -34,11 +37,11 @@ impl DotStore {
     }
 }
 
-/// One of the two stores, with what it has seen of each origin.
+/// One of the two stores, with the sequence numbers that it has seen from each origin.
 struct Side<'a> {
     root: NodeRef<'a>,
     seen: Vec<&'a Seqs>,
-    /// The number of each of its own numbers.
+    /// Maps this store's origin indices to indices in the merged tables.
     numbers: Vec<u64>,
 }
 
@@ -54,14 +57,14 @@ impl<'a> Side<'a> {
     }
 }
 
-/// An event of either side or both, as it will be.
+/// An event from either or both sides, on its way into the merged tree.
 struct Merged<'a> {
     event: Event<'a>,
-    /// Whether its value stays, as far as the contexts say.
+    /// Whether the value survives, initially judged by the two contexts alone.
     lives: bool,
-    /// Whether only the other side had it.
+    /// Whether only the other side had this event.
     arrives: bool,
-    /// The removal, packed with other numbers.
+    /// The removal, repacked with the origin indices of the merged tables.
     removal: Option<Vec<u8>>,
 }
 
@@ -70,9 +73,9 @@ struct Merge<'a> {
     theirs: Side<'a>,
     tables: Tables,
     path: Vec<&'a [u8]>,
-    /// The tombstones at and above the path.
+    /// The tombstones at and above the current path.
     removals: Vec<Tombstone>,
-    /// Room for the events of a place, and for places.
+    /// Scratch space for one node's events. `unit` and `places` are reusable buffers too.
     merged: Vec<Merged<'a>>,
     unit: Writer,
     places: Vec<Growing>,
@@ -163,7 +166,8 @@ impl<'a> Merge<'a> {
         self.places.push(place);
     }
 
-    /// Packs a place where dots with nothing are all there is, as for elements of sets. Returns whether that is so.
+    /// The fast path for a leaf that has only unit values, such as a set element. Packs the merged
+    /// leaf into `self.unit`, or returns `false` if the fast path does not apply.
     fn units(&mut self, mine: Option<NodeRef<'a>>, theirs: Option<NodeRef<'a>>) -> bool {
         let is_leaf = |side: &NodeRef<'_>| !side.has_below();
         if !self.removals.is_empty() || !mine.iter().chain(&theirs).all(is_leaf) {
@@ -218,7 +222,7 @@ impl<'a> Merge<'a> {
         true
     }
 
-    /// Writes the events of a place, and notes its tombstones.
+    /// Merges the events at one node into `w`, and pushes its tombstones onto `self.removals`.
     fn events(&mut self, mine: &'a [u8], theirs: &'a [u8], w: &mut Writer) {
         let mut merged = core::mem::take(&mut self.merged);
         let (mut own, mut others) = (Events(mine), Events(theirs));
@@ -279,7 +283,7 @@ impl<'a> Merge<'a> {
         event.dot(&self.tables)
     }
 
-    /// An event that is here, and maybe there.
+    /// Merges one of our events with the other side's record of it, if there is one.
     fn own(&self, mut event: Event<'a>, other: Option<Event<'a>>) -> Merged<'a> {
         let theirs = other.and_then(|other| other.value);
         if let (Some(ValueRef::Run(run)), Some(ValueRef::Run(other))) = (event.value, theirs) {
@@ -294,7 +298,7 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// An event that is only there.
+    /// Merges an event that only the other side has.
     fn arriving(&self, mut event: Event<'a>) -> Merged<'a> {
         let is_new = !self.mine.has_seen(&event);
         event.removal = event.removal.filter(|_| is_new);
@@ -306,12 +310,13 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Notes the tombstones here that say more than others, and takes away what any has seen.
+    /// Records this node's tombstones, except for redundant ones, and removes the values that any
+    /// tombstone at or above it covers.
     fn remove(&mut self, merged: &mut [Merged<'a>]) {
         let path = self.names();
         let mut here = Vec::new();
         for (at, one) in merged.iter().enumerate() {
-            // Bytes of the other side have its own numbers.
+            // The other side's packed removals use its own origin indices.
             let tables = if one.arrives {
                 self.theirs.root.tables
             } else {
@@ -365,10 +370,10 @@ impl<'a> Merge<'a> {
         }
     }
 
-    /// Joins the runs of each origin, and cuts them by the tombstones.
+    /// Merges the counter runs of each origin, then applies the tombstones' cuts.
     fn join_runs(&self, merged: &mut [Merged<'a>]) {
         for group in merged.chunk_by_mut(|one, next| one.event.origin == next.event.origin) {
-            // A side has one run of an origin at most.
+            // Each side has at most one run per origin.
             let (mut own, mut others) = (None, None);
             for (at, one) in group.iter().enumerate() {
                 if let Some(ValueRef::Run(run)) = one.event.value {
@@ -409,7 +414,7 @@ impl<'a> Merge<'a> {
     }
 }
 
-/// The first name of both.
+/// Returns the smaller of the two children's names.
 fn least<'a>(
     one: Option<(&'a [u8], NodeRef<'a>)>,
     other: Option<(&'a [u8], NodeRef<'a>)>,

@@ -1,13 +1,17 @@
-//! The dot-store kernel: one tree, one join, one encoding for every type.
+//! The dot-store kernel: the tree, merge algorithm and encoding that all data types share.
 //!
-//! A [`DotStore`] is a tree of live dots under one causal context. Paths name places in it; a leaf
-//! holds dots, each with nothing (a `DotSet`), a payload (a `DotFun`) or the run of a counter; inner
-//! nodes are the `DotMap`s of Almeida, Shoker and Baquero, *Delta State Replicated Data Types*
-//! (2018). Removals leave [`Tombstone`]s. Nothing here knows a data type: those are in
-//! `types`.
+//! **This module is internal and has no stable API.** It is public only so that the other crates of
+//! this project can use it, and it may change in any release. Applications should use the data
+//! types at the crate root instead.
 //!
-//! The kernel is for this store alone. It is public so that the other crates reach it, and may change with any version;
-//! the types of this crate are what programs build on.
+//! # Data model
+//!
+//! A [`DotStore`] is a tree of live dots with a single causal context. A node in the tree is
+//! addressed by its path. In the terms of Almeida, Shoker and Baquero, *Delta State Replicated Data
+//! Types* (2018), inner nodes are `DotMap`s. A leaf holds dots, each of which carries no data (a
+//! `DotSet`), a payload (a `DotFun`) or a counter [`Run`]. Removals leave [`Tombstone`]s.
+//!
+//! The kernel knows nothing about specific data types. Those are built on top of it in `types`.
 
 mod cursor;
 mod delta;

@@ -1,5 +1,5 @@
-//! The places of the newest events: what is passed on right after it came is found by them, and not by a walk over the
-//! tree.
+//! An index of the paths of recent events, so that events that are forwarded soon after they arrive
+//! can be found without walking the tree.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,21 +9,22 @@ use smallvec::SmallVec;
 use crate::encoding::name::Path;
 use crate::{Context, Dot, ReplicaId};
 
-/// Places that each of two lists keeps, at most. The older list goes when the newer one is full. For more a walk takes no longer.
+/// Number of paths at which a list is full. The older of the two lists is dropped when the newer
+/// one fills up. For more paths than this, a tree walk is just as fast.
 const MAX_PLACES: usize = 2048;
-/// Bytes of their names, at most.
+/// Total length of names, in bytes, at which a list is full.
 const MAX_NAMES: usize = 256 * 1024;
 
-/// Places in one part of a list: who lacks an event looks at all of its part.
+/// Number of paths per list segment. A lookup scans the whole segment that holds a missing event.
 const PART: usize = 32;
 
-/// Ranges of events that are looked for, at most: a peer that lacks more has a long way to go.
+/// Maximum number of event ranges in one lookup. A peer that is missing more is far behind.
 const MAX_RANGES: usize = 64;
 
-/// Gaps in the events of an origin beyond which no places are kept.
+/// Maximum number of gaps in one origin's events. With more, paths are not tracked.
 const MAX_GAPS: usize = 256;
 
-/// Copies share what is there by then, and go on with lists of their own.
+/// Two generations of recent paths. Clones share the existing entries and then grow independently.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecentPlaces {
     newer: List,
@@ -37,18 +38,18 @@ struct List {
     names: usize,
 }
 
-/// Some events that came one after the other.
+/// A list segment, holding events that arrived consecutively.
 #[derive(Debug)]
 struct Part {
-    /// The events before these.
+    /// The store's context before these events.
     since: Context,
-    /// Each event, or a later one of its origin, with its place.
+    /// The path of each event, paired with its dot or a later dot from the same origin.
     places: SmallVec<[(Dot, Path); 1]>,
     before: Option<Arc<Part>>,
 }
 
 impl Drop for Part {
-    /// One by one: a list may be longer than the stack is deep.
+    /// Drops the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
         let mut before = self.before.take();
         while let Some(mut part) = before.and_then(Arc::into_inner) {
@@ -58,8 +59,10 @@ impl Drop for Part {
 }
 
 impl RecentPlaces {
-    /// Notes where events come: each, or a later one of its origin that comes with it. `seen` makes the events before them of
-    /// `context`, which may have these too.
+    /// Records the paths of new events. Each path is paired with the event's dot, or with a later
+    /// dot from the same origin that arrives along with it.
+    ///
+    /// `context` may already include these events. `seen` converts it to the context before them.
     pub(super) fn note<'p>(
         &mut self,
         context: &Context,
@@ -76,7 +79,8 @@ impl RecentPlaces {
         } = &mut self.newer;
         let has_room = |part: &mut Part| part.places.len() < PART;
         if !last.as_mut().and_then(Arc::get_mut).is_some_and(has_room) {
-            // During a sync a context may have many thousand gaps, and each part would keep a copy of them.
+            // During a sync, a context can have many thousands of gaps, and every segment would
+            // keep its own copy of them.
             if context.iter().any(|(_, seqs)| seqs.gaps() > MAX_GAPS) {
                 return self.clear();
             }
@@ -104,13 +108,16 @@ impl RecentPlaces {
         }
     }
 
-    /// Forgets all, as events came whose places are not known, or too many at once.
+    /// Clears the index. Used when events arrive whose paths are unknown, or too many arrive at
+    /// once.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// The places of all of some events, the newest first, some of them twice and with others among them. `None` if it does
-    /// not know all. Each range of events has its origin, its first and its last number.
+    /// Returns the paths of `events`, which are ranges of the form `(origin, first, last)`.
+    ///
+    /// The result lists the newest first, and may include duplicates and other paths. Returns
+    /// `None` if the index does not cover all of the events.
     pub(super) fn of(
         &self,
         events: impl Iterator<Item = (ReplicaId, u64, u64)>,

@@ -1,7 +1,8 @@
-//! Reconciliation: how a replica catches up that lacks a collected tombstone.
+//! Reconciliation: catches up a replica that is missing a garbage-collected tombstone.
 //!
-//! The sender names the live dots that the receiver has seen, and sends those that it lacks. All other dots in the sender's
-//! context are dead. The receiver stages everything, and shows it in one commit.
+//! The sender lists its live dots that the receiver has already seen, and sends the ones that the
+//! receiver is missing. Every other dot in the sender's context is dead. The receiver stages all of
+//! this and makes it visible in a single commit.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,16 +17,17 @@ use crate::kernel::tombstone::CutKey;
 use crate::kernel::value::{Entry, Value, ValueRef};
 use crate::{Context, Cut, Dot, ReplicaId, holds};
 
-/// A sender's statement about a part of its state.
+/// One part of the sender's description of its state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ComparisonPart {
-    /// Live dots that the receiver's context has.
+    /// The sender's live dots that are already in the receiver's context.
     pub kept: Context,
-    /// Live dots, tombstones and atomic groups that the receiver's context lacks, and runs that have a cut.
+    /// The live dots, tombstones and atomic groups that the receiver is missing, plus the counter
+    /// runs that have a cut.
     pub unit: Unit,
 }
 
-/// All parts of one reconciliation, staged until the last has come.
+/// The parts of one reconciliation, staged until the last one has arrived.
 #[derive(Clone, Debug, Default)]
 pub struct Comparison {
     kept: Context,
@@ -33,7 +35,7 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    /// Stages one part.
+    /// Stages `part`.
     pub fn stage(&mut self, part: ComparisonPart) {
         self.kept.union(&part.kept);
         if !part.unit.is_empty() {
@@ -41,25 +43,25 @@ impl Comparison {
         }
     }
 
-    /// Stages that these dots live, as far as they are not dead here.
+    /// Records that `dots` are live on the sender. Dots that are already dead here stay dead.
     pub fn keep(&mut self, dots: &Context) {
         self.kept.union(dots);
     }
 
-    /// The dots of which was said that they live.
+    /// Returns the dots that the sender reported as live.
     pub fn kept(&self) -> &Context {
         &self.kept
     }
 
-    /// The staged units.
+    /// Returns the staged units.
     pub fn units(&self) -> &[Unit] {
         &self.units
     }
 }
 
 impl DotStore {
-    /// This store's statement to a peer with this context: entries one by one in the order of the tree, then the
-    /// tombstones and the atomic groups.
+    /// Describes this store to a peer with the context `peer`. Yields one part per entry in path
+    /// order, followed by the tombstones and then the atomic groups.
     pub fn compare<'a>(&'a self, peer: &'a Context) -> impl Iterator<Item = ComparisonPart> + 'a {
         let mut entries: Vec<(Path, Entry)> = Vec::new();
         self.root.visit(&mut Vec::new(), &mut |path, entry| {
@@ -103,11 +105,14 @@ impl DotStore {
         entries.chain(tombstones).chain(atomic_groups)
     }
 
-    /// Commits a reconciliation as one: kills what the sender knew and no longer has, takes in what it
-    /// brought, its tombstones and atomic groups, its context and its floor.
+    /// Commits a reconciliation in one step.
     ///
-    /// `unnamed`: the live dots here that the sender has seen and that are not among those
-    /// [kept](Comparison::kept), with their paths; of an index, so that it does not cost what is there.
+    /// Removes the dots that the sender has seen but no longer holds, adds the entries, tombstones
+    /// and atomic groups that it sent, and merges its `context` and `floor`.
+    ///
+    /// `unnamed` must list, with their paths, our live dots that the sender has seen but that are
+    /// not in [`kept`](Comparison::kept). The caller takes them from an index, so that the cost
+    /// does not depend on the size of the store.
     pub fn commit(
         &mut self,
         comparison: &Comparison,
@@ -150,7 +155,7 @@ impl DotStore {
         self.take_over(context, floor);
     }
 
-    /// Those of the live dots that the sender did not bring either.
+    /// Returns the dots in `unnamed` that are dead, because the sender did not send them either.
     fn dead_by(
         &self,
         comparison: &Comparison,
@@ -173,8 +178,9 @@ impl DotStore {
             matches!(entry.map(|entry| entry.value), Some(ValueRef::Run(_)))
         };
         let goes = |(path, dot): &(Path, Dot)| {
-            // A run of which a later event was brought is joined with it. An earlier one is brought where a seal counts as
-            // seen what was not.
+            // If the sender sent a later version of a run, we merge the two instead of removing
+            // ours. It can also send an earlier version, if a seal marks events as seen that it
+            // never saw.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
             holds!("kept") && !brought.contains(*dot) && !joined

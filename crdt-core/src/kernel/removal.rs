@@ -1,4 +1,4 @@
-//! How a removal takes effect: what it sees, what it takes away, and the tombstone that it leaves.
+//! Removals: computes what a removal has seen, applies it to the tree, and stores its tombstone.
 
 use alloc::vec::Vec;
 use core::cell::RefCell;
@@ -18,17 +18,19 @@ use crate::kernel::tree::walk::{PathTo, Visit, Wants, everything};
 use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Cuts that are collected without a look for those of one run.
+/// Lower bound for the threshold at which collected cuts are deduplicated. Deduplication runs when
+/// their number exceeds twice the threshold.
 pub(super) const FEW_CUTS: usize = 1024;
 
-/// The place at a path, be it live or not, and the tombstones above it: mostly none.
+/// The node at a path, live or not, and the tombstones above it. Usually there are no such
+/// tombstones.
 pub(super) struct Trace<'a> {
     pub(super) place: Option<NodeRef<'a>>,
     pub(super) above: Vec<Tombstone>,
 }
 
 impl Trace<'_> {
-    /// Walks over everything under the path.
+    /// Walks the descendants of the traced node, which is at `path`.
     pub(super) fn walk_below<'a>(
         &'a self,
         path: &[Name],
@@ -48,7 +50,8 @@ impl Trace<'_> {
         place.walk(&mut roomy(path), Bound::Unbounded, wants, &mut visit)
     }
 
-    /// Tells that everything under the path is about to go.
+    /// Notifies `follow` that all live entries below `path` are about to be removed. Returns the
+    /// amount to add to the store's sum.
     pub(super) fn tell_below(&self, path: &[Name], follow: &mut dyn Follow) -> u128 {
         let mut sum = 0_u128;
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -62,19 +65,19 @@ impl Trace<'_> {
     }
 }
 
-/// A path with room for names under it.
+/// Copies `path` into a vector with spare capacity for descending further.
 pub(super) fn roomy(path: &[Name]) -> Vec<Name> {
     let mut at = Vec::with_capacity(path.len() + 4);
     at.extend_from_slice(path);
     at
 }
 
-/// A tombstone that comes to its path.
+/// A tombstone that is about to be applied at its path.
 pub(super) struct Arrival<'a> {
     pub(super) tombstone: &'a Tombstone,
-    /// The value that its event writes there.
+    /// The value that the same event writes at that path, if any.
     pub(super) value: Option<ValueRef<'a>>,
-    /// Whether it saw everything that is live here.
+    /// Whether the removal is known to have seen everything that is live here.
     pub(super) saw_all: bool,
 }
 
@@ -89,7 +92,7 @@ impl<'a> Arrival<'a> {
 }
 
 impl DotStore {
-    /// Goes down to a path.
+    /// Descends to `path`, collecting the tombstones above it.
     pub(super) fn trace(&self, path: &[Name]) -> Trace<'_> {
         let (mut above, mut place) = (Vec::new(), Some(self.root.as_ref()));
         for (depth, name) in path.iter().enumerate() {
@@ -102,8 +105,11 @@ impl DotStore {
         Trace { place, above }
     }
 
-    /// The context and the cuts that a removal at `path` carries: the bare context, restricted to the origins that have
-    /// anything at, under or (as a tombstone) above the path; and the cuts of the runs there.
+    /// Computes the `seen` context and the cuts for a new removal at `path`.
+    ///
+    /// The context is the store's own, restricted to the origins that have anything at or below the
+    /// path, or that appear in a tombstone above it. The cuts cover the counter runs at and below
+    /// the path.
     pub(super) fn seen_at(&self, path: &[Name], trace: &Trace<'_>) -> (Context, Cuts) {
         let (origins, mut cuts) = (RefCell::new(Vec::new()), Vec::new());
         let mut most = FEW_CUTS;
@@ -113,7 +119,7 @@ impl DotStore {
             let is_here = |key: &CutKey| holds!("cutjoin") && key.path.starts_with(path);
             let here = tombstone.cuts.iter().filter(|(key, _)| is_here(key));
             cuts.extend(here.map(|(key, cut)| (key.clone(), *cut)));
-            // Many tombstones may cut the same runs.
+            // Many tombstones may cut the same runs, so deduplicate periodically.
             if cuts.len() > 2 * most {
                 join_cuts(cuts);
                 most = cuts.len().max(FEW_CUTS);
@@ -147,7 +153,7 @@ impl DotStore {
             }
             ControlFlow::Continue(())
         };
-        // Most parts of a large set add no origin to those of the first.
+        // Skip branches that add no new origin, which in a large set is most of them.
         let adds = |sum: &Sum| {
             let origins = origins.borrow();
             let is_new = |(origin, _): &(u32, u64)| {
@@ -167,7 +173,8 @@ impl DotStore {
         (seen, cuts.into_iter().collect())
     }
 
-    /// Makes a removal take effect at and under its path, and keeps its tombstone unless another one says as much.
+    /// Applies a removal at and below `path`, and stores its tombstone unless another one covers
+    /// it.
     pub(super) fn bury(&mut self, path: &Path, arrival: &Arrival<'_>, follow: &mut dyn Follow) {
         let tombstone = arrival.tombstone;
         for (key, cut) in self.carried_cuts(path, tombstone) {
@@ -235,8 +242,10 @@ impl DotStore {
         });
     }
 
-    /// Returns the cuts that a removal makes in the runs of heirs, as it cut those that they took over; and for an heir's
-    /// event those that were made before it came.
+    /// Returns the cuts to carry over from inherited runs to heirs' runs.
+    ///
+    /// For an ordinary `tombstone`, these are its cuts applied to the existing heirs. For an heir's
+    /// tombstone, they come from the removals that arrived before it.
     pub(super) fn carried_cuts(&self, path: &[Name], tombstone: &Tombstone) -> Vec<(CutKey, Cut)> {
         let is_heirs = tombstone.is_heirs();
         let mut carried = Vec::new();
@@ -259,14 +268,14 @@ impl DotStore {
         carried
     }
 
-    /// Takes a live dot away.
+    /// Removes the value of the live event `dot` at `path`.
     pub(super) fn die(&mut self, path: &Path, dot: Dot, follow: &mut dyn Follow) {
         self.change(path, follow, |rewrite, former| {
             rewrite.change_one(former, dot, |event| event.value = None)
         });
     }
 
-    /// Cuts a run, if it is here.
+    /// Applies `cut` to the run `key`, if that run exists.
     pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, follow: &mut dyn Follow) {
         let place = self.root.get(&key.path);
         let Some((dot, run)) = place.and_then(|place| place.run(key.replica)) else {
@@ -281,14 +290,17 @@ impl DotStore {
         });
     }
 
-    /// Puts a tombstone of a store that was kept back. Such a tombstone kills nothing that is live, and no
-    /// other says as much.
+    /// Inserts a tombstone while decoding a saved store.
+    ///
+    /// Fails unless the tombstone is consistent with the store: its event must be in the context,
+    /// it must not remove anything live, and it must neither cover nor be covered by another
+    /// tombstone.
     pub(super) fn restore_tombstone(
         &mut self,
         path: &Path,
         tombstone: &Tombstone,
     ) -> Result<(), DecodeError> {
-        /// Sees whether anything live changes.
+        /// Detects whether any live entry changes.
         struct Unchanged(bool);
         impl Follow for Unchanged {
             fn follow(
@@ -313,7 +325,7 @@ impl DotStore {
     }
 }
 
-/// Whether a removal leaves anything of what is under its path.
+/// Returns `true` if any value or tombstone below `path` survives the removal.
 pub(super) fn leaves_something(trace: &Trace<'_>, path: &[Name], arrival: &Arrival<'_>) -> bool {
     let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
         let is_dead = |event: Head| arrival.saw_all && !event.removes();
@@ -351,7 +363,7 @@ pub(super) fn leaves_something(trace: &Trace<'_>, path: &[Name], arrival: &Arriv
     trace.walk_below(path, &wants, &mut each).is_break()
 }
 
-/// The paths under that of a removal where it changes something.
+/// Returns the paths below `path` whose events `removal` changes.
 pub(super) fn changed_below(trace: &Trace<'_>, path: &[Name], removal: &Tombstone) -> Vec<Path> {
     let mut changed = Vec::new();
     let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -369,7 +381,8 @@ pub(super) fn changed_below(trace: &Trace<'_>, path: &[Name], removal: &Tombston
     changed
 }
 
-/// Returns the rest of an event at or under the path of a removal.
+/// Returns what remains of `event` after `removal`. The event's path `at` must be at or below the
+/// path of the removal.
 pub(super) fn left_of<'a>(
     removal: &Tombstone,
     tables: &Tables,
@@ -394,7 +407,8 @@ pub(super) fn left_of<'a>(
     event
 }
 
-/// Cuts a run by what removals at and above its path saw of it, or of those that it took over.
+/// Applies the cuts in `removals`, the tombstones at and above `path`, to `run`. This includes cuts
+/// of the runs that it inherited.
 pub(super) fn cut_by(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut Run) {
     let heir = removals.iter().find(|tombstone| {
         tombstone.dot.replica == dot.replica
@@ -412,7 +426,8 @@ pub(super) fn cut_by(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut 
     }
 }
 
-/// Returns the rest of a run, whose newest increment has this number, after a cut.
+/// Returns what remains of `run` after `cut`, if anything. `newest` is the sequence number of the
+/// run's newest increment.
 pub(super) fn rest_of<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'a>> {
     let run = if cut.newest > run.cut_seq {
         Run {
@@ -426,7 +441,7 @@ pub(super) fn rest_of<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'
     (newest > run.cut_seq).then_some(ValueRef::Run(run))
 }
 
-/// Adds an origin to some in order, unless it is there.
+/// Inserts `origin` into the sorted list `origins`, unless it is already present.
 pub(super) fn note(origins: &mut Vec<ReplicaId>, origin: ReplicaId) {
     if origins.last() != Some(&origin)
         && let Err(at) = origins.binary_search(&origin)

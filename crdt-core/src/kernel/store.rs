@@ -1,7 +1,10 @@
-//! The dot store: a tree of events, and one context.
+//! The dot store: a tree of events with a single causal context.
 //!
-//! Keeps the invariants: the state is a function of the context; a dot goes unknown, live, dead and
-//! never back; one dot stands at one place.
+//! The store maintains three invariants:
+//!
+//! * The context determines the state.
+//! * A dot goes from unknown to live to dead, and never back.
+//! * A dot appears at only one path.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow, Range};
@@ -30,7 +33,7 @@ use crate::kernel::undo::Undo;
 use crate::kernel::value::{Entry, EntryRef, Run, Value};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Leads a walk to tombstones.
+/// A walk filter that skips the parts of the tree without tombstones.
 struct Tombstones;
 
 impl Wants for Tombstones {
@@ -43,8 +46,8 @@ impl Wants for Tombstones {
     }
 }
 
-/// Live dots and tombstones in a tree, the atomic groups that are still kept, and the context that says which events
-/// they are the outcome of. Cloning is O(1).
+/// A tree of live dots and tombstones, the atomic groups that have not been collected yet, and the
+/// causal context of the events that produced them. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct DotStore {
     pub(super) context: Context,
@@ -53,9 +56,9 @@ pub struct DotStore {
     pub(super) floor: VersionVector,
     pub(super) sum: u128,
     pub(super) room: Room,
-    /// A buffer for what undoes transactions, to be used again.
+    /// The undo log's buffers, reused between transactions.
     pub(super) undo: Undo,
-    /// `None` in a value by itself, of which nobody asks again and again for what is new.
+    /// `None` for a standalone value, which is not polled repeatedly for new events.
     pub(super) recent: Option<RecentPlaces>,
 }
 
@@ -71,12 +74,12 @@ impl PartialEq for DotStore {
 impl Eq for DotStore {}
 
 impl DotStore {
-    /// An empty store that has seen nothing.
+    /// Creates an empty store with an empty context.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A store of this context and floor, without values.
+    /// Creates a store with the given `context` and `floor`, and no values.
     pub fn with(context: Context, floor: VersionVector) -> Self {
         Self {
             context,
@@ -85,27 +88,33 @@ impl DotStore {
         }
     }
 
-    /// From now on the store knows the places of its newest events, so that [`recent_places`](Self::recent_places) can list them.
+    /// Starts tracking the paths of recent events, which enables
+    /// [`recent_places`](Self::recent_places).
     pub fn keep_recent_places(&mut self) {
         self.recent.get_or_insert_default();
     }
 
-    /// The places of all events that a peer with this context lacks, the newest first, without a look at the tree. A place comes
-    /// once for each update there, with an event of that update, and need not have anything for the peer any more. `None` unless
-    /// all of these events came lately.
+    /// Returns the paths of all events that are missing from the context `peer`, newest first,
+    /// without walking the tree.
+    ///
+    /// A path appears once per update to it, paired with an event from that update. It may no
+    /// longer hold anything that the peer is missing. Returns `None` unless all missing events are
+    /// recent enough to be tracked.
     pub fn recent_places(&self, peer: &Context) -> Option<Vec<&(Dot, Path)>> {
-        // All events of a sealed incarnation count as seen here.
+        // All events of a sealed incarnation count as seen here, so we cannot list them for a peer
+        // that is missing the seal.
         let recent = self.recent.as_ref();
         let recent = recent.filter(|_| self.context.has_seals_in(peer))?;
         recent.of(self.context.without(peer))
     }
 
-    /// The sum over everything live of what the store's [followers](Follow) said.
+    /// Returns the wrapping sum of the amounts that the [observers](Follow) reported for all live
+    /// entries.
     pub fn sum(&self) -> u128 {
         self.sum
     }
 
-    /// Makes the sum anew, as if everything live had just come.
+    /// Recomputes the sum by reporting every live entry to `follow` as new.
     pub fn sum_up(&mut self, follow: &mut dyn Follow) {
         let (root, mut sum) = (self.root.as_ref(), 0_u128);
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -119,33 +128,34 @@ impl DotStore {
         self.sum = sum;
     }
 
-    /// The events that were seen.
+    /// Returns the set of events that this store has seen.
     pub fn context(&self) -> &Context {
         &self.context
     }
 
-    /// The live tree.
+    /// Returns the root of the tree.
     pub fn root(&self) -> &Node {
         &self.root
     }
 
-    /// Per origin the greatest event whose tombstone or atomic group was forgotten.
+    /// Returns the garbage collection floor: for each origin, the newest event whose tombstone or
+    /// atomic group has been collected.
     pub fn floor(&self) -> &VersionVector {
         &self.floor
     }
 
-    /// The place at a path, be it live or not.
+    /// Returns the node at `path`, even if it holds only tombstones.
     pub(super) fn any(&self, path: &[Name]) -> Option<NodeRef<'_>> {
         self.root.as_ref().any(path)
     }
 
-    /// The tombstones at a path, in the order of their events.
+    /// Returns the tombstones at `path`, in dot order.
     pub fn tombstones_at(&self, path: &[Name]) -> Vec<Tombstone> {
         let place = self.any(path).into_iter();
         place.flat_map(|place| place.tombstones(path)).collect()
     }
 
-    /// All tombstones with their paths, in order.
+    /// Iterates over all tombstones and their paths, in path order.
     pub fn tombstones(&self) -> impl Iterator<Item = (Path, Tombstone)> {
         let mut all = Vec::new();
         self.each_tombstone(&[], &mut |path, tombstone| {
@@ -155,7 +165,7 @@ impl DotStore {
         all.into_iter()
     }
 
-    /// Shows the tombstones of paths from one on, in order.
+    /// Calls `visit` for each tombstone in path order, starting at the path `from`.
     pub(super) fn each_tombstone(
         &self,
         from: &[Name],
@@ -174,7 +184,7 @@ impl DotStore {
         let _ = root.walk(&mut Vec::new(), from, &Tombstones, &mut each);
     }
 
-    /// The next path that has tombstones.
+    /// Returns the first path that has tombstones, starting at the lower bound `from`.
     pub fn next_tombstone(&self, from: Bound<&[Name]>) -> Option<Path> {
         let mut next = None;
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -189,14 +199,14 @@ impl DotStore {
         next
     }
 
-    /// Number of live dots. O(1).
+    /// Returns the number of live dots, in O(1).
     pub fn dot_count(&self) -> usize {
         let place = &self.root.place;
         let here = Heads(&place.events).filter(Head::is_live);
         place.below.sum.dots as usize + here.count()
     }
 
-    /// Number of tombstones. O(1).
+    /// Returns the number of tombstones, in O(1).
     pub fn tombstone_count(&self) -> usize {
         let place = &self.root.place;
         let here = Heads(&place.events).filter(Head::removes);
@@ -208,17 +218,17 @@ impl DotStore {
         place.below.sum.heirs > 0 || Heads(&place.events).any(|event| event.is_heirs())
     }
 
-    /// The atomic groups that are kept, by their last events.
+    /// Iterates over the retained atomic groups, ordered by their last event.
     pub fn atomic_groups(&self) -> impl Iterator<Item = &AtomicGroup> {
         self.atomic_groups.iter()
     }
 
-    /// Number of atomic groups. O(1).
+    /// Returns the number of retained atomic groups, in O(1).
     pub fn atomic_group_count(&self) -> usize {
         self.atomic_groups.len()
     }
 
-    /// The atomic groups with an event that a peer with this context lacks.
+    /// Iterates over the atomic groups that have an event missing from the context `peer`.
     pub fn atomic_groups_lacked_by<'a>(
         &'a self,
         peer: &'a Context,
@@ -226,7 +236,8 @@ impl DotStore {
         self.atomic_groups.lacked_by(peer)
     }
 
-    /// The paths at and under a path where a peer with this context lacks a live dot or a tombstone, in order.
+    /// Returns the sorted paths at and below `path` that have a live dot or tombstone missing from
+    /// the context `peer`.
     pub fn lacking_under(&self, path: &[Name], peer: &Context) -> Vec<Path> {
         let mut lacking = Vec::new();
         let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
@@ -241,14 +252,14 @@ impl DotStore {
         lacking
     }
 
-    /// Returns true if a peer with this context lacks an event at or below the floor. Its tombstone may have been collected, so
-    /// only a reconciliation brings the peer up to date.
+    /// Returns `true` if the context `peer` is missing an event at or below the floor. That event's
+    /// tombstone may have been collected, so the peer needs a reconciliation to catch up.
     ///
-    /// Only events that this store has seen count. Otherwise an event that was lost with its only holder would keep every peer
-    /// behind for ever.
+    /// Only events that this store has seen are considered. Otherwise, an event that was lost along
+    /// with the only replica that had it would leave every peer behind forever.
     ///
-    /// A peer that lacks a seal is behind too, unless it has seen exactly the sealed events: the floor has no entry for sealed
-    /// incarnations.
+    /// The floor has no entries for sealed incarnations, so a peer that is missing a seal is also
+    /// behind, unless it has seen exactly the sealed events.
     pub fn is_behind_floor(&self, peer: &Context) -> bool {
         let lacks = |(last, digest)| !peer.is_sealed(last) && peer.digest_up_to(last) != digest;
         let seals = self.context.seals();
@@ -261,7 +272,8 @@ impl DotStore {
         lacking.any(|(origin, first, _)| first <= self.floor.get(origin))
     }
 
-    /// The events at or below the floor: what a peer has to have, not to be behind it.
+    /// Returns the seen events at or below the floor. A peer needs all of them in order not to be
+    /// behind the floor.
     pub fn below_floor(&self) -> Context {
         let mut out = Context::new();
         for (origin, floor) in self.floor.iter() {
@@ -274,7 +286,7 @@ impl DotStore {
         out
     }
 
-    /// Changes the events at a path, where everything under it stays.
+    /// Applies `change` to the events at `path`, leaving its descendants untouched.
     pub(super) fn change(
         &mut self,
         path: &[Name],
@@ -284,7 +296,8 @@ impl DotStore {
         self.change_all(path, false, follow, change);
     }
 
-    /// Changes the events at a path. `clears`: everything under it goes, of which `follow` was told.
+    /// Applies `change` to the events at `path`. If `clears` is set, also drops all descendants.
+    /// The caller must already have reported those to `follow`.
     pub(super) fn change_all(
         &mut self,
         path: &[Name],
@@ -297,7 +310,7 @@ impl DotStore {
         self.sum = self.sum.wrapping_add(more);
     }
 
-    /// Everything as it was, with its sum.
+    /// Takes a snapshot of the tree and its sum, for `go_back_to`.
     pub(super) fn state(&self) -> (Node, u128) {
         (self.root.clone(), self.sum)
     }
@@ -306,20 +319,23 @@ impl DotStore {
         (self.root, self.sum) = (root, sum);
     }
 
-    /// Keeps an atomic group that arrives, before the events that come with it. If all of its events were seen
-    /// it is here, or was and could be forgotten.
+    /// Stores an incoming atomic group. Call this before applying the events that came with it.
+    ///
+    /// If we have already seen all its events, the group is either stored already or has been
+    /// collected, so it is ignored.
     pub(super) fn keep_atomic_group(&mut self, group: &AtomicGroup) {
         if !group.is_in(&self.context) {
             self.atomic_groups.insert(group.clone());
         }
     }
 
-    /// Applies a unit as one. What the context has already is passed over.
+    /// Applies `unit` atomically, skipping events that are already in the context.
     pub fn apply(&mut self, unit: &Unit, follow: &mut dyn Follow) {
         self.apply_events(unit, &unit.events(), follow);
     }
 
-    /// As [`apply`](Self::apply), for whoever has [the unit's events](Unit::events) already.
+    /// Like [`apply`](Self::apply), for callers that have already computed [the unit's
+    /// events](Unit::events).
     pub fn apply_events(&mut self, unit: &Unit, events: &[Dot], follow: &mut dyn Follow) {
         unit.atomic_groups
             .iter()
@@ -368,7 +384,8 @@ impl DotStore {
         }
     }
 
-    /// Takes over a sender's whole context and floor, after the last of its units.
+    /// Merges a sender's entire `context` and `floor` into ours. Call this after applying its last
+    /// unit.
     pub fn take_over(&mut self, context: &Context, floor: &VersionVector) {
         self.context.union(context);
         if holds!("relayfloor") {
@@ -377,22 +394,25 @@ impl DotStore {
         self.floor.drop_sealed(&self.context);
     }
 
-    /// Seals incarnations of a node; see [`Context::seal`].
+    /// Seals `last` and all earlier incarnations of its node. See [`Context::seal`].
     pub fn seal(&mut self, last: ReplicaId, digest: u64) {
         self.context.seal(last, digest);
         self.floor.drop_sealed(&self.context);
     }
 
-    /// Takes over seals of what was seen here as it was sealed there; see [`Context::adopt_seals`]. Returns
-    /// whether there was any.
+    /// Adopts the seals of `other` that match the events seen here, and returns `true` if there
+    /// were any. See [`Context::adopt_seals`].
     pub fn adopt_seals(&mut self, other: &Context) -> bool {
         let adopted = self.context.adopt_seals(other);
         self.floor.drop_sealed(&self.context);
         adopted
     }
 
-    /// An event arrives that removed all earlier ones of its origin at a path, and wrote there. Returns false, and does nothing,
-    /// if anything is above or under the path, or more than such events are there.
+    /// The fast path for an incoming overwrite, which wrote `entry` and removed all earlier events
+    /// from its origin at `path`.
+    ///
+    /// Returns `false` without doing anything if the path has events above it, descendants, or any
+    /// events other than earlier plain ones from the same origin.
     fn write_over(&mut self, path: &Path, entry: &Entry, follow: &mut dyn Follow) -> bool {
         let event = Event {
             origin: self.root.tables.learn(entry.dot.replica),
@@ -415,14 +435,14 @@ impl DotStore {
         is_done
     }
 
-    /// A live dot arrives that the context lacks: it is live here unless a tombstone says it is dead.
+    /// Adds an incoming `entry` whose dot is not in the context yet, unless a tombstone covers it.
     pub(super) fn arrive(&mut self, path: &Path, entry: &Entry, follow: &mut dyn Follow) {
         if let Value::Run(run) = entry.value {
             return self.join_run(path, entry.dot, run, follow);
         }
         let dot = entry.dot;
         let is_dead = |other: &Tombstone| other.seen.contains(dot);
-        // Mostly all tombstones are forgotten, and nothing is to be looked for.
+        // Usually all tombstones have been collected, so we can skip the lookup.
         if self.tombstone_count() > 0
             && holds!("dead")
             && self.trace(path).above.iter().any(is_dead)
@@ -445,7 +465,7 @@ impl DotStore {
         });
     }
 
-    /// Joins an arriving run with the one of the same replica.
+    /// Merges an incoming counter run with the existing run from the same replica.
     pub(super) fn join_run(&mut self, path: &Path, dot: Dot, run: Run, follow: &mut dyn Follow) {
         let event = Event {
             origin: self.root.tables.learn(dot.replica),
@@ -457,7 +477,7 @@ impl DotStore {
         loop {
             let mut is_joined = true;
             self.change(path, follow, |rewrite, former| {
-                // Mostly nothing was removed, and nothing is to be looked for.
+                // Usually there are no tombstones at or above the path, so we can skip the lookup.
                 let is_removed = || Heads(former).any(|other| other.removes());
                 is_joined = removals.is_some() || rewrite.is_alone && !is_removed();
                 if !is_joined {

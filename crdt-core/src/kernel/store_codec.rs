@@ -1,4 +1,5 @@
-//! The bytes of a whole store: its context and floor aside, those of the unit of everything in it.
+//! The encoding of a whole store. It is that of a single unit with all of the store's contents, and
+//! excludes the context and the floor.
 
 use alloc::vec::Vec;
 
@@ -19,7 +20,7 @@ use crate::limits::Limits;
 use crate::{Context, Dot};
 
 impl DotStore {
-    /// Writes what is live, the tombstones and the atomic groups, as the unit of all of it would be written.
+    /// Encodes all live entries, tombstones and atomic groups in the format of a single unit.
     pub fn encode_whole(&self, w: &mut Writer) {
         let mut origins = Origins::default();
         origins.add_all(self.root.as_ref());
@@ -34,12 +35,14 @@ impl DotStore {
         leaves.finish(w);
     }
 
-    /// Reads what [`encode_whole`](Self::encode_whole) wrote, of a store with this context and floor.
+    /// Decodes a store written by [`encode_whole`](Self::encode_whole), given its `context` and
+    /// `floor`.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] as of a unit; also if there is no such store: if a dot that is live is not in
-    /// the context, if a tombstone kills one, or says no more than another tombstone.
+    /// Returns a [`DecodeError`] if the input is not a valid unit, or if it describes an impossible
+    /// store: a live dot is not in the context, a tombstone removes a live dot, or one tombstone
+    /// covers another.
     pub fn decode_whole(
         r: &mut Reader<'_>,
         limits: &Limits,
@@ -63,7 +66,7 @@ impl DotStore {
     }
 }
 
-/// Everything live of a store that is read.
+/// Builds the tree of live entries while a store is being decoded.
 #[derive(Debug)]
 pub(in crate::kernel) struct Live {
     context: Context,
@@ -71,7 +74,7 @@ pub(in crate::kernel) struct Live {
 }
 
 impl Live {
-    /// Takes only what this context has.
+    /// Creates a builder that rejects dots outside `context`.
     pub(in crate::kernel) fn of(context: &Context) -> Self {
         Self {
             context: context.clone(),
@@ -123,7 +126,7 @@ impl TakesLeaves for Live {
             }
             place.push_unit(name, (origin.1, dot.seq), tables);
         }
-        // More may follow under the last one.
+        // Leave the last member open, because its descendants may follow.
         let (name, dot) = group.member(last);
         let path: Vec<Name> = above.iter().cloned().chain([Name::new(name)]).collect();
         let (place, tables) = self.tree.at(&path);

@@ -1,6 +1,7 @@
-//! A store as parts: ranges of keys, each the canonical bytes of a unit, so that nobody holds all bytes at one time.
+//! Encodes a store in parts, so that the whole encoding never has to be in memory at once.
 //!
-//! The last part has the atomic groups. Context and floor are kept beside the parts.
+//! Each part covers a range of keys and is a canonically encoded unit. The last part holds the
+//! atomic groups. The context and the floor are stored separately.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -22,7 +23,7 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{Entry, ValueRef};
 use crate::limits::Limits;
 
-/// Where the next part of a store begins.
+/// The position at which the next part of a store starts. The default is the first part.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextPart(Position);
 
@@ -30,14 +31,17 @@ pub struct NextPart(Position);
 enum Position {
     #[default]
     Start,
-    /// Behind this key.
+    /// After this key.
     Behind(Name),
     Groups,
 }
 
 impl DotStore {
-    /// Writes the next part, of about `weight` bytes: at least one key, and at last the atomic groups. Returns where the
-    /// part behind it begins, or `None` after the last one.
+    /// Encodes the part that starts at `next`. Returns the position of the following part, or
+    /// `None` if this was the last one.
+    ///
+    /// A part takes about `weight` bytes, which must be nonzero, and holds at least one key. The
+    /// last part holds the atomic groups.
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
         let from = match &next.0 {
             Position::Start => None,
@@ -104,8 +108,12 @@ impl DotStore {
         Some(NextPart(last.map_or(Position::Groups, Position::Behind)))
     }
 
-    /// Applies a commit that was kept: the events between the present context and `context`. Tombstones that may be
-    /// collected by the end of all commits are not kept: a peer that lacks one is behind `floor` anyway.
+    /// Replays `unit`, a commit from the write-ahead log, skipping events that are already in the
+    /// context.
+    ///
+    /// `end` is the context and the floor after the last commit in the log. Tombstones that are
+    /// collectable by then are applied but not stored, because a peer that is missing one of them
+    /// is behind that floor anyway.
     pub fn replay(&mut self, unit: &Unit, end: (&Context, &VersionVector)) {
         unit.atomic_groups
             .iter()
@@ -131,14 +139,15 @@ impl DotStore {
         }
     }
 
-    /// Ends a commit that was [replayed](Self::replay): these were the context and the floor then.
+    /// Finishes [replaying](Self::replay) a commit by setting the `context` and `floor` that were
+    /// recorded with it.
     pub fn end_replay(&mut self, context: Context, floor: VersionVector) {
         (self.context, self.floor) = (context, floor);
         self.forget_recent_places();
     }
 }
 
-/// About how many bytes a place takes.
+/// Estimates the encoded size of the subtree `place`, in bytes.
 fn size_of_place(place: NodeRef<'_>) -> usize {
     let mut bytes = 0;
     place.visit(&mut Vec::new(), &mut |path, entry| {
@@ -152,19 +161,19 @@ fn size_of_place(place: NodeRef<'_>) -> usize {
     bytes
 }
 
-/// Puts the parts of a store together again.
+/// Reassembles a store from its encoded parts.
 pub struct StoreParts {
     context: Context,
     floor: VersionVector,
     live: Live,
     tombstones: Vec<(Path, Tombstone)>,
     atomic_groups: Vec<AtomicGroup>,
-    /// The last key of the parts so far.
+    /// The last key decoded so far.
     last: Option<Name>,
 }
 
 impl StoreParts {
-    /// The parts of a store with this context and floor.
+    /// Starts reassembling a store with the given `context` and `floor`.
     pub fn new(context: Context, floor: VersionVector) -> Self {
         Self {
             live: Live::of(&context),
@@ -176,11 +185,12 @@ impl StoreParts {
         }
     }
 
-    /// Takes the next part.
+    /// Decodes the next part from `bytes`.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no part, or not the next one. The store can't be read then.
+    /// Returns a [`DecodeError`] if `bytes` is not a valid part or is out of order. The store
+    /// cannot be reassembled after that.
     pub fn take(&mut self, bytes: &[u8], limits: &Limits) -> Result<(), DecodeError> {
         let mut r = Reader::new(bytes);
         let mut reader = UnitReader::new(&mut r, limits, usize::MAX - 1)?;
@@ -194,11 +204,12 @@ impl StoreParts {
         r.finish()
     }
 
-    /// The store.
+    /// Returns the reassembled store.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if there is no such store: if a tombstone kills a live dot, or says no more than another one.
+    /// Returns a [`DecodeError`] if the parts describe an impossible store: a tombstone removes a
+    /// live dot, or one tombstone covers another.
     pub fn finish(self) -> Result<DotStore, DecodeError> {
         let mut store = DotStore::with(self.context, self.floor);
         store.root = self.live.finish();
@@ -220,7 +231,7 @@ impl core::fmt::Debug for StoreParts {
     }
 }
 
-/// Refuses keys that do not come behind those of the parts before.
+/// Rejects keys that do not sort after the keys of the previous parts.
 struct InOrder<'p> {
     parts: &'p mut StoreParts,
     behind: Option<Name>,

@@ -1,4 +1,4 @@
-//! Tombstones: what a removal leaves behind until every replica has it.
+//! Tombstones, which record a removal until every replica has seen it.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -7,43 +7,46 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::value::MAX_TOTAL;
 use crate::{Context, Dot, ReplicaId, Seqs};
 
-/// The tombstone of an event that removed or replaced something at a path.
+/// The record of an event that removed or replaced something at a path.
 ///
-/// Every dot at the path or under it that is in `seen` is dead; every run named in `cuts` is cut.
+/// Every dot at or below the path that is in `seen` is dead, and every counter run in `cuts` is
+/// cut.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// The event.
+    /// The event that performed the removal.
     pub dot: Dot,
-    /// The remover's bare context, restricted to the origins that had anything there. It is never
-    /// united with that of other tombstones: it names dots of other paths of the same origins too.
+    /// The removing replica's own context, restricted to the origins that had anything at the path.
+    ///
+    /// It is never merged with the `seen` of other tombstones, because it also includes dots that
+    /// these origins wrote at other paths.
     pub seen: Context,
-    /// The runs of counters that the removal saw, joined with the cuts that it knew of.
+    /// The counter runs that the removal saw, merged with the cuts that it already knew about.
     pub cuts: Cuts,
 }
 
-/// Which run of a counter: the counter's whole path, the replica, the run's first increment.
+/// Identifies a counter run.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CutKey {
-    /// Path of the counter.
+    /// The full path of the counter.
     pub path: Path,
-    /// The replica whose run it is.
+    /// The replica that owns the run.
     pub replica: ReplicaId,
-    /// Sequence number of its first increment.
+    /// Sequence number of the run's first increment.
     pub start: u64,
 }
 
-/// Up to where a run is cut.
+/// The removed prefix of a counter run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cut {
-    /// The newest increment that is cut.
+    /// Sequence number of the newest removed increment.
     pub newest: u64,
-    /// The sum of the increments up to that one.
+    /// Sum of the increments up to and including `newest`.
     pub total: i128,
 }
 
-/// Runs with what is cut of each, in order. Cloning is O(1).
+/// A sorted map from counter runs to their cuts. Cloning is O(1).
 ///
-/// Most removals cut none, for which nothing is allocated.
+/// Most removals cut no runs, and an empty map does not allocate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cuts(Option<Arc<[(CutKey, Cut)]>>);
 
@@ -52,32 +55,32 @@ impl Cuts {
         self.0.as_deref().unwrap_or_default()
     }
 
-    /// Number of runs.
+    /// Returns the number of cut runs.
     pub fn len(&self) -> usize {
         self.all().len()
     }
 
-    /// Whether there are none.
+    /// Returns `true` if no runs are cut.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// Runs in order, each with what is cut of it.
+    /// Iterates over the runs and their cuts, in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&CutKey, &Cut)> {
         self.all().iter().map(|(key, cut)| (key, cut))
     }
 
-    /// Runs in order.
+    /// Iterates over the runs, in key order.
     pub fn keys(&self) -> impl Iterator<Item = &CutKey> {
         self.iter().map(|(key, _)| key)
     }
 
-    /// The cut of a run.
+    /// Returns the cut of the run `key`.
     pub fn get(&self, key: &CutKey) -> Option<&Cut> {
         self.of_run(&key.path, key.replica, key.start)
     }
 
-    /// The cut of the run of a replica at a path that begins with this increment.
+    /// Like [`get`](Self::get), but takes the fields of the key separately.
     pub(in crate::kernel) fn of_run(
         &self,
         path: &[Name],
@@ -91,7 +94,7 @@ impl Cuts {
     }
 }
 
-/// Keeps the greatest cut of each run.
+/// Keeps only the greatest cut of each run.
 impl FromIterator<(CutKey, Cut)> for Cuts {
     fn from_iter<I: IntoIterator<Item = (CutKey, Cut)>>(cuts: I) -> Self {
         let mut cuts: Vec<_> = cuts.into_iter().collect();
@@ -100,14 +103,15 @@ impl FromIterator<(CutKey, Cut)> for Cuts {
     }
 }
 
-/// Puts cuts in order; of one run the greatest stays.
+/// Sorts `cuts` and keeps only the greatest cut of each run.
 pub(in crate::kernel) fn join_cuts(cuts: &mut Vec<(CutKey, Cut)>) {
     cuts.sort_by(|(a, cut), (b, other)| a.cmp(b).then(other.newest.cmp(&cut.newest)));
     cuts.dedup_by(|(key, _), (before, _)| key == before);
 }
 
 impl Tombstone {
-    /// The tombstone of an event that had seen all earlier ones of its origin, which there have to be, and nothing else.
+    /// Creates the tombstone of an event that saw all earlier events from its origin and nothing
+    /// else. `dot.seq` must be greater than 1.
     pub(in crate::kernel) fn of_all_before(dot: Dot) -> Self {
         let mut seen = Context::new();
         seen.set(dot.replica, Seqs::up_to(dot.seq - 1));
@@ -115,7 +119,8 @@ impl Tombstone {
         Self { dot, seen, cuts }
     }
 
-    /// Whether it is [such a one](Self::of_all_before).
+    /// Returns `true` if this tombstone has the form that [`of_all_before`](Self::of_all_before)
+    /// creates.
     pub(in crate::kernel) fn saw_all_before(&self) -> bool {
         let seqs = self.seen.get(self.dot.replica);
         self.dot.seq > 1
@@ -124,8 +129,10 @@ impl Tombstone {
             && seqs == Some(&Seqs::up_to(self.dot.seq - 1))
     }
 
-    /// The tombstone of an event that began an heir's run. It cuts the runs that the heir takes over, and its `seen` is one
-    /// number that no event has: so no removal says as much that has not seen the event.
+    /// Creates the tombstone of an event that starts an heir's run.
+    ///
+    /// It cuts the `inherited` runs. Its `seen` is a single sequence number that no event uses, so
+    /// it can only be covered by a removal that has seen the heir's event.
     pub(in crate::kernel) fn of_heir(dot: Dot, inherited: Cuts) -> Self {
         let mut seen = Context::new();
         seen.insert(Dot::new(dot.replica, dot.seq - 1));
@@ -133,7 +140,8 @@ impl Tombstone {
         Self { dot, seen, cuts }
     }
 
-    /// Returns true if its event began a run that takes over others: those of earlier incarnations of its node, and the own one.
+    /// Returns `true` if the event started an *heir's run*: a counter run that takes over the runs
+    /// of its node's earlier incarnations, and the replica's own previous run.
     pub fn is_heirs(&self) -> bool {
         let only = |seqs: &Seqs| seqs.len() == 1 && seqs.max() + 1 == self.dot.seq;
         !self.cuts.is_empty()
@@ -146,14 +154,16 @@ impl Tombstone {
         self.cuts.keys().find(|key| key.replica == self.dot.replica)
     }
 
-    /// The number that the heir's run goes by.
+    /// Returns the `start` that identifies the heir's run.
     pub(in crate::kernel) fn heirs_start(&self) -> u64 {
         let own = self.own_former();
         own.map_or(self.dot.seq - 2, |own| own.start + 1)
     }
 
-    /// For an heir's tombstone: what a removal that had not seen the heir cuts of its run, by what it cut of the runs that
-    /// the heir took over. Of those of earlier incarnations its maker had seen everything, or nothing.
+    /// Carries the cuts that `removal` made in the inherited runs over to the heir's run. `self`
+    /// must be an heir's tombstone, and `removal` one that had not seen the heir's event.
+    ///
+    /// The removal saw either all or none of each run from an earlier incarnation.
     pub(in crate::kernel) fn carried(&self, removal: &Self) -> Option<(CutKey, Cut)> {
         if removal.is_heirs() {
             return None;
@@ -182,7 +192,8 @@ impl Tombstone {
         Some((key, Cut { newest, total }))
     }
 
-    /// Returns true if a tombstone with this `seen` and these `cuts` says all that this one says.
+    /// Returns `true` if a tombstone with the given `seen` and `cuts` would make this one
+    /// redundant.
     pub(in crate::kernel) fn is_covered_by(&self, seen: &Context, cuts: &Cuts) -> bool {
         let covered = |(key, cut): (&CutKey, &Cut)| {
             cuts.get(key)

@@ -1,4 +1,4 @@
-//! Local updates: a transaction is applied whole or not at all.
+//! Local updates. A transaction is applied either completely or not at all.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -24,69 +24,73 @@ use crate::kernel::value::ValueRef;
 use crate::limits::Limits;
 use crate::{Context, Dot, ReplicaId, Timestamp};
 
-/// Most bytes of events at a place that are copied to be put back: where there are more, it costs less to keep the store as
-/// it was, which is O(1).
+/// Maximum size in bytes of the events at one path to copy into the undo log. Above this, an O(1)
+/// snapshot of the store is cheaper.
 const MAX_COPIED: usize = 16 * 1024;
-/// Sequence numbers that must be left for an update to begin: more than one can take.
+/// Number of sequence numbers that must remain for a transaction to start. No single transaction
+/// can use this many.
 pub(super) const SPARE: u64 = 1 << 32;
 
-/// Most shares of counters that one removal takes away: its tombstone has to fit a unit.
+/// Maximum number of counter runs that one removal can cut, so that its tombstone fits in a unit.
 pub const MAX_CUTS: usize = crate::kernel::delta::codec::MAX_ITEMS / 2;
 
-/// Most bytes of the names of these counters: the tombstone has to fit a message.
+/// Maximum total length in bytes of the counter names in one removal, so that its tombstone fits in
+/// a message.
 pub const MAX_CUT_NAMES: usize = 32 * 1024 * 1024;
 
-/// A local update under way.
+/// A local update in progress.
 pub struct Transaction<'a> {
     pub(super) store: &'a mut DotStore,
     pub(super) state: &'a mut State,
     pub(super) follow: &'a mut dyn Follow,
 }
 
-/// The changes of an update so far, with everything that undoes them.
+/// The state of a transaction, including everything needed to roll it back.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) replica: ReplicaId,
     pub(super) clock: Timestamp,
     pub(super) limits: Limits,
-    /// The own events before it: the context gets no others meanwhile.
+    /// This replica's events before the transaction. No other origin's entry in the context changes
+    /// while it runs.
     pub(super) own: Seqs,
     /// The first sequence number of this transaction.
     pub(super) begun: u64,
-    /// The first one that is not in the context yet, and the next.
+    /// The first sequence number that has not been added to the context yet.
     pub(super) first: u64,
+    /// The next sequence number to assign.
     pub(super) next: u64,
     pub(super) undo: Undo,
-    /// Nothing else stands under the first name of the path that was written over last.
+    /// Whether the last overwritten path is the only branch under its first name.
     pub(super) is_only: bool,
     pub(super) error: Option<EditError>,
     pub(super) atomic_groups: Atomic,
-    /// Runs of the node's incarnations up to this one may be inherited.
+    /// The newest incarnation of this node whose counter runs may be inherited.
     pub(super) inherits: Option<ReplicaId>,
 }
 
-/// Whether the changes at several places become visible together.
+/// Whether changes to several paths must become visible together on other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Atomic {
     No,
-    /// If they are at no more than [`MAX_LINK_PATHS`] distinct keys.
+    /// Only if they span at most [`MAX_LINK_PATHS`] distinct keys.
     IfFew,
     Yes,
 }
 
-/// The result of a finished transaction.
+/// The result of a committed transaction.
 #[derive(Clone, Debug)]
 pub struct Committed<R> {
-    /// The closure's result.
+    /// The value that the closure returned.
     pub value: R,
-    /// Where it made events, in order.
+    /// The paths at which the transaction created events, in the order of the changes.
     pub paths: Vec<Path>,
-    /// The context before it.
+    /// The store's context before the transaction.
     pub base: Context,
 }
 
 impl<R> Committed<R> {
-    /// Splits the closure's result from the rest.
+    /// Separates the closure's return value from the rest of the result.
     pub fn split(self) -> (R, Committed<()>) {
         let rest = Committed {
             value: (),
@@ -97,7 +101,7 @@ impl<R> Committed<R> {
     }
 }
 
-/// Undoes what was done unless the transaction was finished, also when the closure panics.
+/// Rolls the transaction back on drop unless it has finished, including when the closure panics.
 pub(crate) struct Guard<'s> {
     store: &'s mut DotStore,
     follow: &'s mut dyn Follow,
@@ -114,7 +118,7 @@ impl Guard<'_> {
         }
     }
 
-    /// The second half of [`transact`](DotStore::transact).
+    /// Commits the transaction. This is the second half of [`transact`](DotStore::transact).
     pub(crate) fn commit(mut self) -> Result<Committed<()>, EditError> {
         let mut base = self.store.context.clone();
         base.set(self.state.replica, self.state.own.clone());
@@ -126,7 +130,7 @@ impl Guard<'_> {
         })
     }
 
-    /// Ends the undo log.
+    /// Makes the changes permanent, or returns the error that the transaction has recorded.
     pub(super) fn finish(&mut self) -> Result<(), EditError> {
         if let Some(error) = self.state.error.take() {
             return Err(error);
@@ -166,7 +170,7 @@ impl Drop for Guard<'_> {
     }
 }
 
-/// A moment of a transaction, to go back to.
+/// A point in a transaction that it can be rolled back to.
 #[derive(Debug)]
 pub struct Savepoint {
     steps: usize,
@@ -174,12 +178,13 @@ pub struct Savepoint {
 }
 
 impl DotStore {
-    /// Runs a local update by `replica`. If the closure fails or panics, or goes beyond a limit,
-    /// nothing of it was written.
+    /// Runs `update` as a local transaction by `replica`. If the closure fails, panics or exceeds a
+    /// limit, all of its changes are rolled back.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`EditError`].
+    /// Returns the closure's error, or an [`EditError`] if the transaction exceeds a limit or was
+    /// marked as failed.
     pub fn transact<R, E: From<EditError>>(
         &mut self,
         replica: ReplicaId,
@@ -194,11 +199,13 @@ impl DotStore {
         Ok(Committed { value, paths, base })
     }
 
-    /// As [`transact`](Self::transact), but without the former context, which then need not be copied.
+    /// Like [`transact`](Self::transact), but reports changes to `follow` and does not return the
+    /// previous context, which avoids copying it.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`EditError`].
+    /// Returns the closure's error, or an [`EditError`] if the transaction exceeds a limit or was
+    /// marked as failed.
     pub fn transact_in_place<R, E: From<EditError>>(
         &mut self,
         replica: ReplicaId,
@@ -213,7 +220,7 @@ impl DotStore {
         Ok(value)
     }
 
-    /// Begins an update, for whoever ends it himself: this part is the same whatever the update does.
+    /// Starts a transaction that the caller must commit. This part does not depend on the closure.
     pub(crate) fn begin<'s>(
         &'s mut self,
         replica: ReplicaId,
@@ -248,7 +255,8 @@ impl DotStore {
         })
     }
 
-    /// The delta of a transaction: what it wrote, with the tombstones at and above its paths.
+    /// Returns the delta of the transaction `done`: its writes, plus the tombstones at and above
+    /// its paths.
     pub fn delta_of<R>(&self, done: &Committed<R>) -> Unit {
         let mut unit = UnitBuilder::new(self, &done.base).with_known_tombstones();
         let mut paths = done.paths.clone();
@@ -293,12 +301,12 @@ impl fmt::Debug for Transaction<'_> {
 }
 
 impl Transaction<'_> {
-    /// A cursor at a path.
+    /// Returns a cursor at `path`.
     pub fn at(&mut self, path: &[Name]) -> Cursor<'_> {
         self.at_path(path.into())
     }
 
-    /// As [`at`](Self::at), for a path that need not be copied.
+    /// Like [`at`](Self::at), but takes ownership of `path` to avoid a copy.
     #[inline]
     pub fn at_path(&mut self, path: Path) -> Cursor<'_> {
         Cursor {
@@ -307,7 +315,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// The same, for a shorter time.
+    /// Reborrows the transaction with a shorter lifetime.
     #[inline]
     pub fn reborrow(&mut self) -> Transaction<'_> {
         Transaction {
@@ -317,7 +325,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// The live tree at a path, with the changes of this transaction.
+    /// Returns the live node at `path`, including this transaction's changes.
     #[inline]
     pub fn node(&self, path: &[Name]) -> Option<NodeRef<'_>> {
         self.store.root.get(path)
@@ -328,19 +336,19 @@ impl Transaction<'_> {
         &self.store.context
     }
 
-    /// How many events it made so far.
+    /// Returns the number of events that this transaction has created so far.
     #[inline]
     pub fn events(&self) -> u64 {
         self.state.next - self.state.begun
     }
 
-    /// Returns true if the place that was [written over](Cursor::write) last is known to be all that there is under the first
-    /// name of its path. That costs nothing, where a look at what is there takes a way down the tree.
+    /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
+    /// under its first name. This check is free, whereas a lookup has to descend the tree.
     pub fn is_only_place(&self) -> bool {
         self.state.is_only
     }
 
-    /// The present moment, to [go back](Self::go_back) to.
+    /// Returns a savepoint that [`go_back`](Self::go_back) can roll back to.
     #[inline]
     pub fn savepoint(&self) -> Savepoint {
         Savepoint {
@@ -349,7 +357,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Takes back everything since a moment of this transaction.
+    /// Rolls back all changes made since the savepoint `to`, which must be from this transaction.
     pub fn go_back(&mut self, to: &Savepoint) {
         let (store, state) = (&mut *self.store, &mut *self.state);
         store.undo(&mut state.undo, to.steps, self.follow);
@@ -359,11 +367,13 @@ impl Transaction<'_> {
         self.note_minted();
     }
 
-    /// Does a part of this transaction. A part that fails or goes beyond a limit writes nothing, and the transaction goes on.
+    /// Runs `part` as a nested transaction. If it fails or exceeds a limit, only its own changes
+    /// are rolled back, and the outer transaction continues.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`EditError`].
+    /// Returns the closure's error, or an [`EditError`] if `part` exceeds a limit or the
+    /// transaction has already failed.
     pub fn attempt<R, E: From<EditError>>(
         &mut self,
         part: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
@@ -383,38 +393,40 @@ impl Transaction<'_> {
         done
     }
 
-    /// Makes the changes of this transaction at several places visible together everywhere: it leaves an
-    /// [`AtomicGroup`].
+    /// Makes this transaction's changes to several paths become visible together on every replica,
+    /// by recording an [`AtomicGroup`].
     pub fn make_atomic(&mut self) {
         self.state.atomic_groups = Atomic::Yes;
     }
 
-    /// As [`make_atomic`](Self::make_atomic), if the changes turn out to be at no more than
+    /// Like [`make_atomic`](Self::make_atomic), but only takes effect if the changes span at most
     /// [`MAX_LINK_PATHS`] distinct keys.
     pub fn make_atomic_if_few(&mut self) {
         self.state.atomic_groups = Atomic::IfFew;
     }
 
-    /// From now on an increment takes over the runs of earlier incarnations of its node, up to `last`, so that a counter
-    /// does not grow with restarts. Call this only after every replica has seen all events of these incarnations, and this
-    /// replica has seen everything that the others had by then.
+    /// Lets later increments inherit the counter runs of this node's incarnations up to `last`, so
+    /// that counters do not grow with every restart.
+    ///
+    /// Only call this once every replica has seen all events from these incarnations, and this
+    /// replica has seen everything that the others had at that point.
     pub fn inherit_up_to(&mut self, last: ReplicaId) {
         self.state.inherits = Some(last);
     }
 
-    /// Begins an event.
+    /// Allocates the dot for a new event.
     pub(super) fn mint(&mut self) -> Dot {
         let dot = self.peek();
         self.state.next += 1;
         dot
     }
 
-    /// The dot that the next event will have.
+    /// Returns the dot that the next event will get.
     pub(super) fn peek(&self) -> Dot {
         Dot::new(self.state.replica, self.state.next)
     }
 
-    /// Puts the dots of the events so far into the context.
+    /// Adds the dots allocated so far to the store's context.
     pub(super) fn note_minted(&mut self) {
         if self.state.first < self.state.next {
             let (first, last) = (self.state.first, self.state.next - 1);
@@ -425,7 +437,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Changes the events at a path.
+    /// Applies `change` to the events at `path`, and records the old state in the undo log.
     pub(super) fn change(
         &mut self,
         path: &Path,
@@ -451,7 +463,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// An event with this value and removal, by this replica.
+    /// Builds an event for `dot`, interning its origin.
     pub(super) fn event<'e>(
         &mut self,
         dot: Dot,
@@ -466,7 +478,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// An event that removes what is at a path and leaves a tombstone; with a value it stands there itself then.
+    /// Creates an event that removes everything at and below `path` and leaves a tombstone. If
+    /// `value` is given, the same event also writes it.
     pub(super) fn supersede(&mut self, path: &Path, value: Option<ValueRef<'_>>) {
         self.note_minted();
         let dot = self.mint();
@@ -488,7 +501,8 @@ impl Transaction<'_> {
         self.bury(path, &tombstone, value);
     }
 
-    /// Buries what a removal saw. How it was has to be noted before.
+    /// Applies a local removal. The caller must already have recorded the old state in the undo
+    /// log.
     pub(super) fn bury(&mut self, path: &Path, tombstone: &Tombstone, value: Option<ValueRef<'_>>) {
         let arrival = Arrival {
             tombstone,
@@ -498,7 +512,8 @@ impl Transaction<'_> {
         self.store.bury(path, &arrival, self.follow);
     }
 
-    /// Whether an event may be made: within the limits, and after no error.
+    /// Checks the limits for a new event and records any violation. Returns `true` if the
+    /// transaction has not failed.
     pub(super) fn check(&mut self, path: &[Name], below: Option<&Name>, payload: usize) -> bool {
         let checked = self.state.limits.check(path, below, payload);
         if let Err(error) = checked {

@@ -1,4 +1,4 @@
-//! The log that undoes the changes of a transaction.
+//! The undo log, used to roll back a transaction.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -12,32 +12,33 @@ use crate::kernel::tree::event::Events;
 use crate::kernel::tree::node::{Node, NodeRef};
 use crate::kernel::tree::walk::{PathTo, everything};
 
-/// Room that is kept from one transaction to the next: for so many changes, and bytes of events.
+/// Capacity of the undo log that is retained between transactions, in steps.
 pub(super) const STEPS: usize = 16;
 
+/// Capacity of the event buffer that is retained between transactions, in bytes.
 pub(super) const EVENTS: usize = 1024;
 
-/// The places as they were before each change.
+/// The state of each changed path before the change.
 #[derive(Debug, Default)]
 pub(super) struct Undo {
     pub(super) steps: Vec<Step>,
-    /// The events that were at the changed paths, end to end.
+    /// The previous packed events of the changed paths, concatenated.
     pub(super) events: Vec<u8>,
-    /// The path that was changed last: the next one mostly fits in its place.
+    /// The allocation of the last changed path, which can usually be reused for the next one.
     spare: Option<Path>,
 }
 
 #[derive(Debug)]
 pub(super) enum Step {
-    /// The events at a path, from this byte on.
+    /// Restores the events at a path from the given offset in `Undo::events`.
     Events(Path, usize),
-    /// The same, of a path under the one that changes next.
+    /// Like `Events`, for a descendant of the path that is being removed.
     Below(Path, usize),
-    /// Everything, before what is at and under a path was removed.
+    /// Restores a snapshot of the whole store, taken before a large change at this path.
     All(Path, Box<(Node, u128)>),
 }
 
-/// Each copy begins with a buffer of its own.
+/// A clone starts with its own empty buffers.
 impl Clone for Undo {
     fn clone(&self) -> Self {
         Self::default()
@@ -45,7 +46,7 @@ impl Clone for Undo {
 }
 
 impl Undo {
-    /// Keeps little room.
+    /// Clears the log, retaining only a small amount of capacity.
     pub(super) fn clear(&mut self) {
         if let Some(Step::Events(path, _)) = self.steps.pop()
             && Arc::strong_count(&path) == 1
@@ -58,7 +59,7 @@ impl Undo {
         self.events.shrink_to(EVENTS);
     }
 
-    /// The path of a name below another one.
+    /// Returns `path` with `name` appended, reusing the spare allocation if possible.
     pub(super) fn path_below(&mut self, path: &[Name], name: &Name) -> Path {
         let mut spare = self.spare.take();
         if let Some([names @ .., last]) = spare.as_mut().and_then(Arc::get_mut)
@@ -72,14 +73,14 @@ impl Undo {
         spare.unwrap_or_else(|| path.iter().chain([name]).cloned().collect())
     }
 
-    /// Drops the last step, which changed nothing.
+    /// Discards the last step, whose change turned out to be a no-op.
     pub(super) fn drop_last(&mut self) {
         if let Some(Step::Events(_, start)) = self.steps.pop() {
             self.events.truncate(start);
         }
     }
 
-    /// Notes everything at and under a path, which is about to be removed.
+    /// Records the subtree `place` at `path`, which is about to be removed.
     pub(super) fn note_place(&mut self, store: &DotStore, path: &Path, place: Option<NodeRef<'_>>) {
         if place.is_some_and(|place| !place.is_small()) {
             let state = Box::new(store.state());
@@ -100,7 +101,7 @@ impl Undo {
         }
     }
 
-    /// Where there is something new, once for each event.
+    /// Iterates over the changed paths, once per event.
     pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
         self.steps.iter().filter_map(|step| match step {
             Step::Events(path, _) | Step::All(path, _) => Some(path),
@@ -110,7 +111,7 @@ impl Undo {
 }
 
 impl DotStore {
-    /// Takes changes back, the last one first, until so many are left.
+    /// Rolls back steps in reverse order until only `left` of them remain.
     pub(super) fn undo(&mut self, undo: &mut Undo, left: usize, follow: &mut dyn Follow) {
         for step in undo.steps.drain(left..).rev() {
             match step {

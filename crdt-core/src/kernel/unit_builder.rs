@@ -1,4 +1,4 @@
-//! Collects the pieces of a store that a peer lacks into units.
+//! Builds units from the pieces of a store that a peer is missing.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,20 +14,24 @@ use crate::kernel::tree::event::Events;
 use crate::kernel::value::Entry;
 use crate::{Context, Dot, holds};
 
-/// Collects complete pieces against one context into units.
+/// Builds a [`Unit`] for one peer out of complete pieces.
+///
+/// A *piece* consists of the events at one path that the peer is missing, plus the tombstones above
+/// that path.
 #[derive(Debug)]
 pub struct UnitBuilder<'a> {
     store: &'a DotStore,
     peer: &'a Context,
     known_tombstones_too: bool,
     unit: Unit,
-    /// The events of those that stand above other places: each piece under them would bring them again.
+    /// The already added tombstones of paths that have descendants. Without this set, every piece
+    /// below them would add them again.
     above: BTreeSet<Dot>,
     weight: usize,
 }
 
 impl<'a> UnitBuilder<'a> {
-    /// Pieces of `store` for a peer with this context.
+    /// Creates a builder that takes pieces from `store` for a peer with the context `peer`.
     pub fn new(store: &'a DotStore, peer: &'a Context) -> Self {
         Self {
             store,
@@ -39,29 +43,29 @@ impl<'a> UnitBuilder<'a> {
         }
     }
 
-    /// Takes in tombstones at and above the paths even where the context has them: for deltas whose
-    /// receiver is not known.
+    /// Includes tombstones at and above each path even if the peer's context already has them. Use
+    /// this for deltas whose receiver is unknown.
     pub fn with_known_tombstones(mut self) -> Self {
         self.known_tombstones_too = true;
         self
     }
 
-    /// Where the pieces are from.
+    /// Returns the store that the pieces are taken from.
     pub fn store(&self) -> &'a DotStore {
         self.store
     }
 
-    /// The receiver's context.
+    /// Returns the receiver's context.
     pub fn peer(&self) -> &'a Context {
         self.peer
     }
 
-    /// About how many bytes the unit would take.
+    /// Returns the approximate encoded size of the unit so far, in bytes.
     pub fn weight(&self) -> usize {
         self.weight
     }
 
-    /// Adds the piece of one path. Returns whether there was anything that the peer lacks.
+    /// Adds the piece for `path`. Returns `true` if the peer is missing anything there.
     pub fn piece(&mut self, path: &Path) -> bool {
         let mut above = Vec::new();
         let mut place = Some(self.store.root().as_ref());
@@ -79,7 +83,7 @@ impl<'a> UnitBuilder<'a> {
             place = here.children().any(name);
         }
         let Some(place) = place else { return false };
-        // Both are in the order of their events.
+        // Both lists end up in dot order.
         let (mut own, mut adds) = (SmallVec::<[Tombstone; 2]>::new(), Vec::new());
         let mut is_lacking = false;
         for event in Events(place.events) {
@@ -89,7 +93,7 @@ impl<'a> UnitBuilder<'a> {
             if is_new || self.known_tombstones_too && event.removal.is_some() {
                 own.extend(event.tombstone(place.tables, path));
                 if let Some(entry) = event.entry(place.tables) {
-                    // Mostly there is one.
+                    // Usually there is only one entry.
                     adds.reserve_exact(usize::from(adds.is_empty()));
                     adds.push(entry.to_entry());
                 }
@@ -99,7 +103,7 @@ impl<'a> UnitBuilder<'a> {
             return false;
         }
         for (depth, place, tombstone) in above {
-            // An event that wrote at a path above brought a dot there: it goes along.
+            // If the event also wrote a value at the ancestor path, include that entry too.
             let at: Path = path[..depth].into();
             let entry = place.entry(tombstone.dot).map(|entry| entry.to_entry());
             self.above.insert(tombstone.dot);
@@ -115,7 +119,7 @@ impl<'a> UnitBuilder<'a> {
                 }
             } else if tombstone.saw_all_before() && adds.iter().any(|add| add.dot == tombstone.dot)
             {
-                // It weighs nothing: it is written as one bit of its entry.
+                // This adds no weight, because it is encoded as a single bit in its entry.
                 self.unit.tombstones.push((path.clone(), tombstone));
             } else {
                 self.tombstone(path, tombstone);
@@ -127,7 +131,7 @@ impl<'a> UnitBuilder<'a> {
         true
     }
 
-    /// Adds an atomic group. The pieces at its paths are the caller's affair.
+    /// Adds an atomic group. The caller is responsible for adding the pieces at its paths.
     pub fn group(&mut self, group: &AtomicGroup) {
         self.weight += group_weight(group);
         if holds!("txngroup") {
@@ -135,7 +139,7 @@ impl<'a> UnitBuilder<'a> {
         }
     }
 
-    /// The unit, in canonical order.
+    /// Returns the unit, in canonical order.
     pub fn finish(mut self) -> Unit {
         self.unit.normalize();
         self.unit

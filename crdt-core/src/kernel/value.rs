@@ -1,49 +1,51 @@
-//! The value that an event writes: nothing, bytes, or a share in a counter.
+//! The values that an event can write: a unit value, bytes, or one replica's share of a counter.
 
 use alloc::sync::Arc;
 
 use crate::{Dot, ReplicaId};
 
-/// Totals of counters stay within plus and minus this, so that no sum of them can overflow.
+/// Maximum absolute value of a counter run's total, chosen so that sums of totals cannot overflow.
 pub const MAX_TOTAL: i128 = 1 << 96;
 
 /// The value of a live dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
-    /// Nothing: the dot itself is the fact (an element of a set, a flag).
+    /// No data: only the presence of the dot matters, as for a set element or a flag.
     Unit,
-    /// Opaque bytes (a register's write).
+    /// Opaque bytes, such as the value of a register.
     Bytes(Arc<[u8]>),
-    /// The share of one replica in a counter. The entry's dot is the newest of the run.
+    /// One replica's share of a counter. The entry's dot is the run's newest increment.
     Run(Run),
 }
 
-/// A run: consecutive increments of one counter by one replica, kept as their total.
+/// Consecutive increments of one counter by one replica, stored as their total.
 ///
-/// Increments are not superseded by tombstones; a removal *cuts* the run instead, up to the newest
-/// increment that it saw. What counts is `total - cut_total`.
+/// A tombstone does not remove increments individually. Instead, it *cuts* the run at the newest
+/// increment that the removal saw. The run then contributes `total - cut_total` to the counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Sequence number of the first increment of the run: its identity.
+    /// Sequence number of the first increment, which identifies the run.
     pub start: u64,
-    /// Sum of all increments of the run.
+    /// Sum of all increments in the run.
     pub total: i128,
-    /// The newest increment that was cut, 0 if none was.
+    /// Sequence number of the newest increment that was cut, or 0 if there is no cut.
     pub cut_seq: u64,
-    /// The sum of the increments up to that one.
+    /// Sum of the increments up to and including `cut_seq`.
     pub cut_total: i128,
 }
 
 impl Run {
-    /// The run with `n` more. Totals stay within [`MAX_TOTAL`].
+    /// Returns the run with `n` added to its total, clamped to ±[`MAX_TOTAL`].
     pub(in crate::kernel) fn plus(self, n: i128) -> Self {
         let total = self.total.saturating_add(n).clamp(-MAX_TOTAL, MAX_TOTAL);
         Self { total, ..self }
     }
 
-    /// Joins two runs of one replica at one place, each with its newest dot. A later start wins
-    /// whole: its owner made it after the other was dead. Of one run the newest total counts, and the
-    /// greatest cut.
+    /// Merges two runs from the same replica at the same path, given the newest dot of each.
+    ///
+    /// If they start at different increments, the later run wins outright, because the replica only
+    /// started it after the earlier one was dead. For two versions of the same run, the result has
+    /// the newest total and the greatest cut.
     pub(in crate::kernel) fn join(&self, dot: Dot, other: &Self, other_dot: Dot) -> (Dot, Self) {
         let (newest, older) = if (self.start, dot.seq) >= (other.start, other_dot.seq) {
             ((dot, *self), other)
@@ -57,18 +59,18 @@ impl Run {
         (dot, run)
     }
 
-    /// The amount that the run adds to the counter.
+    /// Returns the amount that this run contributes to the counter.
     pub fn amount(&self) -> i128 {
         self.total.saturating_sub(self.cut_total)
     }
 }
 
-/// A live dot and what it carries.
+/// A live dot and its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The event; for a run its newest increment.
+    /// The event that wrote the value. For a counter run, its newest increment.
     pub dot: Dot,
-    /// The value.
+    /// The value that the event wrote.
     pub value: Value,
 }
 
@@ -79,28 +81,28 @@ impl From<(Dot, Run)> for Entry {
     }
 }
 
-/// A live dot and what it carries, to read.
+/// A borrowed [`Entry`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryRef<'a> {
-    /// The event; for a run its newest increment.
+    /// The event that wrote the value. For a counter run, its newest increment.
     pub dot: Dot,
-    /// The value.
+    /// The value that the event wrote.
     pub value: ValueRef<'a>,
 }
 
-/// The value of a live dot, to read; see [`Value`].
+/// A borrowed [`Value`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueRef<'a> {
-    /// Nothing.
+    /// No data.
     Unit,
     /// Opaque bytes.
     Bytes(&'a [u8]),
-    /// The share of one replica in a counter.
+    /// One replica's share of a counter.
     Run(Run),
 }
 
 impl Value {
-    /// The value, to read.
+    /// Borrows the value.
     pub fn as_ref(&self) -> ValueRef<'_> {
         match self {
             Self::Unit => ValueRef::Unit,
@@ -118,7 +120,7 @@ impl<'a> From<&'a Entry> for EntryRef<'a> {
 }
 
 impl EntryRef<'_> {
-    /// A dot with nothing.
+    /// Creates an entry with a unit value.
     pub(in crate::kernel) fn unit(dot: Dot) -> Self {
         Self {
             dot,
@@ -126,7 +128,7 @@ impl EntryRef<'_> {
         }
     }
 
-    /// A copy to keep.
+    /// Returns an owned copy.
     pub fn to_entry(self) -> Entry {
         let value = match self.value {
             ValueRef::Unit => Value::Unit,
@@ -139,7 +141,7 @@ impl EntryRef<'_> {
         }
     }
 
-    /// Its run, if it is one of this replica.
+    /// Returns the dot and the run if this entry is a counter run from `replica`.
     pub fn run_of(self, replica: ReplicaId) -> Option<(Dot, Run)> {
         match self.value {
             ValueRef::Run(run) if self.dot.replica == replica => Some((self.dot, run)),

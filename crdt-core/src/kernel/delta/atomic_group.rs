@@ -1,4 +1,4 @@
-//! Atomic groups: which events at several places belong together, because one transaction made them.
+//! Atomic groups, which tie together the events that one transaction created at several paths.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -7,34 +7,40 @@ use crate::causality::seqs::Seqs;
 use crate::encoding::name::Path;
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Most paths of an atomic group. A transaction at more places names what is above them; see [`AtomicGroup::paths`].
+/// Maximum number of paths in an atomic group. A transaction that touches more paths lists their
+/// ancestors instead. See [`AtomicGroup::paths`].
 pub const MAX_LINK_PATHS: usize = 256;
 
-/// The events of a transaction at several places, and where they act.
+/// The events of a transaction that changed several paths, and the paths that they affect.
 ///
-/// Kept beside the tombstones, and sent along with the pieces at its paths: whoever lacks one of
-/// the events is sent what there is at all of the paths as one unit. It says nothing about which events
-/// were seen.
+/// Groups are stored alongside the tombstones and sent with the pieces at their paths. A peer that
+/// is missing any of the events receives the pieces for all of the paths in one unit. Holding a
+/// group does not imply having seen its events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AtomicGroup {
-    /// The replica that made the events.
+    /// The replica that created the events.
     pub replica: ReplicaId,
-    /// The first of their sequence numbers, which are contiguous.
+    /// The first sequence number. The events are numbered consecutively.
     pub first: u64,
-    /// The last.
+    /// The last sequence number, inclusive.
     pub last: u64,
-    /// Paths at or above everything that the events act on. Ascending, none under another, at least one (what is above
-    /// all others) and at most [`MAX_LINK_PATHS`].
+    /// Paths at or above everything that the events affect.
+    ///
+    /// They are sorted, and none is a prefix of another. There is at least one, which may be a
+    /// common ancestor of all changes, and at most [`MAX_LINK_PATHS`].
     pub paths: Arc<[Path]>,
 }
 
-/// The events are at more keys than an atomic group may have paths; so many.
+/// The events span more keys than an atomic group can have paths. Holds the number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kernel) struct TooManyKeys(pub(in crate::kernel) usize);
 
 impl AtomicGroup {
-    /// The atomic group of the events `first..=last` at these paths, the first component of each being a key.
-    /// `None` if they are all at one path: what there is at a path is shown whole anyway.
+    /// Creates the atomic group for the events `first..=last` at `paths`. The first name of each
+    /// path is its key.
+    ///
+    /// Returns `None` if all events are at one path, because changes to a single path always become
+    /// visible atomically.
     pub(in crate::kernel) fn of(
         replica: ReplicaId,
         (first, last): (u64, u64),
@@ -65,13 +71,13 @@ impl AtomicGroup {
         }))
     }
 
-    /// Whether all of the events were seen.
+    /// Returns `true` if `context` contains all of the group's events.
     pub fn is_in(&self, context: &Context) -> bool {
         let seqs = context.get(self.replica);
         seqs.is_some_and(|seqs| seqs.next_missing(self.first) > self.last)
     }
 
-    /// Whether there is one of the events that `mine` has and `theirs` lacks.
+    /// Returns `true` if any of the group's events is in `mine` but not in `theirs`.
     pub fn is_news(&self, mine: &Context, theirs: &Context) -> bool {
         let none = Seqs::default();
         let theirs = theirs.get(self.replica).unwrap_or(&none);
@@ -80,13 +86,13 @@ impl AtomicGroup {
         news.any(|(first, last)| first <= self.last && self.first <= last)
     }
 
-    /// The last of the events, by which an atomic group is known.
+    /// Returns the dot of the last event, which identifies the group.
     pub fn end(&self) -> Dot {
         Dot::new(self.replica, self.last)
     }
 }
 
-/// Sorts paths, and leaves out those under another.
+/// Sorts `paths` and removes those that are at or below another one.
 fn outermost(paths: &mut Vec<Path>) {
     paths.sort_unstable();
     paths.dedup_by(|later, earlier| later.starts_with(earlier));

@@ -1,4 +1,4 @@
-//! The atomic groups of a store, by their last events.
+//! The collection of atomic groups that a store retains.
 
 use core::ops::Bound;
 
@@ -6,7 +6,7 @@ use crate::collections::cow_map::CowMap;
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::{Context, Dot, ReplicaId};
 
-/// Atomic groups by the last of their events. Cloning is O(1).
+/// Atomic groups, keyed by their last event. Cloning is O(1).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct AtomicGroups {
     by_end: CowMap<Dot, AtomicGroup>,
@@ -21,7 +21,8 @@ impl AtomicGroups {
         self.by_end.iter().map(|(_, group)| group)
     }
 
-    /// Those from one on that ends with this event, or where it would be.
+    /// Iterates over the groups whose last event is at or after `end`, or over all groups for
+    /// `None`.
     pub(in crate::kernel) fn iter_from(
         &self,
         end: Option<Dot>,
@@ -30,7 +31,7 @@ impl AtomicGroups {
         self.by_end.iter_from(from).map(|(_, group)| group)
     }
 
-    /// Adds one, unless there is one that ends with the same event.
+    /// Inserts `group`, unless there already is a group with the same last event.
     pub(in crate::kernel) fn insert(&mut self, group: AtomicGroup) {
         if !self.by_end.contains_key(&group.end()) {
             self.by_end.insert(group.end(), group);
@@ -41,8 +42,10 @@ impl AtomicGroups {
         self.by_end.remove(&end)
     }
 
-    /// Those with an event that a context lacks. O(log n) for each, however many it has seen: the events
-    /// of two atomic groups are apart, so those that end before the next missing event were seen.
+    /// Iterates over the groups that have an event missing from `context`.
+    ///
+    /// Takes O(log n) per result, regardless of how many groups the context has seen. Groups never
+    /// share events, so we can skip all that end before the next missing event.
     pub(in crate::kernel) fn lacked_by<'a>(
         &'a self,
         context: &'a Context,

@@ -1,26 +1,29 @@
-//! The canonical bytes of units.
+//! The canonical wire encoding of units.
 //!
 //! ```text
-//! unit    = count origin*  heads tombstone* [count atomic group*]  count leaf*
-//! heads   = twice the count of tombstones, and 1 more if there are atomic groups
-//! origin  = 16 bytes, ascending; below, an origin is its place in this list
-//! path    = count of components shared with the path before it, count of more, name*
-//! name    = 0 if the path before it has the same at this depth, else length+1 and bytes
-//! tombstone  = path dot removal
-//! removal = set count cut*          set = count (origin seqs)*
-//! cut     = path, relative to the tombstone's; origin start newest total
-//! atomic group    = dot of the last event, count of those before it, count path*, the first of them whole
-//! leaf    = path count entry*, or path 0 group for siblings that hold one dot with nothing each
-//! entry   = dot kind [removal] [payload]
-//! kind    = 0 nothing, 1 bytes, 2 run: start total cut_seq cut_total; and 4 if the event also removed there,
-//!           with a removal; or 8 if it had seen all before it of its origin, and nothing else
-//! dot     = origin, seq as signed difference to the seq before it of this origin
+//! unit         = count origin*  heads tombstone* [count atomic_group*]  count leaf*
+//! heads        = 2 * number of tombstones, + 1 if there are atomic groups
+//! origin       = 16 bytes, in ascending order; later origins are indices into this list
+//! path         = number of names shared with the previous path, number of further names, name*
+//! name         = 0 if the previous path has the same name at this depth, else length + 1, bytes
+//! tombstone    = path dot removal
+//! removal      = set count cut*
+//! set          = count (origin seqs)*
+//! cut          = path relative to the tombstone, origin start newest total
+//! atomic_group = dot of the last event, number of earlier events, count path*
+//!                (the first path shares nothing with the previous one)
+//! leaf         = path count entry*, or path 0 group for siblings with one unit value each
+//! entry        = dot kind [removal] [payload]
+//! kind         = 0 unit, 1 bytes, 2 run (start total cut_seq cut_total)
+//!                + 4 if the event also removed something here; a removal follows
+//!                + 8 instead if it saw all earlier events of its origin and nothing else
+//! dot          = origin, signed difference between seq and the previous seq of this origin
 //! ```
 //!
-//! The tombstone of an event that also stands in a leaf of the same path goes along there, as what a register
-//! writes does: path and dot are not said twice.
-//! A group takes in every sibling that follows; see [`Group`]. The count of leaves counts a group as
-//! one.
+//! If an event has both a tombstone and an entry at the same path, as a register write does, the
+//! tombstone is encoded inside the entry. This avoids repeating the path and the dot.
+//!
+//! A sibling [`Group`] includes all eligible siblings that follow it, and counts as a single leaf.
 
 use alloc::vec::Vec;
 
@@ -37,14 +40,14 @@ pub use crate::kernel::delta::reader::MAX_ITEMS;
 pub(in crate::kernel) const KIND_UNIT: u8 = 0;
 pub(in crate::kernel) const KIND_BYTES: u8 = 1;
 pub(in crate::kernel) const KIND_RUN: u8 = 2;
-/// A removal goes along.
+/// Flag for an entry that includes an explicit removal.
 pub(in crate::kernel) const WITH_REMOVAL: u8 = 4;
-/// A removal that saw all earlier events of its origin and nothing else.
+/// Flag for an entry whose event saw all earlier events from its origin and nothing else.
 pub(in crate::kernel) const WITH_OWN: u8 = 8;
 
 impl Unit {
-    /// Writes the canonical bytes. All must be in order, as a
-    /// [`UnitBuilder`](crate::kernel::UnitBuilder) leaves them.
+    /// Writes the canonical encoding to `w`. The unit must be in canonical order, as returned by a
+    /// [`UnitBuilder`](crate::kernel::UnitBuilder).
     pub fn encode(&self, w: &mut Writer) {
         let mut origins = Origins::default();
         origins.extend(self.dots().map(|dot| dot.replica));
@@ -64,12 +67,12 @@ impl Unit {
         leaves.finish(w);
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes a unit written by [`encode`](Self::encode). Memory use is proportional to the size
+    /// of the input.
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no canonical encoding or go beyond the limits. Memory
-    /// stays proportional to the input.
+    /// Returns a [`DecodeError`] if the input is not a canonical encoding or exceeds `limits`.
     pub fn decode(r: &mut Reader<'_>, limits: &Limits) -> Result<Self, DecodeError> {
         let mut reader = UnitReader::new(r, limits, MAX_ITEMS)?;
         let atomic_groups = reader.heads()?;

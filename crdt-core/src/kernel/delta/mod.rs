@@ -1,4 +1,4 @@
-//! The units that replicas send each other: events, their atomic groups, and the encoding.
+//! Units, the deltas that replicas exchange: their events, atomic groups and wire encoding.
 
 pub(super) mod atomic_group;
 pub(super) mod atomic_groups;

@@ -1,5 +1,7 @@
-//! Reads units; see [`unit_codec`](crate::kernel::delta::codec) for the format. Strict: there is one encoding
-//! of each unit, and memory stays in proportion to the input.
+//! The decoder for units. See [`codec`](crate::kernel::delta::codec) for the format.
+//!
+//! Decoding is strict: each unit has exactly one valid encoding, and memory use is proportional to
+//! the size of the input.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -18,11 +20,13 @@ use crate::kernel::value::{Entry, MAX_TOTAL, Run, Value};
 use crate::limits::Limits;
 use crate::{Context, Dot, ReplicaId};
 
-/// Most paths in a unit that is decoded, those of cuts included: with each path in memory by itself, a
-/// few bytes may ask for many. A whole value, which is decoded into a tree, has no such limit.
+/// Maximum number of paths in a decoded unit, including the paths of cuts.
+///
+/// Each path is allocated separately, so a few bytes of input can demand a lot of memory. The limit
+/// does not apply to a whole value, which is decoded directly into a tree.
 pub const MAX_ITEMS: usize = 1 << 20;
 
-/// Entries of a path for which there is room at once, whatever is said of how many there are.
+/// Maximum number of entries to preallocate for one path, whatever count the input claims.
 const USUAL: usize = 8;
 
 pub(in crate::kernel) struct UnitReader<'r, 'a> {
@@ -31,21 +35,22 @@ pub(in crate::kernel) struct UnitReader<'r, 'a> {
     origins: SmallVec<[ReplicaId; 4]>,
     last: SmallVec<[u64; 4]>,
     used: SmallVec<[bool; 4]>,
-    /// The path before the next one.
+    /// The previously decoded path.
     former: SmallVec<[Name; 4]>,
     items: usize,
     most: usize,
     members: Group,
     tombstones: Vec<(Path, Tombstone)>,
-    /// The events of the tombstones that came by themselves.
+    /// The dots of the standalone tombstones, which are not encoded inside an entry.
     alone: BTreeSet<Dot>,
 }
 
-/// Sees to it that siblings are written as a group wherever they can be.
+/// Checks that siblings are encoded as a group wherever possible, as the canonical form requires.
 #[derive(Default)]
 struct Siblings {
     above: Vec<Name>,
-    /// How many in a row hold one dot with nothing; a group is as many as it takes.
+    /// Number of consecutive siblings with a single unit value. A group counts as `MIN_GROUP - 1`,
+    /// so that one more such sibling is rejected.
     plain: usize,
 }
 
@@ -78,10 +83,10 @@ impl Siblings {
     }
 }
 
-/// Takes the leaves of a unit, in the order of their paths.
+/// A consumer of a unit's leaves, which arrive in path order.
 pub(in crate::kernel) trait Leaves {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError>;
-    /// Siblings under a path that hold one dot with nothing each.
+    /// Receives a group of children of `above` that each hold a single unit value.
     fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError>;
 }
 
@@ -103,7 +108,7 @@ impl Leaves for Vec<(Path, Vec<Entry>)> {
 }
 
 impl<'r, 'a> UnitReader<'r, 'a> {
-    /// Reads the origins of a unit of at most so many paths.
+    /// Starts decoding a unit of up to `most` paths by reading its origin list.
     pub(in crate::kernel) fn new(
         r: &'r mut Reader<'a>,
         limits: &'r Limits,
@@ -132,7 +137,8 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         })
     }
 
-    /// Reads what comes before the leaves: tombstones, and the atomic groups, which it returns.
+    /// Reads the standalone tombstones and the atomic groups, which precede the leaves. Returns the
+    /// groups.
     pub(in crate::kernel) fn heads(&mut self) -> Result<Vec<AtomicGroup>, DecodeError> {
         let heads = self.r.varint()?;
         self.read_tombstones(heads / 2)?;
@@ -145,7 +151,8 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(atomic_groups)
     }
 
-    /// All tombstones, after the leaves: those that came by themselves, and with leaves.
+    /// Returns all tombstones, both standalone and from entries. Call this after reading the
+    /// leaves.
     pub(in crate::kernel) fn tombstones(self) -> Result<Vec<(Path, Tombstone)>, DecodeError> {
         let mut tombstones = self.tombstones;
         tombstones.sort_by(|a, b| (&a.0, a.1.dot).cmp(&(&b.0, b.1.dot)));
@@ -199,7 +206,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         let mut paths: Vec<Path> = Vec::new();
         for _ in 0..count {
             let path = self.path()?;
-            // Each comes after the one before; it must not be under that one either.
+            // `path` checks the order. In addition, no path may be below the previous one.
             if paths.last().is_some_and(|last| path.starts_with(last)) {
                 return Err(DecodeError::NotCanonical);
             }
@@ -214,7 +221,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         })
     }
 
-    /// Reads the leaves, to the end.
+    /// Reads all leaves, which end the unit, and passes them to `out`.
     pub(in crate::kernel) fn leaves(&mut self, out: &mut impl Leaves) -> Result<(), DecodeError> {
         let mut former: Option<Path> = None;
         let mut siblings = Siblings::default();
@@ -245,7 +252,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     }
 
     fn entries(&mut self, path: &Path, count: usize) -> Result<Vec<Entry>, DecodeError> {
-        // Mostly there is one.
+        // Usually there is only one entry.
         let mut entries: Vec<Entry> = Vec::with_capacity(count.min(USUAL));
         for _ in 0..count {
             let entry = self.entry(path)?;
@@ -279,7 +286,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(Dot::new(self.origins[at], seq))
     }
 
-    /// A group whose first member is at `path`.
+    /// Reads a sibling group whose first member is at `path`.
     fn group(&mut self, path: &Path, out: &mut impl Leaves) -> Result<(), DecodeError> {
         let (first, above) = path.split_last().ok_or(DecodeError::NotCanonical)?;
         let mut group = core::mem::take(&mut self.members);
@@ -300,7 +307,8 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(())
     }
 
-    /// One more path in memory. Sharing lets a few bytes ask for a deep path, so they are counted.
+    /// Counts one more allocated path against the limit. Prefix sharing lets a few bytes of input
+    /// describe a deep path.
     fn item(&mut self) -> Result<(), DecodeError> {
         self.items += 1;
         if self.items <= self.most {
@@ -310,7 +318,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         }
     }
 
-    /// A path that shares its first components with the one before it.
+    /// Reads a path, which may share a prefix with the previous one.
     fn path(&mut self) -> Result<Path, DecodeError> {
         self.item()?;
         let shared = usize::try_from(self.r.varint()?).unwrap_or(usize::MAX);
@@ -335,7 +343,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         Ok(self.former.as_slice().into())
     }
 
-    /// A component; `None` if it is that of the path before at this depth.
+    /// Reads one name of a path. Returns `None` if it repeats the previous path's name at `depth`.
     fn component(&mut self, depth: usize) -> Result<Option<Name>, DecodeError> {
         let Some(length) = self.r.varint()?.checked_sub(1) else {
             return Ok(None);
@@ -414,10 +422,10 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         ))
     }
 
-    /// An entry of a leaf, and its tombstone if there is one.
+    /// Reads one entry of a leaf, and records its tombstone if it has one.
     fn entry(&mut self, path: &Path) -> Result<Entry, DecodeError> {
         let dot = self.dot()?;
-        // Its tombstone would have come along.
+        // In the canonical form, this event's tombstone would be encoded inside the entry.
         if self.alone.contains(&dot) {
             return Err(DecodeError::NotCanonical);
         }

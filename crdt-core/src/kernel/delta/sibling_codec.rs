@@ -1,15 +1,15 @@
-//! The canonical bytes of a group: siblings that hold one dot with nothing each, as the elements of a
-//! set do. Names, origins and sequence numbers stand in columns.
+//! The columnar encoding of a sibling group: consecutive siblings that each hold a single unit
+//! value, such as the elements of a set.
 //!
 //! ```text
-//! group   = count length+1 (or 0) name*  origins*  numbers
-//! name    = bytes, behind their length unless all names, the first one too, are of one length
-//! origins = count origin*, ascending; if there are more than one, for each member its place, packed
-//! numbers = the least, a width, for each member the rest, packed
-//! packed  = so many bits each, the least first, zeros up to a whole byte
+//! group   = count  length+1 (0 if the lengths differ)  name*  origins  numbers
+//! name    = bytes, length-prefixed unless all names, including the first, are equally long
+//! origins = count origin*, ascending; if several, each member's index in this list, packed
+//! numbers = minimum seq, bit width, each member's offset from the minimum, packed
+//! packed  = fixed-width integers, least significant bit first, zero-padded to a whole byte
 //! ```
 //!
-//! The first name is that of the path before the group and is not repeated.
+//! The first name is omitted, because it is the last name of the path that precedes the group.
 
 use alloc::vec::Vec;
 
@@ -17,10 +17,10 @@ use crate::Dot;
 use crate::causality::seqs::MAX_SEQ;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 
-/// Fewer siblings are written one by one.
+/// Minimum number of siblings in a group. Fewer are encoded as individual leaves.
 pub(in crate::kernel) const MIN_GROUP: usize = 4;
 
-/// Siblings, in the order of their names.
+/// The names and dots of a sibling group, sorted by name.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Group {
     names: Vec<u8>,
@@ -54,7 +54,8 @@ impl Group {
         (&self.names[from..self.ends[at]], self.dots[at])
     }
 
-    /// Writes all but the first name. `origin` gives the place of a dot's origin in the unit's list.
+    /// Encodes the group, except for its first name. `origin` returns the index of a dot's origin
+    /// in the unit's origin list.
     pub(in crate::kernel) fn encode(&self, w: &mut Writer, origin: impl Fn(Dot) -> usize) {
         w.count(self.len());
         let first = self.ends[0];
@@ -104,8 +105,8 @@ impl Group {
         (seqs().min().unwrap_or(0), seqs().max().unwrap_or(0))
     }
 
-    /// Reads a group that begins with `first`, of at most `most` members with names of at most
-    /// `longest` bytes. `origin` gives the replica of a place in the unit's list.
+    /// Decodes a group whose first name is `first`, allowing up to `most` members and names of up
+    /// to `longest` bytes. `origin` resolves an index in the unit's origin list.
     pub(in crate::kernel) fn decode(
         &mut self,
         r: &mut Reader<'_>,
@@ -114,7 +115,8 @@ impl Group {
         mut origin: impl FnMut(u64) -> Result<crate::ReplicaId, DecodeError>,
     ) -> Result<(), DecodeError> {
         self.clear();
-        // Each member but the first takes a byte of a name at least.
+        // Every member except the first takes at least one byte for its name, so the input length
+        // bounds `count`.
         let count = usize::try_from(r.varint()?).unwrap_or(usize::MAX);
         if count < MIN_GROUP {
             return Err(DecodeError::NotCanonical);
@@ -218,7 +220,7 @@ impl Group {
     }
 }
 
-/// How many bits a number needs.
+/// Returns the number of bits needed to represent `n`.
 fn bits(n: u64) -> u32 {
     u64::BITS - n.leading_zeros()
 }
@@ -269,7 +271,7 @@ impl<'a> Packed<'a> {
         n as u64
     }
 
-    /// The bits behind the last number must be zero.
+    /// Checks that the padding bits after the last number are zero.
     fn finish(self) -> Result<(), DecodeError> {
         if self.buffer == 0 {
             Ok(())

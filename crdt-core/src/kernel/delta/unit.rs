@@ -1,4 +1,4 @@
-//! Units: pieces of what a peer lacks, applied as one.
+//! Units: batches of events that a peer is missing, which it applies atomically.
 
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
@@ -11,25 +11,27 @@ use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::value::Entry;
 
-/// One or more complete pieces, applied as one: at each path all live dots and tombstones
-/// that the receiver's context lacks, together with the tombstones of the paths above.
+/// A delta made of one or more complete pieces, which the receiver applies atomically.
+///
+/// A *piece* holds all live dots and tombstones at one path that the receiver's context is missing,
+/// together with the tombstones above that path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unit {
-    /// Tombstones, with their paths.
+    /// The tombstones, with their paths.
     pub tombstones: Vec<(Path, Tombstone)>,
-    /// The atomic groups of what it brings.
+    /// The atomic groups that the unit's events belong to.
     pub atomic_groups: Vec<AtomicGroup>,
-    /// Live dots, with their paths.
+    /// The live entries, grouped by path.
     pub adds: Vec<(Path, Vec<Entry>)>,
 }
 
 impl Unit {
-    /// Whether it holds nothing.
+    /// Returns `true` if the unit has no tombstones, atomic groups or entries.
     pub fn is_empty(&self) -> bool {
         self.tombstones.is_empty() && self.atomic_groups.is_empty() && self.adds.is_empty()
     }
 
-    /// The dots that the receiver may claim once it has applied the unit.
+    /// Iterates over the dots that the receiver may add to its context after applying the unit.
     pub fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         let adds = self
             .adds
@@ -38,14 +40,16 @@ impl Unit {
         adds.chain(self.tombstones.iter().map(|(_, tombstone)| tombstone.dot))
     }
 
-    /// The events of [`dots`](Self::dots), in order and each once: what a write removed and what it left are one.
+    /// Returns [`dots`](Self::dots), sorted and deduplicated. An overwrite's tombstone and entry
+    /// are a single event.
     pub fn events(&self) -> Vec<Dot> {
         let mut events = self.events_by_place();
         events.dedup();
         events
     }
 
-    /// As [`events`](Self::events), where an event that stands at several places comes as often.
+    /// Like [`events`](Self::events), but an event that appears at several paths is listed once for
+    /// each.
     pub fn events_by_place(&self) -> Vec<Dot> {
         let mut events = Vec::with_capacity(self.adds.len());
         for (_, entries) in &self.adds {
@@ -56,22 +60,23 @@ impl Unit {
         events
     }
 
-    /// The tombstones of events that wrote nothing in the place of what they removed.
+    /// Iterates over the tombstones of events that did not also write a value.
     pub fn removals(&self) -> impl Iterator<Item = (&Path, &Tombstone)> {
         let removals = self.tombstones_with_entries();
         removals.filter_map(|(path, tombstone, entry)| entry.is_none().then_some((path, tombstone)))
     }
 
-    /// Each tombstone, with the entry that its event wrote at the same path. No entry comes twice.
+    /// Iterates over the tombstones, each with the entry that its event wrote at the same path, if
+    /// any. No entry is returned twice.
     pub(in crate::kernel) fn tombstones_with_entries(
         &self,
     ) -> impl Iterator<Item = (&Path, &Tombstone, Option<&Entry>)> {
-        // Both are in the order of their paths and events.
+        // Both lists are sorted by path and then by dot.
         let (mut adds, mut last) = (&self.adds[..], None);
         self.tombstones.iter().map(move |(path, tombstone)| {
             let mut entries = &[][..];
             while let [(other, here), rest @ ..] = adds {
-                // Mostly both were made of one path.
+                // Fast path: usually both share the same path allocation.
                 let is_same = Arc::ptr_eq(other, path);
                 match if is_same {
                     Ordering::Equal
@@ -92,14 +97,14 @@ impl Unit {
         })
     }
 
-    /// Adds all of `other`; [`normalize`](Self::normalize) afterwards.
+    /// Appends the contents of `other`. Call [`normalize`](Self::normalize) afterwards.
     pub fn extend(&mut self, other: Unit) {
         self.tombstones.extend(other.tombstones);
         self.atomic_groups.extend(other.atomic_groups);
         self.adds.extend(other.adds);
     }
 
-    /// About how many bytes it would take.
+    /// Returns the approximate encoded size, in bytes.
     pub fn weight(&self) -> usize {
         let tombstones = self.tombstones.iter();
         let tombstones = tombstones.map(|(path, tombstone)| tombstone_weight(path, tombstone));
@@ -111,8 +116,11 @@ impl Unit {
         tombstones.sum::<usize>() + atomic_groups.sum::<usize>() + adds.sum::<usize>()
     }
 
-    /// Parts of about `weight` bytes, or of one tombstone, atomic group or entry that has more by itself. Only together are
-    /// they complete: a receiver puts them together again by [`extend`](Self::extend) before it applies any.
+    /// Splits the unit into parts of about `weight` bytes. A tombstone, atomic group or entry that
+    /// is larger than that gets a part of its own.
+    ///
+    /// The parts are not complete units. The receiver must reassemble them with
+    /// [`extend`](Self::extend) before applying them.
     pub fn cut(self, weight: usize) -> VecDeque<Unit> {
         if self.weight() <= weight {
             return VecDeque::from([self]);
@@ -146,7 +154,7 @@ impl Unit {
         parts.done
     }
 
-    /// Puts it in canonical order, each path, dot and atomic group once.
+    /// Sorts the contents into canonical order and removes duplicate paths, dots and atomic groups.
     pub fn normalize(&mut self) {
         self.tombstones
             .sort_by(|a, b| (&a.0, a.1.dot).cmp(&(&b.0, b.1.dot)));
@@ -169,17 +177,17 @@ impl Unit {
     }
 }
 
-/// The parts of a unit that is cut.
+/// The parts of a unit that is being split.
 struct Parts {
     done: VecDeque<Unit>,
     last: Unit,
-    /// Bytes that the last one may still take.
+    /// Remaining capacity of `last`, in bytes.
     left: usize,
     weight: usize,
 }
 
 impl Parts {
-    /// The part that takes something of so many bytes.
+    /// Returns the part to add an item of size `bytes` to, starting a new one if necessary.
     fn with_room(&mut self, bytes: usize) -> &mut Unit {
         if bytes > self.left && !self.last.is_empty() {
             self.done.push_back(core::mem::take(&mut self.last));

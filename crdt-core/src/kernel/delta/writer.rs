@@ -1,4 +1,4 @@
-//! Writes units; see [`unit_codec`](crate::kernel::delta::codec) for the format.
+//! The encoder for units. See [`codec`](crate::kernel::delta::codec) for the format.
 
 use alloc::vec::Vec;
 
@@ -14,10 +14,10 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{EntryRef, ValueRef};
 use crate::{Dot, ReplicaId};
 
-/// Bytes for which leaves have room from the start: most units have few.
+/// Initial capacity of the buffer for leaves, in bytes. Most units have only a few leaves.
 const ROOM: usize = 128;
 
-/// The origins that a unit names, in order, each with the number of its event that was written last.
+/// The sorted origins that a unit refers to, each with the sequence number last encoded for it.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Origins(SmallVec<[(ReplicaId, u64); 4]>);
 
@@ -32,7 +32,7 @@ impl Origins {
         }
     }
 
-    /// Neighbours mostly have the same origin.
+    /// Adds `origins`, skipping consecutive duplicates, which are common.
     pub(in crate::kernel) fn extend(&mut self, origins: impl Iterator<Item = ReplicaId>) {
         let mut last = None;
         origins.for_each(|origin| {
@@ -52,7 +52,7 @@ impl Origins {
         self.extend(tombstone.cuts.keys().map(|key| key.replica));
     }
 
-    /// Those of everything at and under a place, which may hold a single entry.
+    /// Like `add_all`, with a fast path for a subtree that has a single entry.
     pub(in crate::kernel) fn add_place(&mut self, place: NodeRef<'_>) {
         match place.single() {
             Some(entry) => self.insert(entry.dot.replica),
@@ -60,7 +60,7 @@ impl Origins {
         }
     }
 
-    /// Those of everything at and under a place.
+    /// Adds the origins of all live entries in the subtree `place`.
     pub(in crate::kernel) fn add_all(&mut self, place: NodeRef<'_>) {
         self.extend(place.entries().map(|entry| entry.dot.replica));
         let mut last = None;
@@ -77,15 +77,16 @@ impl Origins {
     }
 }
 
-/// Tombstones, those apart whose events also stand in leaves of their paths.
+/// A unit's tombstones, split into standalone ones and those whose event also has an entry at the
+/// same path.
 pub(in crate::kernel) struct Removals<'a> {
     alone: Vec<(&'a Path, &'a Tombstone)>,
-    /// In the order of their events.
+    /// Sorted by dot.
     with_leaves: SmallVec<[&'a Tombstone; 4]>,
 }
 
 impl<'a> Removals<'a> {
-    /// Takes tombstones of a tree with their paths.
+    /// Splits `tombstones` by looking up their entries in the tree `root`.
     pub(in crate::kernel) fn of_tree(
         tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone)>,
         root: NodeRef<'_>,
@@ -96,7 +97,7 @@ impl<'a> Removals<'a> {
         }))
     }
 
-    /// Takes each tombstone with its path, and whether its event stands in the leaf there.
+    /// Splits `tombstones`, each given with its path and whether its event has an entry there.
     pub(in crate::kernel) fn split(
         tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone, bool)>,
     ) -> Self {
@@ -113,18 +114,19 @@ impl<'a> Removals<'a> {
     }
 }
 
-/// Writes leaves in order, gathering siblings into groups. How many there are is known at the end.
+/// Encodes leaves in path order, combining siblings into groups. The output is buffered, because
+/// the number of leaves comes first but is only known at the end.
 pub(in crate::kernel) struct Leaves<'a> {
     encoder: Encoder<'a>,
     out: Writer,
     count: usize,
-    /// The path above the siblings that are held back.
+    /// The parent path of the siblings buffered in `held`.
     above: Vec<Name>,
     held: Group,
 }
 
 impl<'a> Leaves<'a> {
-    /// Writes the origins, the tombstones and the atomic groups.
+    /// Starts a unit by writing the origins, the standalone tombstones and the atomic groups.
     pub(in crate::kernel) fn begin(
         w: &mut Writer,
         origins: Origins,
@@ -160,7 +162,7 @@ impl<'a> Leaves<'a> {
         }
     }
 
-    /// Everything at and under a place.
+    /// Encodes all live entries in the subtree `node`, which is at `path`.
     pub(in crate::kernel) fn walk(&mut self, path: &mut Vec<Name>, node: NodeRef<'_>) {
         if node.has_entries() {
             self.push(path, &mut node.entries());
@@ -181,7 +183,7 @@ impl<'a> Leaves<'a> {
         }
     }
 
-    /// A leaf, in the order of paths.
+    /// Encodes one leaf. Leaves must be pushed in path order.
     pub(in crate::kernel) fn push<'e>(
         &mut self,
         path: &[Name],
@@ -242,7 +244,7 @@ impl<'a> Leaves<'a> {
             self.out.count(0);
             let encoder = &self.encoder;
             held.encode(&mut self.out, |dot| encoder.place(dot.replica));
-            // The path before the next one is the last of the group.
+            // The next path is encoded relative to the group's last member.
             let (last, _) = held.member(held.len() - 1);
             path.truncate(at);
             path.push(Name::new(last));
@@ -262,9 +264,9 @@ impl<'a> Leaves<'a> {
 
 struct Encoder<'a> {
     origins: Origins,
-    /// The path before the next one.
+    /// The previously encoded path.
     former: SmallVec<[Name; 4]>,
-    /// Tombstones of events that also stand in a leaf, in the order of these.
+    /// The tombstones to encode inside their entries, sorted by dot.
     removals: SmallVec<[&'a Tombstone; 4]>,
 }
 

@@ -1,4 +1,4 @@
-//! Some tens of places in the order of their names, packed: what a tree keeps at its ends.
+//! Blocks: the leaves of the B+tree. Each holds a few dozen sibling subtrees, sorted by name.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,35 +18,38 @@ use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::sweep::Sweep;
 use crate::kernel::tree::tables::Tables;
 
-/// Most places of a block.
+/// Maximum number of subtrees in a block.
 const CAPACITY: usize = 64;
-/// Most bytes of packed places, and of names, in a block that has more than one.
+/// Maximum size in bytes of a block's packed subtrees, and separately of its names. Does not apply
+/// to a block with a single subtree.
 const MAX_BYTES: usize = 8 * 1024;
-/// Shorter names get no number: that would not save much.
+/// Minimum length in bytes of a name worth interning. Shorter names would save little.
 const MIN_WORD: usize = 4;
 
-/// Places in the order of their names.
+/// Sibling subtrees, sorted by name.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Block {
     names: Names,
-    /// The packed places, end to end.
+    /// The packed subtrees, concatenated.
     packed: Vec<u8>,
     ends: Vec<End>,
-    /// Those that stand apart, each with the number of its name. They have no packed bytes.
+    /// The out-of-line subtrees, each with its index in the block. Their range in `packed` is
+    /// empty.
     apart: Vec<(u8, Arc<Place>)>,
-    /// Where a place was put in last, and how many insertions before it each came right behind the former.
+    /// The index of the last insertion. `ascending` counts how many insertions in a row went
+    /// directly after the previous one.
     inserted: u8,
     ascending: u8,
 }
 
-/// Where a packed place ends, and a hint at what it has.
+/// The end offset of a subtree in `Block::packed`, and a hint about its contents.
 #[derive(Clone, Copy, Debug, Default)]
 struct End {
     at: u16,
     hint: Hint,
 }
 
-/// The place under a name.
+/// A reference to one subtree in a block, either packed or out of line.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) enum Cell<'a> {
     Packed(&'a [u8]),
@@ -89,7 +92,8 @@ impl Block {
         usize::from(start)..usize::from(self.ends[at].at)
     }
 
-    /// Drops removals at and under the places, from a path on, without moving anything; see [`Sweep`].
+    /// Drops removals in place from this block's subtrees, starting at the path `from`. See
+    /// [`Sweep`].
     pub(in crate::kernel) fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
         for at in self.start_of(from)..self.len() {
             if !self.ends[at].hint.has_tombstones() {
@@ -116,14 +120,14 @@ impl Block {
         }
     }
 
-    /// The first place at or behind a path.
+    /// Returns the index of the first subtree whose name is not less than the first name in `from`.
     pub(in crate::kernel) fn start_of(&self, from: &[Name]) -> usize {
         let first = from.first().map(|name| self.search(name));
         first.map_or(0, |found| found.unwrap_or_else(|at| at))
     }
 
-    /// The first of some places that stands apart, or for which `is` says yes; it is asked where `hints` does. Returns the
-    /// end if there is none.
+    /// Returns the first index in `places` whose hint satisfies `hints`, and whose subtree is
+    /// either out of line or satisfies `is`. Returns `places.end` if there is none.
     #[inline]
     pub(in crate::kernel) fn find(
         &self,
@@ -162,25 +166,25 @@ impl Block {
         self.len() > CAPACITY || (bytes > MAX_BYTES && self.len() > 1)
     }
 
-    /// Whether it has as much as a block that is built: some room is left free.
+    /// Returns `true` if a bulk build should stop filling this block, leaving room for insertions.
     pub(in crate::kernel) fn is_full(&self) -> bool {
         let bytes = self.packed.len().max(self.names.bytes());
         self.len() >= CAPACITY * 7 / 8 || bytes > MAX_BYTES / 2
     }
 
-    /// Whether so little is here that it could stand in another block.
+    /// Returns `true` if the block is small enough to try merging it with a neighbour.
     pub(in crate::kernel) fn is_sparse(&self) -> bool {
         self.len() < CAPACITY / 4
     }
 
-    /// Whether it could take `other` in and still have room.
+    /// Returns `true` if this block could absorb `other` and still have spare capacity.
     pub(in crate::kernel) fn has_room_for(&self, other: &Self) -> bool {
         self.len() + other.len() <= CAPACITY * 3 / 4
             && self.packed.len() + other.packed.len() <= MAX_BYTES / 2
             && self.names.bytes() + other.names.bytes() <= MAX_BYTES / 2
     }
 
-    /// The shortest name that separates this block from the one before it.
+    /// Returns the shortest name that separates this block from its predecessor `before`.
     pub(in crate::kernel) fn separator_after(&self, before: &Self) -> Name {
         let first = self.name(0);
         let last = before
@@ -191,7 +195,8 @@ impl Block {
         Name::new(&first[..first.len().min(same + 1)])
     }
 
-    /// Changes the events at a path under a name. Returns by how many there are more live places in this block.
+    /// Applies `edit` to the events at `path` within the subtree `name`. Returns the change in this
+    /// block's number of live subtrees.
     pub(in crate::kernel) fn change(
         &mut self,
         name: &Name,
@@ -228,7 +233,7 @@ impl Block {
         let news = edit.events();
         let keeps_form = replaced.len() == news.len() && (below.is_empty() || !edit.clears);
         if keeps_form && are_live(&place[replaced.clone()]) == are_live(news) {
-            // Mostly one event takes the place of one like it.
+            // Fast path: usually an event is replaced by one of the same size, in place.
             let start = found.map_or(0, |at| self.range(at).start);
             let replaced = start + replaced.start..start + replaced.end;
             self.packed[replaced].copy_from_slice(news);
@@ -281,7 +286,8 @@ impl Block {
         i32::from(is_live) - i32::from(was_live)
     }
 
-    /// Puts what stands under a name in place of what did; takes the name away if that is nothing.
+    /// Stores `cell` under `name`, or removes `name` if `cell` is empty. `found` is the result of
+    /// searching for `name`.
     fn put(&mut self, found: Result<usize, usize>, name: &[u8], cell: Cell<'_>) {
         let is_nothing = matches!(cell, Cell::Packed([]));
         match found {
@@ -315,7 +321,8 @@ impl Block {
         self.fill(at, cell);
     }
 
-    /// Appends what stands behind everything here. Afterwards the block has to be [closed](Self::close).
+    /// Appends a subtree whose `name` sorts after all existing names. Call [`close`](Self::close)
+    /// after the last one.
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>) {
         match cell {
             Cell::Packed(place) => self.packed.extend_from_slice(place),
@@ -324,7 +331,7 @@ impl Block {
         self.end(name, cell.hint());
     }
 
-    /// As [`push`](Self::push), of a place where one event left a dot with nothing.
+    /// Like [`push`](Self::push), for a subtree that consists of a single event with a unit value.
     pub(in crate::kernel) fn push_unit(&mut self, name: &[u8], origin: u64, seq: u64) {
         let mut packed = Writer::from(core::mem::take(&mut self.packed));
         write_unit(origin, seq, &mut packed);
@@ -332,7 +339,7 @@ impl Block {
         self.end(name, Hint::of_event(seq));
     }
 
-    /// Ends the last place, whose name this is.
+    /// Records the name, end offset and hint of the subtree that was just appended.
     fn end(&mut self, name: &[u8], hint: Hint) {
         self.names.append(name, CAPACITY);
         if self.ends.is_empty() {
@@ -343,7 +350,7 @@ impl Block {
         self.ends.push(End { at, hint });
     }
 
-    /// Makes places that were [pushed](Self::push) be found, and gives back what room is left.
+    /// Makes the [pushed](Self::push) subtrees searchable and releases unused capacity.
     pub(in crate::kernel) fn close(&mut self) {
         self.names.index();
         self.packed.shrink_to_fit();
@@ -351,7 +358,7 @@ impl Block {
         self.apart.shrink_to_fit();
     }
 
-    /// Writes what stands under a name where nothing stands apart.
+    /// Stores `cell` at index `at`, which must not currently hold an out-of-line subtree.
     fn fill(&mut self, at: usize, cell: Cell<'_>) {
         self.ends[at].hint = cell.hint();
         match cell {
@@ -400,7 +407,8 @@ impl Block {
             .for_each(|(own, _)| *own -= 1);
     }
 
-    /// Takes the right part out. Where the last names came in order, the next ones go there, and the left part stays full.
+    /// Splits the block and returns the right part. If recent insertions were ascending, the next
+    /// ones will go to the right part, so the left part is kept full.
     pub(in crate::kernel) fn split(&mut self, edit: &mut Edit<'_>) -> Self {
         edit.word = self.frequent(edit.tables());
         let ascends = usize::from(self.ascending) > self.len() / 4;
@@ -427,7 +435,8 @@ impl Block {
         right
     }
 
-    /// A name without a number that stands under two of three places here, as the type of a value does.
+    /// Looks for a name worth interning, such as the shape of a value. Samples three subtrees, and
+    /// returns a name that is the first child of at least two and is not interned yet.
     pub(in crate::kernel) fn frequent(&self, tables: &Tables) -> Option<Name> {
         let first = |at: usize| {
             let Cell::Packed(place) = self.cell(at) else {
@@ -446,7 +455,7 @@ impl Block {
         name.map(Name::new)
     }
 
-    /// Over all places.
+    /// Computes the summary of all subtrees in this block.
     pub(in crate::kernel) fn sum(&self, tables: &Tables) -> Sum {
         let mut sum = Sum::default();
         (0..self.len()).for_each(|at| sum.add_cell(self.cell(at), tables));

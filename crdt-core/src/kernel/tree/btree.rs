@@ -1,6 +1,6 @@
-//! A copy-on-write B+tree of places by name, which sums up what is in it.
+//! A copy-on-write B+tree that maps names to subtrees and keeps a summary at every level.
 //!
-//! Cloning is O(1); a write afterwards copies the nodes on its way.
+//! Cloning is O(1), and a later write copies only the B+tree nodes on its path.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -14,10 +14,10 @@ use crate::kernel::tree::place::Place;
 use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 
-/// Most trees below a tree.
+/// Maximum number of children of an inner B+tree node.
 const CAPACITY: usize = 64;
 
-/// Places by name, with what is known of all of them.
+/// A B+tree, or one branch of it, with a summary of its contents.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Tree {
     pub(in crate::kernel) root: Option<Arc<Branch>>,
@@ -31,7 +31,7 @@ pub(in crate::kernel) enum Branch {
 }
 
 impl Branch {
-    /// Over everything in it.
+    /// Recomputes the summary of this branch.
     fn sum(&self, tables: &Tables) -> Sum {
         let sum = match self {
             Self::Block(block) => block.sum(tables),
@@ -48,17 +48,17 @@ impl Branch {
     }
 }
 
-/// Trees in the order of the names in them.
+/// An inner B+tree node, whose children are sorted by name.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Inner {
-    /// For each tree but the first a name that separates it from the one before: at most its first, and greater than the
-    /// last before.
+    /// One separator for each child except the first. It is greater than all names in the previous
+    /// child, and no greater than the first name in its own.
     separators: Names,
     pub(in crate::kernel) trees: Vec<Tree>,
 }
 
 impl Inner {
-    /// The tree that a name belongs into.
+    /// Returns the index of the child whose range includes `name`.
     #[inline]
     pub(in crate::kernel) fn tree_of(&self, name: &[u8]) -> usize {
         match self.separators.search(name) {
@@ -67,7 +67,7 @@ impl Inner {
         }
     }
 
-    /// Takes a tree out. What belongs into it goes to a neighbour then.
+    /// Removes the child at `at`. A neighbour takes over its range of names.
     fn remove(&mut self, at: usize) -> Tree {
         if self.trees.len() > 1 {
             self.separators.remove(at.saturating_sub(1));
@@ -75,7 +75,7 @@ impl Inner {
         self.trees.remove(at)
     }
 
-    /// Puts a tree in. The name separates it from the one before.
+    /// Inserts `tree` at `at`. `separator` separates it from the previous child.
     fn insert(&mut self, at: usize, separator: &[u8], tree: Tree) {
         if at > 0 {
             self.separators.insert(at - 1, separator);
@@ -86,7 +86,8 @@ impl Inner {
         self.trees.insert(at, tree);
     }
 
-    /// Splits a tree that is too full, and joins one that is sparse with a neighbour.
+    /// Rebalances the child at `at`: removes it if empty, splits it if overfull, and tries to merge
+    /// it with a neighbour if sparse.
     fn settle(&mut self, at: usize, edit: &mut Edit<'_>) {
         let tree = &mut self.trees[at];
         if tree.is_nothing() {
@@ -100,7 +101,7 @@ impl Inner {
         }
     }
 
-    /// Joins a tree with the one beside it, if both are blocks that fit in one.
+    /// Merges the child at `at` with a neighbour, if both are blocks and fit into one.
     fn join(&mut self, at: usize, tables: &Tables) {
         let left = at.min(self.trees.len().saturating_sub(2));
         let Some([one, other]) = self.trees.get(left..left + 2) else {
@@ -117,7 +118,7 @@ impl Inner {
         }
     }
 
-    /// Puts a tree behind the others.
+    /// Appends `tree` as the last child.
     fn push(&mut self, tree: Tree, tables: &Tables) {
         let name = match self.trees.last() {
             None => Name::new(&[]),
@@ -137,14 +138,14 @@ impl Tree {
         Self { root, sum }
     }
 
-    /// Packed places in the order of their names.
+    /// Builds a B+tree from `(name, packed subtree)` pairs, which must be sorted by name.
     pub(in crate::kernel) fn unpacked<'a>(
         tables: &Tables,
         places: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Self {
         let mut places = places.peekable();
         if places.peek().is_none() {
-            // Every read of a counter or a register comes here.
+            // Fast path, taken by every read of a counter or register.
             return Self::default();
         }
         let mut all = Builder::default();
@@ -159,7 +160,7 @@ impl Tree {
         all.finish(tables)
     }
 
-    /// The block, if there is no other.
+    /// Returns the root if it is a block.
     fn block(&self) -> Option<&Block> {
         match self.root.as_deref()? {
             Branch::Block(block) => Some(block),
@@ -167,7 +168,8 @@ impl Tree {
         }
     }
 
-    /// The only block, if it has so many places at most; `Some(None)` if there are no places.
+    /// Returns the root if it is a block with at most `most` subtrees, or `Some(None)` if the tree
+    /// is empty.
     #[allow(clippy::option_option, reason = "nothing at all is few, too")]
     pub(in crate::kernel) fn only_block(&self, most: usize) -> Option<Option<&Block>> {
         if self.is_nothing() {
@@ -177,7 +179,7 @@ impl Tree {
         (block.len() <= most).then_some(Some(block))
     }
 
-    /// Whether there is no place, not even one where only tombstones are.
+    /// Returns `true` if there are no subtrees at all, not even ones that hold only tombstones.
     pub(in crate::kernel) fn is_nothing(&self) -> bool {
         match self.root.as_deref() {
             None => true,
@@ -219,7 +221,7 @@ impl Tree {
         }
     }
 
-    /// The place under a name, be it live or tombstones alone. O(log n).
+    /// Looks up the subtree `name` in O(log n), even if it holds only tombstones.
     pub(in crate::kernel) fn cell(&self, name: &[u8]) -> Option<Cell<'_>> {
         let mut tree = self;
         loop {
@@ -230,7 +232,8 @@ impl Tree {
         }
     }
 
-    /// Changes the events at a path under a name, in a tree that is under no other one.
+    /// Applies `edit` to the events at `path` within the subtree `name`, then adjusts the height of
+    /// the B+tree. `self` must be the root of the B+tree.
     pub(in crate::kernel) fn change_root(
         &mut self,
         name: &Name,
@@ -251,7 +254,7 @@ impl Tree {
         self.lower();
     }
 
-    /// Takes levels away that have one tree.
+    /// Removes root levels that have a single child.
     fn lower(&mut self) {
         while let Some(Branch::Inner(inner)) = self.root.as_deref()
             && let [only] = &inner.trees[..]
@@ -263,7 +266,7 @@ impl Tree {
         }
     }
 
-    /// Returns by how many there are more live places.
+    /// Applies `edit` recursively. Returns the change in the number of live subtrees.
     fn change(&mut self, name: &Name, path: &[Name], edit: &mut Edit<'_>) -> i32 {
         let root = self
             .root
@@ -287,7 +290,7 @@ impl Tree {
         more
     }
 
-    /// Takes the right part out. Returns the name that separates the two.
+    /// Splits this B+tree node. Returns the separator and the right part.
     fn split(&mut self, edit: &mut Edit<'_>) -> (Name, Self) {
         let Some(root) = &mut self.root else {
             return (Name::new(&[]), Self::default());
@@ -320,14 +323,14 @@ impl Tree {
     }
 }
 
-/// Builds a tree from places in the order of their names.
+/// Bulk-builds a B+tree from subtrees that are pushed in name order.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Builder {
     block: Block,
-    /// Over what is in the block.
+    /// The summary of `block`.
     sum: Sum,
     inner: Inner,
-    /// A name that stands under many places, and has no number yet.
+    /// A frequent name that should be interned.
     word: Option<Name>,
 }
 
@@ -340,7 +343,7 @@ impl Builder {
         }
     }
 
-    /// Appends a place where one event left a dot with nothing.
+    /// Appends a subtree that consists of a single event with a unit value.
     pub(in crate::kernel) fn push_unit(
         &mut self,
         name: &[u8],

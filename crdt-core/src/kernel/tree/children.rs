@@ -1,4 +1,4 @@
-//! The places under a place, to read: those at or under which something is live.
+//! Read access to a node's live children. A child is live if its subtree has any live entry.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,14 +13,14 @@ use crate::kernel::tree::packed::{Packed, PackedChildren};
 use crate::kernel::tree::place::Place;
 use crate::kernel::tree::tables::Tables;
 
-/// Where the places under a place are.
+/// The storage of a node's children.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) enum Below<'a> {
     Packed(&'a [u8]),
     Apart(&'a Place),
 }
 
-/// The places under a place, by name, in order.
+/// A borrowed view of a node's live children, sorted by name.
 #[derive(Clone, Copy, Debug)]
 pub struct ChildrenRef<'a> {
     pub(in crate::kernel) tables: &'a Tables,
@@ -30,7 +30,7 @@ pub struct ChildrenRef<'a> {
 static NO_TABLES: Tables = Tables::EMPTY;
 
 impl<'a> ChildrenRef<'a> {
-    /// None.
+    /// Returns a view with no children.
     pub const fn none() -> Self {
         Self {
             tables: &NO_TABLES,
@@ -43,7 +43,7 @@ impl<'a> ChildrenRef<'a> {
         all.filter(|(_, place)| Packed::new(place).is_live)
     }
 
-    /// Number of places. O(1).
+    /// Returns the number of live children, in O(1).
     pub fn len(self) -> usize {
         match self.below {
             Below::Packed(below) => self.packed(below).count(),
@@ -51,7 +51,7 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// Whether there are none.
+    /// Returns `true` if there are no live children.
     pub fn is_empty(self) -> bool {
         match self.below {
             Below::Packed(below) => self.packed(below).next().is_none(),
@@ -59,7 +59,7 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// The place of a name, be it live or not.
+    /// Returns the child `name`, even if it holds only tombstones.
     pub(in crate::kernel) fn any(self, name: &[u8]) -> Option<NodeRef<'a>> {
         match self.below {
             Below::Apart(place) => Some(NodeRef::of(self.tables, place.below.cell(name)?)),
@@ -71,7 +71,7 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// The place of a name. O(log n).
+    /// Returns the live child `name`, in O(log n).
     pub fn get(self, name: &[u8]) -> Option<NodeRef<'a>> {
         let cell = match self.below {
             Below::Apart(place) => place.below.cell(name)?,
@@ -83,12 +83,12 @@ impl<'a> ChildrenRef<'a> {
         cell.is_live().then(|| NodeRef::of(self.tables, cell))
     }
 
-    /// Whether there is a place of this name. O(log n).
+    /// Returns `true` if there is a live child called `name`. Takes O(log n).
     pub fn contains(self, name: &[u8]) -> bool {
         self.get(name).is_some()
     }
 
-    /// Names in order, with their places.
+    /// Iterates over the live children and their names, in name order.
     pub fn iter(self) -> Iter<'a> {
         let at = match self.below {
             Below::Packed(below) => At::Packed(PackedChildren::new(self.tables, below)),
@@ -104,7 +104,7 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// As [`iter`](Self::iter), with those where only tombstones are.
+    /// Like [`iter`](Self::iter), but includes children that hold only tombstones.
     pub(in crate::kernel) fn iter_any(self) -> Iter<'a> {
         Iter {
             any: true,
@@ -112,7 +112,7 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// Names in order, beginning at a bound. O(log n) to begin.
+    /// Iterates over the live children, starting at the lower bound `from`. Seeking is O(log n).
     pub fn iter_from(self, from: Bound<&[u8]>) -> Iter<'a> {
         let (Bound::Included(name) | Bound::Excluded(name)) = from else {
             return self.iter();
@@ -157,7 +157,7 @@ impl<'a> ChildrenRef<'a> {
         iter
     }
 
-    /// The place with so many before it. O(log n).
+    /// Returns the live child at index `n`, counting from 0, in O(log n).
     pub fn nth(self, mut n: usize) -> Option<(&'a [u8], NodeRef<'a>)> {
         let Below::Apart(place) = self.below else {
             return self.iter().nth(n);
@@ -185,7 +185,7 @@ impl<'a> ChildrenRef<'a> {
         (block.name(at), NodeRef::of(self.tables, block.cell(at)))
     }
 
-    /// The last place.
+    /// Returns the live child with the greatest name.
     pub fn last(self) -> Option<(&'a [u8], NodeRef<'a>)> {
         let Below::Apart(place) = self.below else {
             return self.iter().last();
@@ -204,8 +204,11 @@ impl<'a> ChildrenRef<'a> {
         }
     }
 
-    /// The places that differ, in order: name, place here, place there. What both share is passed over, so after few
-    /// changes this costs little.
+    /// Iterates in name order over the children that differ between `self` and `other`, as `(name,
+    /// child in self, child in other)`.
+    ///
+    /// Blocks that both sides share are skipped, so comparing two versions is cheap if little
+    /// changed.
     pub fn differences(self, other: ChildrenRef<'a>) -> Differences<'a> {
         Differences::new(self.iter(), other.iter())
     }
@@ -219,12 +222,12 @@ impl PartialEq for ChildrenRef<'_> {
 
 impl Eq for ChildrenRef<'_> {}
 
-/// Names in order, with their places.
+/// An iterator over a node's children and their names, in name order.
 #[derive(Clone, Debug)]
 pub struct Iter<'a> {
     tables: &'a Tables,
     at: At<'a>,
-    /// Whether to show places too where nothing is live.
+    /// Whether to include children that hold only tombstones.
     any: bool,
 }
 
@@ -232,15 +235,15 @@ pub struct Iter<'a> {
 enum At<'a> {
     Packed(PackedChildren<'a>),
     Tree {
-        /// A block, and the next place in it.
+        /// The current block and the index of its next child.
         block: Option<(&'a Block, usize)>,
-        /// Trees that come behind it, the nearest last.
+        /// A stack of the B+tree branches that remain to be visited, with the next ones on top.
         behind: Vec<&'a [Tree]>,
     },
 }
 
 impl<'a> Iter<'a> {
-    /// The next place, which stays the next one.
+    /// Returns the next child without consuming it.
     pub(in crate::kernel) fn peek(&mut self) -> Option<(&'a [u8], NodeRef<'a>)> {
         let any = self.any;
         match &mut self.at {
@@ -289,7 +292,7 @@ impl<'a> Iter<'a> {
         }
     }
 
-    /// Leaves a block of which nothing is left to show, so that whole trees come next.
+    /// Leaves the current block if it is exhausted, so that the next item is a whole branch.
     fn leave_block(&mut self) {
         if let At::Tree { block, .. } = &mut self.at
             && let Some((here, at)) = *block
@@ -299,7 +302,7 @@ impl<'a> Iter<'a> {
         }
     }
 
-    /// Passes over what comes next if the other one has the same, unread. Returns whether it did.
+    /// Skips the next branch without reading it if both iterators share it. Returns whether it did.
     pub(in crate::kernel) fn skip_shared(&mut self, other: &mut Self) -> bool {
         self.leave_block();
         other.leave_block();
@@ -367,7 +370,7 @@ mod tests {
         Name::from(alloc::format!("key/{n}").as_str())
     }
 
-    /// Inserts and removes at places that there are on many levels, against a list of their names.
+    /// Runs random insertions and removals on a multi-level B+tree and compares it with a model.
     #[test]
     fn places_are_found_by_name_and_number_and_in_order_however_many_there_are() {
         let (mut store, mut model) = (DotStore::new(), BTreeMap::new());
@@ -381,7 +384,7 @@ mod tests {
             let change = |tx: &mut Transaction<'_>| {
                 for _ in 0..3_000 {
                     let n = random(20_000);
-                    // More go than come in the last rounds.
+                    // Removals outnumber insertions in the last rounds.
                     if random(10) < if round < 8 { 2 } else { 8 } {
                         let was = tx.at(&[name(n)]).remove();
                         assert_eq!(was, model.remove(&name(n)).is_some());
@@ -423,7 +426,7 @@ mod tests {
                     .collect();
                 expected.sort_unstable();
                 expected.dedup();
-                // One that was written with the same value again differs as well.
+                // A key that was rewritten with the same value also differs, so allow extra names.
                 expected.retain(|name| !differ.contains(name));
                 assert_eq!(expected, Vec::<&[u8]>::new(), "round {round}");
             }

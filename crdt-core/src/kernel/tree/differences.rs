@@ -1,15 +1,16 @@
-//! Where two versions of the places under a place differ.
+//! Diffs the children of two versions of a node.
 
 use core::cmp::Ordering;
 
 use crate::kernel::tree::children::Iter;
 use crate::kernel::tree::node::NodeRef;
 
-/// See [`ChildrenRef::differences`](crate::kernel::ChildrenRef::differences).
+/// An iterator over the children that differ between two nodes. See
+/// [`ChildrenRef::differences`](crate::kernel::ChildrenRef::differences).
 pub struct Differences<'a> {
     here: Iter<'a>,
     there: Iter<'a>,
-    /// How many steps it took.
+    /// Number of loop iterations so far.
     #[cfg(test)]
     pub(in crate::kernel) steps: usize,
 }

@@ -1,4 +1,4 @@
-//! A change at one path on its way down a tree, and back up for the sums.
+//! The state of a change to one path, carried down the tree and back up to update the summaries.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -9,38 +9,41 @@ use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 
-/// Is shown the events at a path, rewrites some, and says which: a range of bytes.
+/// A callback that receives the packed events at a path, writes replacements for some of them, and
+/// returns the byte range that they replace.
 pub(in crate::kernel) type Change<'c> = dyn FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize> + 'c;
 
-/// Buffers that are used again.
+/// Reusable scratch buffers.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Room {
     pub(in crate::kernel) events: Writer,
-    /// The new ones, by the numbers of their origins.
+    /// The `(origin index, seq)` of each newly written event.
     pub(in crate::kernel) news: Vec<(u64, u64)>,
     pub(in crate::kernel) place: Writer,
 }
 
-/// Each copy begins with buffers of its own.
+/// A clone starts with its own empty buffers.
 impl Clone for Room {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-/// A change that was, or will be, made where the events of its path stand.
+/// A pending or applied change to the events at one path.
 pub(in crate::kernel) struct Edit<'e> {
     pub(in crate::kernel) rewrite: Rewrite<'e>,
     change: &'e mut Change<'e>,
-    /// Whether everything under the path goes.
+    /// Whether to drop all descendants of the path.
     pub(in crate::kernel) clears: bool,
-    /// In place of which of the former events the new ones stand; none before the change was made.
+    /// The byte range of the old events that the new ones replace. `None` until the change has run.
     replaced: Option<Range<usize>>,
-    /// Whether places may have come, gone or changed their size: then the trees above have to be put in order.
+    /// Whether a subtree may have been added, removed or resized, so that the enclosing B+trees
+    /// need rebalancing.
     pub(in crate::kernel) resizes: bool,
-    /// Where a tree was put in last: a full node whose last tree that is stays full.
+    /// The index of the last child inserted into an inner B+tree node. If that was the node's last
+    /// child, a split keeps the left part full.
     pub(in crate::kernel) inserted: usize,
-    /// A name that stands under many places, and has no number yet.
+    /// A frequent name that should be interned.
     pub(in crate::kernel) word: Option<Name>,
 }
 
@@ -65,7 +68,8 @@ impl<'e> Edit<'e> {
         self.rewrite.tables
     }
 
-    /// Makes the change of these events, unless it was made. `below`: what is known of everything under their path.
+    /// Runs the change on the events `former`, unless it has already run, and returns the replaced
+    /// byte range. `below` computes the summary of the path's descendants.
     pub(in crate::kernel) fn make(
         &mut self,
         former: &[u8],
@@ -84,12 +88,13 @@ impl<'e> Edit<'e> {
         replaced
     }
 
-    /// The new events.
+    /// Returns the newly written events.
     pub(in crate::kernel) fn events(&self) -> &[u8] {
         self.rewrite.written()
     }
 
-    /// The events that the change makes of these, in three parts.
+    /// Returns the result of applying the change to `former` as three slices: the unchanged prefix,
+    /// the new events and the unchanged suffix.
     pub(in crate::kernel) fn outcome<'s>(&'s self, former: &'s [u8]) -> [&'s [u8]; 3] {
         let replaced = self.replaced.clone().unwrap_or_default();
         [

@@ -1,15 +1,19 @@
-//! The events at a place, packed end to end.
+//! The packed in-memory encoding of the events at one path.
 //!
-//! An event stays as long as what it wrote is live, or until every replica knows what it removed. Both stand together, so a
-//! register that is written over costs no more than a new one.
+//! An event is kept while its value is live, or until every replica has seen its removal. Value and
+//! removal share one record, so an overwritten register takes no more space than a new one. Events
+//! are concatenated in dot order.
 //!
 //! ```text
-//! event   = kind origin seq [removal] [value]      in the order of their dots
-//! kind    = 0 nothing is live, 1 a dot with nothing, 2 bytes, 3 a run; and 4 if it removed something,
-//!           8 if that was all earlier events of its origin, 16 if it began the run of an heir; 32 if its run was cut
-//! origin  = its number in the tables
-//! removal = length, count (origin, what was seen)*, count (path below, origin, start, newest, total)*
-//! value   = length bytes, or a run: start, total, [cut_seq, cut_total]
+//! event   = kind origin seq [removal] [value]
+//! kind    = the sum of
+//!             the value:   0 none, 1 unit, 2 bytes, 3 counter run
+//!             the removal: 0 none, 4 explicit, 8 all earlier events of the same origin,
+//!                          16 explicit, from an event that started an heir's run
+//!             32 if the run has a cut
+//! origin  = index into the origin table
+//! removal = length, count (origin, seen)*, count (relative path, origin, start, newest, total)*
+//! value   = length bytes, or for a run: start, total, [cut_seq, cut_total]
 //! ```
 
 use alloc::vec::Vec;
@@ -31,54 +35,55 @@ const REMOVES_OWN: u8 = 8;
 const HEIRS: u8 = 16;
 const CUT: u8 = 32;
 
-/// An event at a place.
+/// A decoded event, borrowing from the packed bytes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Event<'a> {
-    /// The number of its origin.
+    /// Index into the origin table.
     pub(in crate::kernel) origin: u64,
     pub(in crate::kernel) seq: u64,
-    /// The value that it wrote, while that is live.
+    /// The value that the event wrote, if it is still live.
     pub(in crate::kernel) value: Option<ValueRef<'a>>,
     pub(in crate::kernel) removal: Option<Removal<'a>>,
 }
 
-/// The reach of a removal.
+/// Describes which events an event removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kernel) enum Removal<'a> {
-    /// All earlier events of its origin, and nothing else.
+    /// All earlier events from the same origin, and nothing else.
     Own,
     Packed(&'a [u8]),
-    /// It began the run of an heir.
+    /// Like `Packed`, for an event that started an heir's run.
     Heirs(&'a [u8]),
 }
 
 impl Removal<'_> {
-    /// Whether its event began the run of an heir.
+    /// Returns `true` if the event started an heir's run.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
         matches!(self, Self::Heirs(_))
     }
 }
 
 impl<'a> Event<'a> {
-    /// Whether it wrote something live, or removed something.
+    /// Returns `true` if the event has a live value or a removal, and so must be kept.
     pub(in crate::kernel) fn matters(&self) -> bool {
         self.value.is_some() || self.removal.is_some()
     }
 
-    /// Whether it has no run, and removed nothing that others wrote: a later event of its origin leaves nothing of it.
+    /// Returns `true` if the event is not a counter run and removed no events from other origins. A
+    /// later overwrite from the same origin then replaces it completely.
     pub(in crate::kernel) fn is_plain(&self) -> bool {
         !matches!(self.value, Some(ValueRef::Run(_)))
             && matches!(self.removal, None | Some(Removal::Own))
     }
 
-    /// The live dot, if it left one.
+    /// Returns the event's entry, if its value is live.
     #[inline]
     pub(in crate::kernel) fn entry(&self, tables: &Tables) -> Option<EntryRef<'a>> {
         let dot = || self.dot(tables);
         self.value.map(|value| EntryRef { dot: dot(), value })
     }
 
-    /// The event with its run, if it has one.
+    /// Returns the event and its counter run, or `None` if its value is not a run.
     pub(in crate::kernel) fn with_run(self) -> Option<(Self, Run)> {
         match self.value {
             Some(ValueRef::Run(run)) => Some((self, run)),
@@ -86,7 +91,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// The same event, with what another note of it says beside.
+    /// Fills in a missing value or removal from `other`, another record of the same event.
     pub(in crate::kernel) fn with(self, other: Option<Self>) -> Self {
         Self {
             value: self.value.or(other.and_then(|other| other.value)),
@@ -129,7 +134,7 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Writes it, if it matters still.
+    /// Writes the event, unless it has neither a value nor a removal.
     pub(in crate::kernel) fn write_if_any(&self, w: &mut Writer) {
         if self.matters() {
             self.write(w);
@@ -141,7 +146,7 @@ impl<'a> Event<'a> {
         tables.dot(self.origin, self.seq)
     }
 
-    /// Whether it removed what another one wrote at or under this path.
+    /// Returns `true` if this event's removal covers `dot`. `path` is the path of this event.
     pub(in crate::kernel) fn has_seen(&self, dot: Dot, tables: &Tables, path: &[Name]) -> bool {
         match self.removal {
             None => false,
@@ -152,12 +157,13 @@ impl<'a> Event<'a> {
         }
     }
 
-    /// Its tombstone, if it removed something at this path.
+    /// Returns the event's tombstone, if it has a removal. `path` is the path of this event.
     pub(in crate::kernel) fn tombstone(&self, tables: &Tables, path: &[Name]) -> Option<Tombstone> {
         self.tombstone_of(self.dot(tables), tables, path)
     }
 
-    /// As [`tombstone`](Self::tombstone), for an event whose dot is this one whatever the tables say.
+    /// Like [`tombstone`](Self::tombstone), but uses `dot` instead of looking up the event's origin
+    /// in `tables`.
     pub(in crate::kernel) fn tombstone_of(
         &self,
         dot: Dot,
@@ -175,7 +181,7 @@ impl<'a> Event<'a> {
     }
 }
 
-/// The events at a place, in order.
+/// An iterator that decodes the packed events at one path, in dot order.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Events<'a>(pub(in crate::kernel) &'a [u8]);
 
@@ -222,11 +228,11 @@ impl<'a> Iterator for Events<'a> {
     }
 }
 
-/// An event without what it wrote and removed.
+/// The header of an event: its kind and dot, without the value and removal.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Head {
     kind: u8,
-    /// The number of its origin.
+    /// Index into the origin table.
     pub(in crate::kernel) origin: u64,
     pub(in crate::kernel) seq: u64,
 }
@@ -244,12 +250,12 @@ impl Head {
         self.kind & (REMOVES | REMOVES_OWN | HEIRS) != 0
     }
 
-    /// Whether it is live, and removed nothing but earlier events of its origin.
+    /// Returns `true` if the event is live and removed exactly the earlier events of its origin.
     pub(in crate::kernel) fn is_overwrite(&self) -> bool {
         self.is_live() && self.kind & REMOVES_OWN != 0
     }
 
-    /// Whether it began the run of an heir.
+    /// Returns `true` if the event started an heir's run.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
         self.kind & HEIRS != 0
     }
@@ -259,12 +265,12 @@ impl Head {
     }
 }
 
-/// The events at a place, in order, for whoever does not need all of them.
+/// An iterator over the headers of the packed events at one path. Cheaper than `Events`.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Heads<'a>(pub(in crate::kernel) &'a [u8]);
 
 impl Heads<'_> {
-    /// Whether the next event is of this origin and has a run.
+    /// Returns `true` if the next event is a counter run from `origin`.
     pub(in crate::kernel) fn begins_with_run_of(&self, origin: u64) -> bool {
         let next = self.0.split_first();
         next.is_some_and(|(kind, mut rest)| kind & LIVE == RUN && number(&mut rest) == Some(origin))
@@ -301,7 +307,8 @@ impl Iterator for Heads<'_> {
     }
 }
 
-/// Drops the removals of some [overwrites](Head::is_overwrite). All events stay where they are.
+/// Clears the removal bit of each [overwrite](Head::is_overwrite) for which `goes` returns `true`.
+/// No bytes move.
 pub(in crate::kernel) fn drop_removals(events: &mut [u8], mut goes: impl FnMut(&Head) -> bool) {
     let mut at = 0;
     loop {
@@ -315,7 +322,7 @@ pub(in crate::kernel) fn drop_removals(events: &mut [u8], mut goes: impl FnMut(&
     }
 }
 
-/// Writes an event that left a dot with nothing.
+/// Writes an event with a unit value and no removal.
 #[inline]
 pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer) {
     w.byte(UNIT);
@@ -323,7 +330,8 @@ pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer)
     w.varint(seq);
 }
 
-/// The first events at a place, as long as they left dots with nothing, as those of elements of sets do: origins and numbers.
+/// An iterator over the `(origin, seq)` of the leading events that have a unit value and no
+/// removal, as set elements do. Stops at the first other event.
 #[derive(Clone, Debug)]
 pub(in crate::kernel) struct Units<'a>(pub(in crate::kernel) &'a [u8]);
 
@@ -342,24 +350,25 @@ impl Iterator for Units<'_> {
     }
 }
 
-/// Returns the only event, if that left a dot with nothing.
+/// Returns `(origin, seq)` if `events` is a single event with a unit value and no removal.
 #[inline]
 pub(in crate::kernel) fn only_unit(events: &[u8]) -> Option<(u64, u64)> {
     let mut units = Units(events);
     units.next().filter(|_| units.0.is_empty())
 }
 
-/// Whether an event among these left something that is live.
+/// Returns `true` if any of `events` has a live value.
 #[inline]
 pub(in crate::kernel) fn are_live(events: &[u8]) -> bool {
     match events.first() {
         None => false,
-        // Mostly it is the first one.
+        // Usually the first event is live.
         Some(kind) => kind & LIVE != 0 || Heads(events).any(|event| event.is_live()),
     }
 }
 
-/// Takes a number from the front, as a [`Reader`] does. Packed bytes are our own and need no checks, and are read very often.
+/// Reads a varint from the front of `rest`. Unlike a [`Reader`], it skips validation, because we
+/// wrote the bytes ourselves and this is a hot path.
 #[inline]
 pub(in crate::kernel) fn number(rest: &mut &[u8]) -> Option<u64> {
     let (first, mut behind) = rest.split_first()?;
@@ -374,7 +383,7 @@ pub(in crate::kernel) fn number(rest: &mut &[u8]) -> Option<u64> {
     Some(n)
 }
 
-/// Takes bytes behind their length from the front.
+/// Reads a length-prefixed byte string from the front of `rest`.
 #[inline]
 pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let len = number(rest)? as usize;
@@ -385,7 +394,7 @@ pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 #[inline]
 fn signed(rest: &mut &[u8]) -> Option<i128> {
-    // Most take one byte, and nearly all fit 63 bits.
+    // Fast path: most totals take one byte, and nearly all fit in 63 bits.
     let is_last = |byte: &u8| byte & 0x80 == 0;
     if rest.first().is_some_and(is_last) || rest.iter().take(9).any(is_last) {
         let n = number(rest)?;
@@ -397,7 +406,8 @@ fn signed(rest: &mut &[u8]) -> Option<i128> {
     Some(n)
 }
 
-/// Packs what an event removed at a path of so many names. The tables have to have all origins that it names.
+/// Packs the tombstone `removal`, whose path has `depth` names. `tables` must already contain every
+/// origin that it refers to.
 pub(in crate::kernel) fn pack(removal: &Tombstone, tables: &Tables, depth: usize) -> Vec<u8> {
     let mut w = Writer::new();
     let number = |origin| tables.number(origin).unwrap_or_default();

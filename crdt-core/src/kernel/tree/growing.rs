@@ -1,4 +1,5 @@
-//! Builds a tree of places that come in the order of their paths. To put each in by itself takes several times as long.
+//! Bulk-builds a tree from nodes in path order, which is several times faster than inserting them
+//! one at a time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,28 +13,28 @@ use crate::kernel::tree::packed::{MAX_PACKED, PackedChildren, close, write_child
 use crate::kernel::tree::place::Place;
 use crate::kernel::tree::tables::Tables;
 
-/// Most bytes before the events of a packed place.
+/// Maximum size of a packed subtree's header, in bytes.
 const HEAD: usize = 2;
 
-/// A place under construction: first its events are written, then the places under it are pushed in the order of their names.
+/// A subtree under construction. Write its events first, then push its children in name order.
 #[derive(Debug, Default)]
 pub(in crate::kernel) struct Growing {
-    /// The events, and behind them the places under this one, as long as these are small together.
+    /// The events, followed by the children for as long as everything is small enough to pack.
     packed: Writer,
-    /// How many of the bytes are events, once there is anything behind them.
+    /// Length of the events in `packed`, set when the first child is pushed.
     events: Option<usize>,
     below: Option<Builder>,
-    /// Room for a place under this one.
+    /// Scratch buffer for packing a child.
     unit: Writer,
 }
 
 impl Growing {
-    /// Where its events are written.
+    /// Returns the buffer to write this node's events to.
     pub(in crate::kernel) fn events(&mut self) -> &mut Writer {
         &mut self.packed
     }
 
-    /// Appends a place where one event left a dot with nothing: origin and number.
+    /// Appends a child that consists of the single event `(origin, seq)` with a unit value.
     pub(in crate::kernel) fn push_unit(
         &mut self,
         name: &[u8],
@@ -50,7 +51,7 @@ impl Growing {
         self.unit = unit;
     }
 
-    /// Appends what stands under a name.
+    /// Appends `cell` as the child `name`.
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>, tables: &mut Tables) {
         let start = self.packed.len();
         let events = *self.events.get_or_insert(start);
@@ -75,7 +76,8 @@ impl Growing {
         }
     }
 
-    /// Appends the finished place to the one above it, unless there is nothing. It may be used for another one then.
+    /// Finishes this subtree and, unless it is empty, appends it to `above` as the child `name`.
+    /// The builder can then be reused.
     pub(in crate::kernel) fn end(&mut self, name: &[u8], above: &mut Self, tables: &mut Tables) {
         if self.below.is_none() {
             let events = self.events.take().unwrap_or(self.packed.len());
@@ -94,7 +96,7 @@ impl Growing {
         }
     }
 
-    /// Takes the finished place, which stands apart.
+    /// Finishes this subtree and returns it in out-of-line form.
     pub(in crate::kernel) fn take(&mut self, tables: &Tables) -> Place {
         let below = self.below.take();
         let (events, packed) = self
@@ -113,12 +115,12 @@ impl Growing {
     }
 }
 
-/// A tree under construction, from the root down to the last path.
+/// A whole tree under construction, with a builder for each node from the root to the current path.
 #[derive(Debug)]
 pub(in crate::kernel) struct GrowingTree {
     pub(in crate::kernel) tables: Tables,
     path: Vec<Name>,
-    /// The root and the places of the path. Those behind them wait to be used again.
+    /// The builders for the root and for each name in `path`, followed by spare ones for reuse.
     places: Vec<Growing>,
 }
 
@@ -133,7 +135,7 @@ impl Default for GrowingTree {
 }
 
 impl GrowingTree {
-    /// The place at a path, which has to come behind all paths so far, or be the last of them.
+    /// Returns the builder for `path`, which must not sort before any previous path.
     pub(in crate::kernel) fn at(&mut self, path: &[Name]) -> (&mut Growing, &mut Tables) {
         let same = self.path.iter().zip(path).take_while(|(a, b)| a == b);
         let same = same.count();
@@ -145,7 +147,7 @@ impl GrowingTree {
         (&mut self.places[path.len()], &mut self.tables)
     }
 
-    /// Ends all places that are deeper.
+    /// Finishes all open subtrees that are deeper than `depth`.
     fn end_below(&mut self, depth: usize) {
         while self.path.len() > depth
             && let Some(name) = self.path.pop()

@@ -1,20 +1,22 @@
-//! Two bytes about a packed place, by which a walk passes over most places of a block without unpacking them.
+//! Two-byte hints that let a walk skip most subtrees in a block without decoding them.
 
 use crate::kernel::tree::event::{Head, Heads};
 use crate::kernel::tree::packed::each_head;
 
-/// Says whether a place has tombstones, how old its only event is, or that it has several.
+/// Records whether a subtree has tombstones, and either that it has several events or the
+/// approximate sequence number of its only event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::kernel) struct Hint(u16);
 
 const TOMBSTONES: u16 = 1 << 15;
 const SEVERAL: u16 = 1 << 14;
-/// The rest is the number of the event, in steps of 128: so it repeats after 2 097 152 events.
+/// Mask for the remaining bits, which hold the sequence number in steps of 128. It wraps around
+/// after 2 097 152 events.
 const AGES: u16 = SEVERAL - 1;
 const STEP: u32 = 7;
 
 impl Hint {
-    /// The hint at a place that has to be looked at.
+    /// The hint for a subtree that must always be inspected.
     pub(in crate::kernel) const ANY: Self = Self(TOMBSTONES | SEVERAL);
 
     pub(in crate::kernel) fn of(place: &[u8]) -> Self {
@@ -23,7 +25,7 @@ impl Hint {
         hint.unwrap_or_default()
     }
 
-    /// The hint at a place with these events alone.
+    /// Returns the hint for a subtree that has only `events` and no children.
     pub(in crate::kernel) fn of_events(events: &[u8]) -> Self {
         Heads(events).fold(None, Self::with).unwrap_or_default()
     }
@@ -36,7 +38,7 @@ impl Hint {
         Some(Self(own | if event.removes() { TOMBSTONES } else { 0 }))
     }
 
-    /// The hint at a place with this event alone, which removed nothing.
+    /// Returns the hint for a subtree whose only event has sequence number `seq` and no removal.
     pub(in crate::kernel) fn of_event(seq: u64) -> Self {
         Self((seq >> STEP) as u16 & AGES)
     }
@@ -46,7 +48,7 @@ impl Hint {
     }
 }
 
-/// A range of events of one origin, in the steps of hints.
+/// A range of sequence numbers from one origin, at the resolution of hints.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) struct Window {
     first: u16,
@@ -62,7 +64,7 @@ impl Window {
         }
     }
 
-    /// Returns false if none of the events is at a place.
+    /// Returns `false` if a subtree with this `hint` definitely has no event in the range.
     #[inline]
     pub(in crate::kernel) fn may_have(self, hint: Hint) -> bool {
         hint.0 & SEVERAL != 0 || hint.0.wrapping_sub(self.first) & AGES <= self.len

@@ -1,8 +1,12 @@
-//! The tree of places: what is live, and the tombstones, by path.
+//! The in-memory tree that holds a store's live values and tombstones, indexed by path.
 //!
-//! A path is a row of names. At each place stand the events that still matter there, and under it further places by name.
-//! Small places are packed into the block of the place above them; large ones stand apart, with a B+tree of their own. Each
-//! part of a tree sums up what is in it, so that a walk passes over what does not concern it.
+//! A path is a sequence of names. Each node of the tree holds the events at its path that are still
+//! needed, and its children by name. A node together with its descendants is a *subtree*, or a
+//! "place" in identifiers.
+//!
+//! A small subtree is *packed*: it is serialized into its parent's block. A large one is stored
+//! *out of line* ("apart") and has its own B+tree of children. Every B+tree node carries a summary
+//! of its contents, which lets walks skip the irrelevant parts.
 
 pub(super) mod block;
 pub(super) mod btree;

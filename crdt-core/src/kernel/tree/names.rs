@@ -1,24 +1,27 @@
-//! A list of names, end to end.
+//! A compact, searchable list of names, stored in a single buffer.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-/// Bytes up to which room is made for further names.
+/// Maximum number of bytes to reserve in advance for future entries.
 pub(in crate::kernel) const USUAL: usize = 4096;
-/// Columns grow by so many entries at once, small ones by as many as they have: most are of one or a few.
+/// Maximum number of entries by which a vector grows at once. Smaller vectors double instead,
+/// because most hold only one or a few entries.
 const STEP: usize = 16;
 
-/// By how many entries a column of so many grows.
+/// Returns the number of entries by which to grow a vector of length `len`.
 pub(in crate::kernel) fn step(len: usize) -> usize {
     len.clamp(1, STEP)
 }
 
-/// Room for so many names of this length, as far as it is usual.
+/// Returns the bytes to reserve for `names` names as long as `name`: at most `USUAL`, but always
+/// enough for one.
 fn room(name: &[u8], names: usize) -> usize {
     name.len().max((name.len() * names).min(USUAL))
 }
 
-/// How many bytes both begin with. Most names are so short that a call of `memcmp` takes longer.
+/// Returns the length of the common prefix of `a` and `b`. Most names are so short that calling
+/// `memcmp` would be slower.
 #[inline]
 fn common(a: &[u8], b: &[u8]) -> usize {
     let len = a.len().min(b.len());
@@ -33,19 +36,19 @@ fn common(a: &[u8], b: &[u8]) -> usize {
             return 8 * at + (differs(word, other).trailing_zeros() / 8) as usize;
         }
     }
-    // The last word overlaps the one before.
+    // Compare the last 8 bytes, which may overlap the previous chunk.
     len - 8 + (differs(end, other_end).trailing_zeros() / 8) as usize
 }
 
-/// The order of two names.
+/// Compares two names lexicographically.
 #[inline]
 pub(in crate::kernel) fn compare(a: &[u8], b: &[u8]) -> Ordering {
     let same = common(a, b);
     a.get(same).cmp(&b.get(same))
 }
 
-/// The first four bytes, as a number that is ordered as they are; zeros where there are fewer. Two would not tell neighbours apart
-/// that end in decimal digits.
+/// Returns the first four bytes, zero-padded, as an integer with the same ordering. Two bytes would
+/// not distinguish neighbouring names that end in decimal digits.
 #[inline]
 fn head(bytes: &[u8]) -> u32 {
     u32::from_be_bytes(match *bytes {
@@ -57,37 +60,39 @@ fn head(bytes: &[u8]) -> u32 {
     })
 }
 
-/// A list of names, end to end: of one length each costs that, of several four bytes more.
+/// A list of concatenated names. Offsets take four bytes per name, and are only stored if the names
+/// differ in length.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Names {
     bytes: Vec<u8>,
-    /// Where each ends; empty while all are `stride` long.
+    /// The end offset of each name. Empty while all names have length `stride`.
     ends: Vec<u32>,
     stride: u32,
     len: u32,
-    /// So many bytes all begin with, at least.
+    /// Length of a prefix that all names share, though not necessarily the longest.
     shared: u32,
-    /// The [`head`] behind these of each name, by which it is mostly found.
+    /// For each name, the [`head`] of the bytes after the shared prefix. This is usually enough to
+    /// locate it.
     heads: Vec<u32>,
 }
 
 impl Names {
-    /// Number of names.
+    /// Returns the number of names.
     pub(in crate::kernel) fn len(&self) -> usize {
         self.len as usize
     }
 
-    /// Whether there are none.
+    /// Returns `true` if the list is empty.
     pub(in crate::kernel) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Bytes of all names.
+    /// Returns the total length of all names, in bytes.
     pub(in crate::kernel) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The name at a place that there is.
+    /// Returns the name at index `at`, which must be in bounds.
     #[inline]
     pub(in crate::kernel) fn get(&self, at: usize) -> &[u8] {
         let (from, to) = self.bounds(at);
@@ -109,18 +114,21 @@ impl Names {
         }
     }
 
-    /// Where a name is, if they ascend, or where it would be.
+    /// Returns the index of `name`, or the index at which it would be inserted. The list must be
+    /// sorted.
     pub(in crate::kernel) fn search(&self, name: &[u8]) -> Result<usize, usize> {
         if self.is_empty() {
             return Err(0);
         }
         let shared = self.shared as usize;
         let wanted = head(name.get(shared..).unwrap_or_default());
-        // The processor fetches all heads at one time for a count, and one after the other for a binary search.
+        // Count instead of bisecting: the CPU can load all heads in parallel, whereas the loads of
+        // a binary search depend on each other.
         let before = self.heads.iter().map(|head| u32::from(*head < wanted));
         let mut at = before.sum::<u32>() as usize;
         if self.heads.get(at) == Some(&wanted) {
-            // Mostly one name has this head. Many do where keys of several kinds meet, as `cart:…` and `session:…`.
+            // Usually only one name has this head. Many do in a block that spans several key
+            // prefixes, such as `cart:…` and `session:…`.
             let mut end = at + 1;
             if self.heads.get(end) == Some(&wanted) {
                 end += self.heads[end..].partition_point(|head| *head == wanted);
@@ -134,7 +142,8 @@ impl Names {
                 }
             }
         }
-        // A name that is here need not be compared with the first one too, which is in other memory.
+        // Check the shared prefix only on a miss, so that a hit does not have to load the first
+        // name from elsewhere in memory.
         let first = &self.bytes[..shared];
         if common(first, name) < shared {
             return Err(if name < first { 0 } else { self.len() });
@@ -142,7 +151,8 @@ impl Names {
         Err(at)
     }
 
-    /// Notes what a name that is about to come has in common with the others. Between two of them it has as much as these.
+    /// Updates `shared` and `heads` before `name` is inserted at `at`. Only an insertion at either
+    /// end can shorten the shared prefix.
     fn note_shared(&mut self, at: usize, name: &[u8]) {
         if self.len == 0 {
             self.shared = name.len() as u32;
@@ -160,7 +170,8 @@ impl Names {
         self.heads.insert(at, head(&name[self.shared as usize..]));
     }
 
-    /// Appends a name, with room for so many. Afterwards the list has to be [indexed](Self::index).
+    /// Appends `name`, reserving space for `many` names if the buffer is full. Call
+    /// [`index`](Self::index) after the last one.
     pub(in crate::kernel) fn append(&mut self, name: &[u8], many: usize) {
         if self.bytes.capacity() < self.bytes.len() + name.len() {
             self.bytes.reserve_exact(room(name, many));
@@ -177,7 +188,7 @@ impl Names {
         self.len += 1;
     }
 
-    /// Makes names that were [appended](Self::append) be found, and gives back what room is left.
+    /// Makes the [appended](Self::append) names searchable and releases unused capacity.
     pub(in crate::kernel) fn index(&mut self) {
         self.heads.clear();
         if !self.is_empty() {
@@ -190,7 +201,7 @@ impl Names {
         self.ends.shrink_to_fit();
     }
 
-    /// Puts a name in before the one at `at`.
+    /// Inserts `name` at index `at`.
     pub(in crate::kernel) fn insert(&mut self, at: usize, name: &[u8]) {
         self.note_shared(at, name);
         if self.len == 0 {
@@ -219,7 +230,7 @@ impl Names {
         self.len += 1;
     }
 
-    /// Takes the names from `at` on out of ascending ones.
+    /// Splits off and returns the names from index `at` onwards. The list must be sorted.
     #[must_use]
     pub(in crate::kernel) fn split_off(&mut self, at: usize) -> Self {
         let from = if at == 0 { 0 } else { self.bounds(at - 1).1 };
@@ -235,13 +246,13 @@ impl Names {
         for end in &mut right.ends {
             *end -= from as u32;
         }
-        // Neighbours have more in common than all together had.
+        // Each half may share a longer prefix than the whole list did.
         self.index();
         right.index();
         right
     }
 
-    /// Takes the name at `at` out.
+    /// Removes the name at index `at`.
     pub(in crate::kernel) fn remove(&mut self, at: usize) {
         let (from, to) = self.bounds(at);
         self.bytes.copy_within(to.., from);
@@ -266,8 +277,8 @@ mod tests {
 
     #[test]
     fn a_search_finds_what_there_is_and_where_anything_else_would_be() {
-        // Names of one and of many lengths; with nothing, little or much in common; with zeros; and some of which others
-        // begin with.
+        // Covers equal and mixed lengths, shared prefixes from empty to long, zero bytes, and names
+        // that are prefixes of other names.
         let beginnings: [&[u8]; 5] = [b"", b"c", b"counter/", b"counter/of-a-long-name/", &[0; 9]];
         let mut all: Vec<Vec<u8>> = Vec::new();
         for beginning in beginnings {

@@ -1,4 +1,4 @@
-//! Reading a place: what is live at it and under it.
+//! Owned and borrowed handles to a subtree, for reading its live entries.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -20,7 +20,7 @@ use crate::kernel::tree::walk::{PathTo, everything};
 use crate::kernel::value::{EntryRef, Run};
 use crate::{Context, Dot, ReplicaId};
 
-/// A place of its own, with everything under it. Cloning is O(1).
+/// An owned node of the dot tree, including all its descendants. Cloning is O(1).
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     pub(in crate::kernel) tables: Tables,
@@ -28,34 +28,34 @@ pub struct Node {
 }
 
 impl Node {
-    /// The place, to read.
+    /// Borrows the node for reading.
     #[inline]
     pub fn as_ref(&self) -> NodeRef<'_> {
         NodeRef::of_place(&self.tables, &self.place)
     }
 
-    /// The places under this one.
+    /// Returns the node's live children.
     #[inline]
     pub fn children(&self) -> ChildrenRef<'_> {
         self.as_ref().children()
     }
 
-    /// Whether nothing is live here or below.
+    /// Returns `true` if neither this node nor any descendant has a live entry.
     pub fn is_empty(&self) -> bool {
         !self.place.is_live()
     }
 
-    /// The place at a path below this one.
+    /// Returns the descendant at the relative `path`, if it contains anything live.
     pub fn get(&self, path: &[Name]) -> Option<NodeRef<'_>> {
         self.as_ref().get(path)
     }
 
-    /// Calls `visit` with every entry at and below this place, which is at `path`.
+    /// Calls `visit` for every live entry in this subtree. `path` must be the path of this node.
     pub fn visit(&self, path: &mut Vec<Name>, visit: &mut impl FnMut(&[Name], EntryRef<'_>)) {
         self.as_ref().visit(path, visit);
     }
 
-    /// Packs what an event removed at a path of so many names.
+    /// Packs the tombstone `removal`, whose path has `depth` names, and interns its origins.
     pub(in crate::kernel) fn pack(&mut self, removal: &Tombstone, depth: usize) -> Vec<u8> {
         removal.seen.for_each_entry(|origin, _| {
             self.tables.learn(origin);
@@ -66,7 +66,8 @@ impl Node {
         pack(removal, &self.tables, depth)
     }
 
-    /// Changes the events at a path. `clears`: everything under the path goes. Returns by how much the store's sum grows.
+    /// Applies `change` to the events at `path`. If `clears` is set, also drops all descendants of
+    /// `path`. Returns the amount to add to the store's sum.
     pub(in crate::kernel) fn change(
         &mut self,
         path: &[Name],
@@ -93,11 +94,11 @@ impl PartialEq for Node {
 
 impl Eq for Node {}
 
-/// A place, to read: what is live at it and under it.
+/// A borrowed node of the dot tree, for reading its live entries and children.
 #[derive(Clone, Copy)]
 pub struct NodeRef<'a> {
     pub(in crate::kernel) tables: &'a Tables,
-    /// The events at the place.
+    /// The packed events at this node.
     pub(in crate::kernel) events: &'a [u8],
     pub(in crate::kernel) below: Below<'a>,
 }
@@ -120,7 +121,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// The place, and whether anything is live there or below.
+    /// Like `of`, but also returns whether the subtree contains anything live.
     #[inline]
     pub(in crate::kernel) fn with_life(tables: &'a Tables, cell: Cell<'a>) -> (bool, Self) {
         match cell {
@@ -152,14 +153,14 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// The dots at this place with what they carry, in order.
+    /// Iterates over the live entries at this node, in dot order.
     #[inline]
     pub fn entries(self) -> EntryIter<'a> {
         EntryIter::new(self.tables, self.events)
     }
 
-    /// Shows the dots at this place with what they carry, in order. Elements of sets take less than by
-    /// [`entries`](Self::entries), and are many.
+    /// Calls `each` for every live entry at this node, in dot order. Faster than
+    /// [`entries`](Self::entries) for set elements, which are numerous.
     #[inline]
     pub(in crate::kernel) fn each_entry(self, mut each: impl FnMut(EntryRef<'a>)) {
         match self.only_unit() {
@@ -168,22 +169,22 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// Whether dots are live at this place itself.
+    /// Returns `true` if this node itself has live entries.
     pub fn has_entries(self) -> bool {
         are_live(self.events)
     }
 
-    /// The entry of a dot at this place.
+    /// Returns the live entry for `dot` at this node.
     pub fn entry(self, dot: Dot) -> Option<EntryRef<'a>> {
         self.entries().find(|entry| entry.dot == dot)
     }
 
-    /// The run of a replica at this place.
+    /// Returns the counter run of `replica` at this node, with its newest dot.
     pub fn run(self, replica: ReplicaId) -> Option<(Dot, Run)> {
         self.entries().find_map(|entry| entry.run_of(replica))
     }
 
-    /// Origin and number of the only event at and under this place, if that is a dot with nothing.
+    /// Returns `(origin, seq)` if this subtree consists of a single event with a unit value.
     #[inline]
     pub(in crate::kernel) fn only_unit(self) -> Option<(u64, u64)> {
         match self.below {
@@ -192,7 +193,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// The only entry here, if nothing else is live here or below.
+    /// Returns this node's entry if it is the only live entry in the whole subtree.
     pub(in crate::kernel) fn single(self) -> Option<EntryRef<'a>> {
         if let Some((origin, seq)) = self.only_unit() {
             return Some(EntryRef::unit(self.tables.dot(origin, seq)));
@@ -202,12 +203,12 @@ impl<'a> NodeRef<'a> {
         (entries.next().is_none() && self.children().is_empty()).then_some(only)
     }
 
-    /// The tombstones at this place, which is at `path`.
+    /// Iterates over the tombstones at this node. `path` must be the path of this node.
     pub(in crate::kernel) fn tombstones(self, path: &[Name]) -> impl Iterator<Item = Tombstone> {
         Events(self.events).filter_map(move |event| event.tombstone(self.tables, path))
     }
 
-    /// Whether there is anything under this place, be it tombstones alone.
+    /// Returns `true` if this node has any children, even ones that hold only tombstones.
     pub(in crate::kernel) fn has_below(self) -> bool {
         match self.below {
             Below::Packed(below) => !below.is_empty(),
@@ -215,12 +216,12 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// Whether everything here and below takes some hundred bytes at most.
+    /// Returns `true` if the subtree is packed, and so takes at most a few hundred bytes.
     pub fn is_small(self) -> bool {
         matches!(self.below, Below::Packed(_))
     }
 
-    /// The places under this one.
+    /// Returns the node's live children.
     pub fn children(self) -> ChildrenRef<'a> {
         ChildrenRef {
             tables: self.tables,
@@ -228,24 +229,24 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// Whether nothing is live here or below.
+    /// Returns `true` if neither this node nor any descendant has a live entry.
     pub fn is_empty(self) -> bool {
         !self.has_entries() && self.children().is_empty()
     }
 
-    /// The place at a path below this one.
+    /// Returns the descendant at the relative `path`, if it contains anything live.
     pub fn get(self, path: &[Name]) -> Option<Self> {
         let get = |node: Self, name: &Name| node.children().get(name);
         path.iter().try_fold(self, get)
     }
 
-    /// The place at a path below this one, be it live or not.
+    /// Returns the descendant at the relative `path`, even if it holds only tombstones.
     pub(in crate::kernel) fn any(self, path: &[Name]) -> Option<Self> {
         let any = |node: Self, name: &Name| node.children().any(name);
         path.iter().try_fold(self, any)
     }
 
-    /// A copy to keep. O(1), but for the bytes of a small place.
+    /// Returns an owned copy. This is O(1), except that the bytes of a small subtree are copied.
     pub fn to_node(self) -> Node {
         let place = match self.below {
             Below::Apart(place) => place.clone(),
@@ -257,7 +258,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// Calls `visit` with every entry at and below this place, which is at `path`.
+    /// Calls `visit` for every live entry in this subtree. `path` must be the path of this node.
     pub fn visit(self, path: &mut Vec<Name>, visit: &mut impl FnMut(&[Name], EntryRef<'_>)) {
         let mut each = |to: &mut PathTo<'_, '_>, place: Self| {
             if place.has_entries() {
@@ -269,7 +270,7 @@ impl<'a> NodeRef<'a> {
         let _ = self.walk(path, Bound::Unbounded, &|sum: &Sum| sum.live > 0, &mut each);
     }
 
-    /// How many entries are at and below this place; `most` if there are more. O(`most`).
+    /// Counts the live entries in this subtree, stopping at `most`. Takes O(`most`).
     pub fn count_up_to(self, most: usize) -> usize {
         let mut count = 0;
         let mut each = |_: &mut PathTo<'_, '_>, place: Self| {
@@ -286,9 +287,11 @@ impl<'a> NodeRef<'a> {
         count
     }
 
-    /// As [`visit`](Self::visit), in parts: goes on behind the place at `after`, which need not be there any more, and
-    /// when `many` entries were visited, ends with those of a place. Returns that, if it came so far: what to go on
-    /// behind. `None` at the end of all.
+    /// An incremental version of [`visit`](Self::visit).
+    ///
+    /// Resumes after the path `after`, which need not exist any longer. Once `many` entries have
+    /// been visited, finishes the current node and returns its path, to be passed as `after` next
+    /// time. Returns `None` at the end of the subtree.
     pub fn visit_some(
         self,
         after: Option<&[Name]>,
@@ -331,7 +334,7 @@ impl fmt::Debug for NodeRef<'_> {
     }
 }
 
-/// The dots at a place with what they carry, in order; see [`NodeRef::entries`].
+/// An iterator over the live entries at a node, in dot order. See [`NodeRef::entries`].
 #[derive(Clone, Debug)]
 pub struct EntryIter<'a> {
     tables: &'a Tables,

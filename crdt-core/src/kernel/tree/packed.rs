@@ -1,9 +1,10 @@
-//! Small places, packed: the events at a place and everything under it in one row of bytes.
+//! Packed subtrees: the events at a path and all of its descendants, in one byte string.
 //!
 //! ```text
-//! place   = twice the length of its events, and 1 more if anything is live here or below;  event*  child*
-//! child   = name, length of the place, place        in the order of their names
-//! name    = twice the length, bytes; or twice a number in the tables and 1
+//! place   = header event* child*
+//! header  = 2 * byte length of the events, + 1 if anything in the subtree is live
+//! child   = name, length of the place, place        sorted by name
+//! name    = 2 * length, bytes; or 2 * index into the name table + 1
 //! ```
 
 use core::cmp::Ordering;
@@ -17,10 +18,11 @@ use crate::kernel::tree::names::compare;
 use crate::kernel::tree::sum::Sum;
 use crate::kernel::tree::tables::Tables;
 
-/// Most bytes of a packed place. A larger one stands apart, so that to change little of it does not cost all of it.
+/// Maximum size of a packed subtree, in bytes. A larger one is stored out of line, so that a small
+/// change does not rewrite all of it.
 pub(in crate::kernel) const MAX_PACKED: usize = 512;
 
-/// A packed place. Without bytes there is nothing.
+/// A packed subtree, split into its parts. An empty byte string is an empty subtree.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::kernel) struct Packed<'a> {
     pub(in crate::kernel) is_live: bool,
@@ -42,7 +44,7 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// The packed places under a place, with their names.
+/// An iterator over the children of a packed subtree, as `(name, packed child)`.
 #[derive(Clone, Debug)]
 pub(in crate::kernel) struct PackedChildren<'a> {
     tables: &'a Tables,
@@ -75,7 +77,7 @@ impl<'a> Iterator for PackedChildren<'a> {
     }
 }
 
-/// Shows all events at and under a packed place. Names are passed over unread.
+/// Calls `visit` with the header of every event in the packed subtree, without decoding names.
 pub(in crate::kernel) fn each_head(place: &[u8], visit: &mut impl FnMut(Head)) {
     let place = Packed::new(place);
     Heads(place.events).for_each(&mut *visit);
@@ -85,7 +87,7 @@ pub(in crate::kernel) fn each_head(place: &[u8], visit: &mut impl FnMut(Head)) {
     }
 }
 
-/// Takes the next child from the front. Its name is passed over unread.
+/// Reads the next child from the front of `rest`, skipping its name.
 #[inline]
 pub(in crate::kernel) fn next_child<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let head = number(rest)?;
@@ -94,16 +96,17 @@ pub(in crate::kernel) fn next_child<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]>
     bytes(rest)
 }
 
-/// Where the events of a path stand in a packed place, and what is under them.
+/// The byte ranges of a path's events and children within a packed subtree.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Found {
     pub(in crate::kernel) events: Range<usize>,
     pub(in crate::kernel) below: Range<usize>,
-    /// Whether there is nothing else in the packed place, but events above the path perhaps.
+    /// Whether the packed subtree has no branches off the path. It may have events above the path.
     pub(in crate::kernel) is_only: bool,
 }
 
-/// Finds a path in a packed place. `is_alone` becomes false if there are events above it, or anything under it.
+/// Locates `path` in the packed subtree `place`. Clears `is_alone` if the path has events above it
+/// or any descendants.
 pub(in crate::kernel) fn find(
     tables: &Tables,
     place: &[u8],
@@ -137,7 +140,8 @@ pub(in crate::kernel) fn find(
     })
 }
 
-/// Packs a place anew, with the outcome of an edit of the events at a path under it. Writes nothing if nothing is left.
+/// Writes a copy of the packed subtree `place`, with `edit` applied to the events at the relative
+/// `path`. Writes nothing if the result is empty.
 pub(in crate::kernel) fn repack(place: &[u8], path: &[Name], edit: &Edit<'_>, w: &mut Writer) {
     let (start, former) = (w.len(), Packed::new(place));
     let Some((name, path)) = path.split_first() else {
@@ -204,7 +208,8 @@ fn write_name(tables: &Tables, name: &[u8], w: &mut Writer) {
     }
 }
 
-/// Ends a place whose events stand between `start` and `events`, and what is under it behind these.
+/// Finishes a packed subtree by inserting its header. `w` must hold the events at `start..events`,
+/// followed by the children.
 pub(in crate::kernel) fn close(start: usize, events: usize, tables: &Tables, w: &mut Writer) {
     if w.len() == start {
         return;
@@ -220,9 +225,9 @@ fn is_any_live(tables: &Tables, below: &[u8]) -> bool {
     children.any(|(_, child)| Packed::new(child).is_live)
 }
 
-/// Packs a place where one event left a dot with nothing.
+/// Writes a packed subtree that consists of a single event with a unit value.
 pub(in crate::kernel) fn write_unit(origin: u64, seq: u64, w: &mut Writer) {
-    // An event has 21 bytes at most, so its length takes one.
+    // The event takes at most 21 bytes, so the header fits in one byte.
     let head = w.len();
     w.byte(0);
     write_unit_event(origin, seq, w);
@@ -230,14 +235,14 @@ pub(in crate::kernel) fn write_unit(origin: u64, seq: u64, w: &mut Writer) {
     w.set(head, 2 * len as u8 + 1);
 }
 
-/// Adds the events at and under a packed place to a sum.
+/// Adds all events in the packed subtree `place` to `sum`.
 pub(in crate::kernel) fn add_to(sum: &mut Sum, tables: &Tables, place: &[u8]) {
     let place = Packed::new(place);
     sum.add_events(place.events);
     add_below(sum, tables, place.below);
 }
 
-/// Adds the events under a packed place to a sum.
+/// Adds all events in the packed children `below` to `sum`.
 pub(in crate::kernel) fn add_below(sum: &mut Sum, tables: &Tables, below: &[u8]) {
     for (_, child) in PackedChildren::new(tables, below) {
         add_to(sum, tables, child);

@@ -1,4 +1,4 @@
-//! A place that stands apart: too large to be packed beside others.
+//! Out-of-line subtrees, which are too large to be packed into their parent's block.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -13,10 +13,12 @@ use crate::kernel::tree::event::are_live;
 use crate::kernel::tree::packed::{MAX_PACKED, Packed, PackedChildren, close, write_child};
 use crate::kernel::tree::tables::Tables;
 
-/// Places under a place that is packed again, at most.
+/// Maximum number of children for a subtree to be packed again.
 const FEW: usize = 4;
 
-/// The events at a place, and the places under it. Cloning is O(1): a value may have megabytes.
+/// An out-of-line subtree: the events at its root, and a B+tree of its children.
+///
+/// Cloning is O(1), which matters because a value can be megabytes in size.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Place {
     pub(in crate::kernel) events: Arc<[u8]>,
@@ -29,7 +31,7 @@ impl Place {
         Self::from_packed(tables, place.events, place.below)
     }
 
-    /// The place with these events, and what is packed under it.
+    /// Builds a subtree from its `events` and its packed children `below`.
     pub(in crate::kernel) fn from_packed(tables: &Tables, events: &[u8], below: &[u8]) -> Self {
         Self {
             events: events.into(),
@@ -37,7 +39,7 @@ impl Place {
         }
     }
 
-    /// The same place, packed, if it became small.
+    /// Returns the packed form of this subtree, if it has become small enough.
     pub(in crate::kernel) fn to_packed(&self, tables: &Tables) -> Option<Vec<u8>> {
         let few = self.below.only_block(FEW)?;
         if self.events.len() > MAX_PACKED / 2 {
@@ -56,12 +58,12 @@ impl Place {
         (w.len() <= MAX_PACKED / 2).then(|| w.finish())
     }
 
-    /// Whether anything is live here or below.
+    /// Returns `true` if anything in this subtree is live.
     pub(in crate::kernel) fn is_live(&self) -> bool {
         self.below.sum.live > 0 || are_live(&self.events)
     }
 
-    /// Changes the events at a path at or under this place.
+    /// Applies `edit` to the events at `path`, which is relative to this subtree.
     pub(in crate::kernel) fn change(&mut self, path: &[Name], edit: &mut Edit<'_>) {
         let is_alone = &mut edit.rewrite.is_alone;
         if let Some((name, path)) = path.split_first() {
@@ -81,7 +83,7 @@ impl Place {
     }
 }
 
-/// Copies parts once, one behind the other.
+/// Concatenates `parts`, copying each byte only once.
 fn joined(parts: [&[u8]; 3]) -> Arc<[u8]> {
     let len = parts.iter().map(|part| part.len()).sum();
     let mut all: Arc<[u8]> = repeat_n(0, len).collect();

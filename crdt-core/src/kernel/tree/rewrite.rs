@@ -1,4 +1,7 @@
-//! A change of the events at one path: what is written there, and what follows from it.
+//! Rewrites the events at one path and tracks the effects on the summaries and the observer.
+//!
+//! Methods that take packed events as `former` return the byte range in it that the newly written
+//! events replace.
 
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -12,21 +15,21 @@ use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{Run, ValueRef};
 use crate::{Context, Dot};
 
-/// Writes the events that take the place of others, and counts and tells the difference.
+/// Writes replacement events, counts the differences, and reports them to the observer.
 pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) tables: &'r Tables,
-    /// The events that the store has seen.
+    /// The store's causal context.
     pub(in crate::kernel) context: &'r Context,
     path: &'r [Name],
-    /// Whether there is no event above the path, and nothing under it.
+    /// Whether the path has no events above it and no descendants.
     pub(in crate::kernel) is_alone: bool,
-    /// Whether nothing else stands under the first name of the path either.
+    /// Whether there are also no other branches under the first name of the path.
     pub(in crate::kernel) is_only: bool,
     follow: &'r mut dyn Follow,
-    /// By how much the store's sum grows.
+    /// The amount to add to the store's sum.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) room: &'r mut Room,
-    /// By how many there are more: live dots, tombstones, and tombstones of heirs.
+    /// Changes in the number of live dots, tombstones and heir tombstones, respectively.
     dots: i32,
     dead: i32,
     heirs: i32,
@@ -57,12 +60,13 @@ impl<'r> Rewrite<'r> {
         }
     }
 
-    /// The new events.
+    /// Returns the packed events written so far.
     pub(in crate::kernel) fn written(&self) -> &[u8] {
         self.room.events.written()
     }
 
-    /// Writes an event in the place of another one. Either may be none; one that has neither a value nor a removal is none.
+    /// Replaces the event `former` with `new`. Either may be `None`. A new event with neither a
+    /// value nor a removal is not written.
     pub(in crate::kernel) fn replace(
         &mut self,
         former: Option<&Event<'_>>,
@@ -89,7 +93,7 @@ impl<'r> Rewrite<'r> {
         }
     }
 
-    /// Writes an event in the place of all others, which it removes.
+    /// Replaces all events in `former` with `event`, which is marked as having removed them.
     pub(in crate::kernel) fn replace_all(
         &mut self,
         former: &[u8],
@@ -102,7 +106,7 @@ impl<'r> Rewrite<'r> {
         0..former.len()
     }
 
-    /// Puts an event among others, in order, or together with one of the same dot.
+    /// Inserts `event` in dot order, or merges it with an existing record of the same dot.
     pub(in crate::kernel) fn put(&mut self, former: &[u8], event: Event<'_>) -> Range<usize> {
         let dot = event.dot(self.tables);
         let mut rest = Heads(former);
@@ -124,7 +128,8 @@ impl<'r> Rewrite<'r> {
         }
     }
 
-    /// Changes one of the events, and leaves it out if it has neither a value nor a removal afterwards.
+    /// Applies `change` to the event `dot`, and drops it if it then has neither a value nor a
+    /// removal.
     pub(in crate::kernel) fn change_one(
         &mut self,
         former: &[u8],
@@ -148,7 +153,8 @@ impl<'r> Rewrite<'r> {
         }
     }
 
-    /// Puts a run in place of the one of the same origin. `value`: what that becomes, if anything.
+    /// Replaces the counter run from the origin of `event`. `value` maps the existing run, if any,
+    /// to the new one.
     pub(in crate::kernel) fn put_run<'a>(
         &mut self,
         former: &'a [u8],
@@ -173,7 +179,7 @@ impl<'r> Rewrite<'r> {
             let value = None;
             self.replace(None, Some(&Event { value, ..mine }));
         }
-        // Others of the origin may stand between.
+        // Copy any other events from this origin that sort between the old and the new dot.
         let mut rest = Heads(own.0);
         let mut end = former.len() - rest.0.len();
         while let Some(other) = rest.next() {
@@ -188,14 +194,15 @@ impl<'r> Rewrite<'r> {
         start..end
     }
 
-    /// Notes that everything under the path goes, of which the follower was told.
+    /// Accounts for dropping all descendants, which `below` summarizes. The observer must have been
+    /// notified already.
     pub(in crate::kernel) fn clear_below(&mut self, below: &Sum) {
         self.dots -= below.dots as i32;
         self.dead -= below.dead as i32;
         self.heirs -= below.heirs as i32;
     }
 
-    /// Brings a sum over the place up to date, but for the number of places.
+    /// Applies the changes to the summary of an enclosing B+tree node, except for its `live` count.
     pub(in crate::kernel) fn add_to(&self, sum: &mut Sum) {
         sum.dots = sum.dots.wrapping_add_signed(self.dots);
         sum.dead = sum.dead.wrapping_add_signed(self.dead);

@@ -1,4 +1,4 @@
-//! Sums over everything in a tree, by which walks pass over what does not concern them.
+//! B+tree summaries, which let walks skip the parts of the tree that are irrelevant to them.
 
 use alloc::sync::Arc;
 
@@ -7,26 +7,26 @@ use crate::kernel::tree::event::{Heads, Units};
 use crate::kernel::tree::packed::add_to;
 use crate::kernel::tree::tables::Tables;
 
-/// Over the places of a tree, and everything under them.
+/// A summary of the subtrees in a B+tree node, including all their descendants.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Sum {
-    /// How many of the places themselves have anything live, at or under them.
+    /// Number of top-level subtrees that contain anything live.
     pub(in crate::kernel) live: u32,
-    /// How many live dots there are.
+    /// Number of live dots.
     pub(in crate::kernel) dots: u32,
-    /// How many tombstones there are.
+    /// Number of tombstones.
     pub(in crate::kernel) dead: u32,
-    /// How many of them are of heirs.
+    /// Number of tombstones from events that started an heir's run.
     pub(in crate::kernel) heirs: u32,
-    /// Whether there is a run, or was one.
+    /// Whether there may be a counter run. Stays set after the run is removed.
     pub(in crate::kernel) has_runs: bool,
-    /// By the number of each origin, the greatest event here, or one that was here and is greater.
+    /// An upper bound on the sequence numbers from each origin, including since-removed events.
     newest: Newest,
-    /// How many origins there were when all was summed up last.
+    /// Number of origins in `newest` when the summary was last recomputed.
     origins: u32,
 }
 
-/// Mostly one writer wrote all.
+/// `(origin index, sequence number)` pairs, optimized for the common case of a single writer.
 #[derive(Clone, Debug, Default)]
 enum Newest {
     #[default]
@@ -35,12 +35,13 @@ enum Newest {
     Many(Arc<[(u32, u64)]>),
 }
 
-/// So many more origins than twice as many as there were may be among the greatest events, before all is summed up anew: of
-/// nodes that restart, most former ones have nothing here any more.
+/// A summary is recomputed once it lists more than twice its initial number of origins, plus this
+/// slack. As nodes restart, most of their old incarnations no longer have any events here.
 const FORMER: usize = 16;
 
 impl Sum {
-    /// By the number of each origin, the greatest event here, or one that was here and is greater.
+    /// Returns an upper bound on the sequence numbers from each origin, as sorted `(origin index,
+    /// seq)` pairs. The bound may stem from an event that has since been removed.
     pub(in crate::kernel) fn newest(&self) -> &[(u32, u64)] {
         match &self.newest {
             Newest::None => &[],
@@ -49,18 +50,19 @@ impl Sum {
         }
     }
 
-    /// Whether there is nothing but live dots that are no runs: a removal has seen each of them, or not.
+    /// Returns `true` if there are no tombstones and no counter runs. The effect of a removal then
+    /// depends only on which dots it has seen.
     pub(in crate::kernel) fn has_only_dots(&self) -> bool {
         self.dead == 0 && !self.has_runs
     }
 
-    /// Notes that all was summed up.
+    /// Marks the summary as freshly recomputed.
     pub(in crate::kernel) fn into_exact(mut self) -> Self {
         self.origins = self.newest().len() as u32;
         self
     }
 
-    /// Whether many of the origins may have nothing here any more.
+    /// Returns `true` if many of the listed origins may no longer have any events here.
     pub(in crate::kernel) fn is_stale(&self) -> bool {
         self.newest().len() > 2 * self.origins as usize + FORMER
     }
@@ -68,7 +70,7 @@ impl Sum {
     #[inline]
     pub(in crate::kernel) fn raise(&mut self, origin: u64, seq: u64) {
         match &mut self.newest {
-            // Mostly all is by one writer.
+            // Fast path: usually there is a single writer.
             Newest::One((own, newest)) if u64::from(*own) == origin => *newest = seq.max(*newest),
             _ => self.raise_one(origin, seq),
         }
@@ -91,7 +93,7 @@ impl Sum {
         }
     }
 
-    /// Adds one of the places, with everything under it.
+    /// Adds a top-level subtree, including its descendants.
     pub(in crate::kernel) fn add_cell(&mut self, cell: Cell<'_>, tables: &Tables) {
         self.live += u32::from(cell.is_live());
         match cell {
@@ -103,14 +105,14 @@ impl Sum {
         }
     }
 
-    /// Adds one of the places, where one event left a dot with nothing.
+    /// Adds a top-level subtree that consists of a single event with a unit value.
     pub(in crate::kernel) fn add_unit(&mut self, origin: u64, seq: u64) {
         self.live += 1;
         self.dots += 1;
         self.raise(origin, seq);
     }
 
-    /// Adds the events of a place.
+    /// Adds the packed events of one path.
     pub(in crate::kernel) fn add_events(&mut self, events: &[u8]) {
         let mut units = Units(events);
         for (origin, seq) in &mut units {
@@ -126,7 +128,7 @@ impl Sum {
         }
     }
 
-    /// Takes away what was taken out. The greatest events stay: they may be greater than those that are left.
+    /// Subtracts the counts of `other`. Leaves `newest` unchanged, since it is only an upper bound.
     pub(in crate::kernel) fn subtract(&mut self, other: &Self) {
         self.live -= other.live;
         self.dots -= other.dots;
@@ -134,7 +136,7 @@ impl Sum {
         self.heirs -= other.heirs;
     }
 
-    /// Adds the tombstones and events of another sum. Its places may be on another level.
+    /// Adds everything in `other` except `live`, because `other` may describe a different level.
     pub(in crate::kernel) fn add(&mut self, other: &Self) {
         self.dots += other.dots;
         self.dead += other.dead;

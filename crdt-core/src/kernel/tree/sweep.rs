@@ -1,7 +1,7 @@
-//! Drops the removals of overwrites in place.
+//! In-place garbage collection of the tombstones left by overwrites.
 //!
-//! Most removals are by [overwrites](Head::is_overwrite), where they are one bit. So nothing has to be packed anew when one is
-//! dropped, and no path is made for it.
+//! Most tombstones come from [overwrites](Head::is_overwrite) and are stored as a single bit.
+//! Clearing that bit requires neither repacking the subtree nor building its path.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,15 +16,15 @@ use crate::kernel::tree::packed::{Packed, each_head, next_child};
 use crate::kernel::tree::place::Place;
 use crate::kernel::tree::sum::Sum;
 
-/// A pass over removals, in the order of their paths.
+/// One garbage collection pass over the tombstones, in path order.
 pub(in crate::kernel) struct Sweep<'s> {
-    /// Whether the removal by an event goes.
+    /// Decides whether to drop an event's removal.
     goes: &'s dyn Fn(&Head) -> bool,
-    /// How many places may still be in the blocks that it begins with.
+    /// Remaining work budget, in subtrees. It is checked before each block.
     left: usize,
-    /// The path where it stopped, the last name first.
+    /// The path at which the budget ran out, with its names in reverse order.
     pub(in crate::kernel) stopped: Option<Vec<Name>>,
-    /// How many removals it dropped, and the newest of each origin.
+    /// The number of dropped removals, and the newest one from each origin.
     pub(in crate::kernel) gone: Sum,
 }
 
@@ -38,7 +38,8 @@ impl<'s> Sweep<'s> {
         }
     }
 
-    /// Whether anything goes in a block. What stands apart in it is looked at later.
+    /// Returns `true` if the range `places` of `block` may have a removal to drop. Out-of-line
+    /// subtrees always count, since they are inspected later.
     fn has_any(&self, block: &Block, places: Range<usize>) -> bool {
         let goes = |place: &[u8]| {
             let mut any = false;
@@ -63,7 +64,7 @@ impl<'s> Sweep<'s> {
         });
     }
 
-    /// Goes over a packed place and everything under it. Returns whether that changed anything.
+    /// Sweeps the packed subtree `place`. Returns `true` if anything was dropped.
     pub(in crate::kernel) fn place(&mut self, place: &mut [u8]) -> bool {
         let before = self.gone.dead;
         let Packed { events, below, .. } = Packed::new(place);
@@ -103,11 +104,11 @@ impl Tree {
                 sweep.stopped = Some(alloc::vec![Name::new(block.name(0))]);
                 return;
             }
-            // Nothing is spent on the way down to where it goes on, so each pass comes farther than the one before.
+            // Descending to the resume position is free, so that every pass makes progress.
             if from.len() <= 1 {
                 sweep.left = sweep.left.saturating_sub(block.len());
             }
-            // Others may share the block, and have to keep it.
+            // Avoid copying a shared block that has nothing to drop.
             if is_shared && !sweep.has_any(block, block.start_of(from)..block.len()) {
                 return;
             }

@@ -1,4 +1,4 @@
-//! The writers and the frequent names of a tree: its events and places say them by numbers.
+//! Interning tables, which let packed data refer to origins and frequent names ("words") by index.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -6,17 +6,19 @@ use alloc::vec::Vec;
 use crate::encoding::name::Name;
 use crate::{Dot, ReplicaId};
 
-/// Names that have a number, at most.
+/// Maximum number of interned names.
 const MAX_WORDS: usize = 64;
 
-/// Only grows, so what was packed with it can be read with every later version. Cloning is O(1).
+/// The interned origins and names of one tree. Cloning is O(1).
+///
+/// The tables are append-only, so packed data stays readable with every later version of them.
 #[derive(Clone, Debug, Default)]
 pub(in crate::kernel) struct Tables(Option<Arc<Lists>>);
 
 #[derive(Clone, Debug, Default)]
 struct Lists {
     origins: Vec<ReplicaId>,
-    /// The numbers of the origins, in the order of these.
+    /// Indices into `origins`, sorted by replica id.
     ordered: Vec<u32>,
     words: Vec<Name>,
 }
@@ -51,7 +53,7 @@ impl Tables {
         self.lists().origins[number as usize]
     }
 
-    /// All origins, in the order of their numbers.
+    /// Iterates over all origins in index order.
     pub(in crate::kernel) fn origins(&self) -> impl Iterator<Item = ReplicaId> {
         self.lists().origins.iter().copied()
     }
@@ -67,7 +69,7 @@ impl Tables {
         Some(lists.ordered[at].into())
     }
 
-    /// The number of an origin, which gets one if it has none.
+    /// Returns the index of `origin`, interning it if necessary.
     pub(in crate::kernel) fn learn(&mut self, origin: ReplicaId) -> u64 {
         if let Some(number) = self.number(origin) {
             return number;
@@ -91,7 +93,7 @@ impl Tables {
         Some(at as u64)
     }
 
-    /// Gives a name a number, if it has none and there is room.
+    /// Interns `name`, unless it is already interned or the table is full.
     pub(in crate::kernel) fn learn_word(&mut self, name: Name) {
         if self.lists().words.len() < MAX_WORDS && self.number_of_word(&name).is_none() {
             self.lists_mut().words.push(name);

@@ -1,4 +1,4 @@
-//! Walks over all places at and under one, in the order of their paths, those too where only tombstones are.
+//! Depth-first traversal of a subtree in path order, including nodes that hold only tombstones.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
@@ -11,12 +11,13 @@ use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::packed::PackedChildren;
 use crate::kernel::tree::sum::Sum;
 
-/// Says where a walk goes.
+/// A filter that lets a walk skip parts of the tree.
 pub(in crate::kernel) trait Wants {
-    /// Whether to go into a part of a tree.
+    /// Returns whether to descend into the B+tree branch that `sum` summarizes.
     fn tree(&self, sum: &Sum) -> bool;
 
-    /// The first place of a block to look at, from one on; its length if there is none.
+    /// Returns the index of the next subtree to visit in the block, at or after `from`. Returns the
+    /// block's length if there is none.
     fn place(&self, _block: &Block, from: usize) -> usize {
         from
     }
@@ -28,22 +29,22 @@ impl<W: Fn(&Sum) -> bool> Wants for W {
     }
 }
 
-/// Says yes to every part of a tree.
+/// A filter that skips nothing.
 pub(in crate::kernel) fn everything(_: &Sum) -> bool {
     true
 }
 
-/// The path to a place that is visited. Names are copied when they are asked for: mostly nobody does.
+/// The path of the node being visited. Most visitors never need it, so names are copied lazily.
 #[derive(Debug)]
 pub struct PathTo<'a, 'w> {
     path: &'w mut Vec<Name>,
-    /// How long the path to the beginning is.
+    /// Length of the path at which the walk started.
     start: usize,
     below: Vec<&'a [u8]>,
 }
 
 impl PathTo<'_, '_> {
-    /// The path.
+    /// Returns the full path of the current node.
     pub fn names(&mut self) -> &[Name] {
         let here = self.path.len() - self.start;
         let more = self.below[here..].iter().copied().map(Name::new);
@@ -51,17 +52,17 @@ impl PathTo<'_, '_> {
         self.path
     }
 
-    /// Whether it is where the walk began.
+    /// Returns `true` if the current node is the root of the walk.
     pub(in crate::kernel) fn is_start(&self) -> bool {
         self.below.is_empty()
     }
 }
 
-/// Is shown each place, and says whether to go on.
+/// A callback that is invoked for each node and decides whether the walk continues.
 pub(in crate::kernel) type Visit<'a, 'v> =
     dyn FnMut(&mut PathTo<'a, '_>, NodeRef<'a>) -> ControlFlow<()> + 'v;
 
-/// Where a walk goes.
+/// The state of a walk in progress.
 struct Walk<'a, 'w> {
     to: PathTo<'a, 'w>,
     wants: &'w dyn Wants,
@@ -69,8 +70,10 @@ struct Walk<'a, 'w> {
 }
 
 impl<'a> NodeRef<'a> {
-    /// Walks from a path on, which is relative to this place; this place is at `path`. What `wants` says no to is
-    /// passed over.
+    /// Calls `visit` for the nodes in this subtree, skipping the parts that `wants` rejects.
+    ///
+    /// `path` must be the path of this node. The walk starts at the lower bound `from`, which is
+    /// relative to this node.
     pub(in crate::kernel) fn walk<'w>(
         self,
         path: &'w mut Vec<Name>,
@@ -140,7 +143,7 @@ impl<'a> Walk<'a, '_> {
             Branch::Inner(inner) => {
                 let first = first.map_or(0, |name| inner.tree_of(name));
                 let trees = inner.trees[first..].iter();
-                // Only the first has names before that one.
+                // Only the first branch can contain names before the bound.
                 let bounds = core::iter::once(from).chain(core::iter::repeat(Bound::Unbounded));
                 for (tree, from) in trees.zip(bounds) {
                     if self.wants.tree(&tree.sum) {
@@ -171,7 +174,8 @@ fn first_of(from: Bound<&[Name]>) -> Option<&Name> {
     }
 }
 
-/// Where to begin under a name; `None` if all of that comes before the beginning.
+/// Translates the bound `from` into a bound relative to the child `name`. Returns `None` if the
+/// whole child lies before it.
 fn behind<'f>(from: Bound<&'f [Name]>, name: &[u8]) -> Option<Bound<&'f [Name]>> {
     let Some(first) = first_of(from) else {
         return Some(Bound::Unbounded);
