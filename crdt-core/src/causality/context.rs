@@ -1,7 +1,8 @@
-//! Causal contexts: which events a replica has seen.
+//! Causal contexts, which record the events that a replica has seen.
 //!
-//! Per origin a contiguous prefix plus, briefly, a few ranges (Almeida, Shoker, Baquero, *Delta
-//! State Replicated Data Types*, 2018; Malkhi and Terry, *Concise Version Vectors in WinFS*, 2005).
+//! For each origin, a context holds a contiguous prefix of sequence numbers and, temporarily, a few
+//! further ranges. See Almeida, Shoker and Baquero, *Delta State Replicated Data Types* (2018), and
+//! Malkhi and Terry, *Concise Version Vectors in WinFS* (2005).
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -17,10 +18,11 @@ use crate::causality::seqs::Seqs;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::{Dot, ReplicaId, holds};
 
-/// Up to so many origins are looked up one by one; more are walked in step.
+/// Up to this many origins are looked up individually. With more, we iterate over both contexts in
+/// lockstep.
 const FEW: usize = 8;
 
-/// The set of events that a replica has seen, or any other set of dots. Cloning is O(1).
+/// A set of dots, typically the events that a replica has seen. Cloning is O(1).
 ///
 /// ```
 /// use crdt_core::{Context, Dot, ReplicaId};
@@ -33,45 +35,51 @@ const FEW: usize = 8;
 /// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Context {
-    /// None of them is sealed.
+    /// Never contains a sealed origin.
     origins: Origins,
     seals: Seals,
 }
 
 impl Context {
-    /// Nothing seen.
+    /// Creates an empty context.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether nothing was seen.
+    /// Returns `true` if the context has no events and no seals.
     pub fn is_empty(&self) -> bool {
         self.origins.is_empty() && self.seals.is_empty()
     }
 
-    /// Number of events, without those of sealed origins. The last number there is, if a peer made up more than that.
+    /// Returns the number of events from unsealed origins.
+    ///
+    /// Saturates at `u64::MAX`, which only a context forged by a peer can reach.
     pub fn len(&self) -> u64 {
         self.iter()
             .fold(0, |n: u64, (_, seqs)| n.saturating_add(seqs.len()))
     }
 
-    /// Number of origins, without those that are sealed.
+    /// Returns the number of unsealed origins.
     pub fn origins(&self) -> usize {
         self.origins.len()
     }
 
-    /// The seals: for each of these nodes, every event of its incarnations up to one counts as seen.
+    /// Returns the seals. A seal marks all events of a node, up to and including a given
+    /// incarnation, as seen.
     pub fn seals(&self) -> &Seals {
         &self.seals
     }
 
-    /// Whether all that this replica made counts as seen.
+    /// Returns `true` if `replica` is sealed, so that all of its events count as seen.
     pub fn is_sealed(&self, replica: ReplicaId) -> bool {
         self.seals.covers(replica)
     }
 
-    /// A 64-bit digest of the events seen from this node's incarnations up to `last`. Equal digests mean equal events,
-    /// but for one chance in 2^64. It includes the node's seal, so two contexts of which one has sealed differ.
+    /// Returns a 64-bit digest of the events seen from `last` and from earlier incarnations of the
+    /// same node.
+    ///
+    /// Different sets of events collide with probability 2^-64. The digest includes the node's
+    /// seal, so it differs between a context that has the seal and one that does not.
     pub fn digest_up_to(&self, last: ReplicaId) -> u64 {
         let first = ReplicaId::new(last.node(), 0);
         let mut w = Writer::new();
@@ -88,9 +96,12 @@ impl Context {
         hasher.finish()
     }
 
-    /// From now on every event of the incarnations of a node up to this one counts as seen, and what was seen
-    /// of them takes no room. For incarnations that are gone and of which every replica has seen the same;
-    /// `digest` is [`digest_up_to`](Self::digest_up_to) of that. Does nothing if a later one is sealed.
+    /// Seals `last` and all earlier incarnations of the same node: all of their events count as
+    /// seen from now on, and their individual entries are removed.
+    ///
+    /// Only seal incarnations that are dead, and from which all replicas have seen the same events.
+    /// `digest` must be the [`digest_up_to`](Self::digest_up_to) of these events. Does nothing if a
+    /// later incarnation is already sealed.
     pub fn seal(&mut self, last: ReplicaId, digest: u64) {
         let incarnation = last.incarnation();
         if !self.seals.insert(
@@ -109,8 +120,10 @@ impl Context {
         }
     }
 
-    /// Takes over the seals of `other` where what was seen here is what was sealed there: then nothing is
-    /// lacking that it says was seen. Returns whether there was any.
+    /// Adopts each seal of `other` whose digest matches the events seen here, which proves that we
+    /// are not missing any of the sealed events.
+    ///
+    /// Returns `true` if any seal was adopted.
     pub fn adopt_seals(&mut self, other: &Self) -> bool {
         let mut adopted = false;
         if self.seals == other.seals {
@@ -126,16 +139,19 @@ impl Context {
         adopted
     }
 
-    /// Whether the event was seen.
+    /// Returns `true` if the context contains `dot`.
     #[inline]
     pub fn contains(&self, dot: Dot) -> bool {
         self.get(dot.replica)
             .is_some_and(|seqs| seqs.contains(dot.seq))
     }
 
-    /// Returns true if this context has other events of a sealed incarnation than `other` had when it sealed it. Such
-    /// replicas can't merge: an event that one of them never saw may have removed values that the other still has. If both
-    /// have sealed the same incarnations, only the context with the lesser digest returns true.
+    /// Returns `true` if `other` has sealed an incarnation from which this context has seen a
+    /// different set of events.
+    ///
+    /// Such replicas cannot merge, because an event that one of them never saw may have removed
+    /// values that the other still holds. If both have sealed the same incarnation, only the
+    /// context with the lower digest returns `true`.
     pub fn contradicts(&self, other: &Self) -> bool {
         let contradicts = |(last, digest): (ReplicaId, u64)| {
             let first = ReplicaId::new(last.node(), 0);
@@ -151,9 +167,11 @@ impl Context {
         self.seals != other.seals && other.seals.iter().any(contradicts)
     }
 
-    /// Whether of the seals that only one of the two has, or has with another digest, the greatest is here. Of two contexts
-    /// one prevails at most, whoever asks; neither does if their seals are the same. For two sides that have sealed each
-    /// other's processes.
+    /// Breaks the tie between two sides of a partition that have sealed each other's processes.
+    ///
+    /// Considers the seals that only one context has, or that differ in their digest, and returns
+    /// `true` if the greatest of them is in `self`. At most one of two contexts prevails, no matter
+    /// which side evaluates this. Neither does if their seals are equal.
     pub fn prevails_over(&self, other: &Self) -> bool {
         let greatest = |of: &Self, beside: &Self| {
             let lacks = |seal: &(ReplicaId, u64)| beside.seals.lacks(*seal);
@@ -162,7 +180,8 @@ impl Context {
         greatest(self, other) > greatest(other, self)
     }
 
-    /// The events seen of one origin; of a sealed one all numbers that there are.
+    /// Returns the sequence numbers seen from `origin`. For a sealed origin, this is the set of all
+    /// sequence numbers.
     #[inline]
     pub fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
         if self.seals.covers(origin) {
@@ -171,22 +190,25 @@ impl Context {
         self.origins.get(origin)
     }
 
-    /// Origins that are not sealed, with what was seen of each, in the order of the ids.
+    /// Iterates over the unsealed origins and the sequence numbers seen from each, ordered by
+    /// origin.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Seqs)> {
         self.origins.iter_from(0)
     }
 
-    /// The sets of events of the origins that are not sealed, in the order of [`iter`](Self::iter), to add some to them.
+    /// Iterates over the sequence number sets of the unsealed origins so that events can be added
+    /// to them. The order is the same as for [`iter`](Self::iter).
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Seqs> {
         self.origins.seqs_mut().iter_mut()
     }
 
-    /// Shares the list of origins with another context if both have the same ones: it takes more memory than the rest.
+    /// Shares the list of origin ids with `other` if the two lists are equal. This list accounts
+    /// for most of a context's memory.
     pub fn share_origins(&mut self, other: &Self) {
         self.origins.share_ids(&other.origins);
     }
 
-    /// The part of origins that are not sealed. O(1).
+    /// Returns a copy without the seals, in O(1).
     #[must_use]
     pub fn unsealed(&self) -> Self {
         Self {
@@ -195,21 +217,23 @@ impl Context {
         }
     }
 
-    /// The greatest sequence number seen of an origin, 0 if none.
+    /// Returns the highest sequence number seen from `origin`, or 0 if there is none.
     #[inline]
     pub fn max(&self, origin: ReplicaId) -> u64 {
         self.get(origin).map_or(0, Seqs::max)
     }
 
-    /// Adds one event.
+    /// Adds `dot` to the context.
     pub fn insert(&mut self, dot: Dot) {
         self.insert_range(dot.replica, dot.seq, dot.seq);
     }
 
-    /// Adds events, which must be in the order of [`Dot`] and may repeat. With another order, wrong ranges are added.
+    /// Adds `events`, which must be sorted by [`Dot`] and may contain duplicates. Unsorted input
+    /// adds incorrect ranges.
     pub fn extend_sorted(&mut self, events: &[Dot]) {
         debug_assert!(events.is_sorted());
-        // New origins are put in together: each of many by itself would move all behind it.
+        // Collect new origins and insert them together. Inserting each one separately would shift
+        // all following entries every time.
         let mut new = Self::new();
         for events in events.chunk_by(|a, b| a.replica == b.replica) {
             let runs = events.chunk_by(|a, b| b.seq <= a.seq + 1);
@@ -233,7 +257,7 @@ impl Context {
         }
     }
 
-    /// Adds the events `first..=last` of an origin.
+    /// Adds the events `first..=last` from `origin`.
     pub fn insert_range(&mut self, origin: ReplicaId, first: u64, last: u64) {
         if self.seals.covers(origin) {
             return;
@@ -247,7 +271,7 @@ impl Context {
         }
     }
 
-    /// Replaces what was seen of one origin; not of a sealed one.
+    /// Replaces the sequence numbers seen from `origin`. Does nothing if `origin` is sealed.
     pub fn set(&mut self, origin: ReplicaId, seqs: Seqs) {
         if self.seals.covers(origin) {
             return;
@@ -259,14 +283,14 @@ impl Context {
         }
     }
 
-    /// Adds all events of `other`.
+    /// Adds all events and seals of `other`.
     pub fn union(&mut self, other: &Self) {
         if self.is_empty() {
             self.clone_from(other);
             return;
         }
         if self.seals == other.seals {
-            // Many contexts are kept: they are to take memory once.
+            // We keep many contexts, so share the allocation.
             self.seals.clone_from(&other.seals);
         } else {
             for (last, digest) in other.seals.iter() {
@@ -277,7 +301,7 @@ impl Context {
             return;
         }
         if other.origins.len() > FEW {
-            // Many contexts are kept, and most are equal: they are to take memory once.
+            // We keep many contexts and most are equal, so share the allocation if possible.
             *self = if self.is_subset(other) {
                 other.clone()
             } else {
@@ -294,7 +318,7 @@ impl Context {
         }
     }
 
-    /// The union of two that have many origins each, walked in step.
+    /// Computes the union of two contexts with many origins by iterating over both in lockstep.
     fn merged(&self, other: &Self) -> Self {
         let most = self.origins.len().max(other.origins.len());
         let (mut ids, mut all) = (Vec::with_capacity(most), Vec::with_capacity(most));
@@ -328,12 +352,12 @@ impl Context {
         }
     }
 
-    /// Whether all that is sealed here is sealed in `other`.
+    /// Returns `true` if every incarnation that is sealed here is also sealed in `other`.
     pub fn has_seals_in(&self, other: &Self) -> bool {
         self.seals.is_subset(&other.seals)
     }
 
-    /// Whether all events of `self` are in `other`.
+    /// Returns `true` if `other` contains every event in `self`.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.seals.is_subset(&other.seals)
             && (self.origins.same(&other.origins) || self.has_no_more(other))
@@ -352,12 +376,13 @@ impl Context {
         in_step.unwrap_or_else(|| self.beside(other).all(has_all))
     }
 
-    /// Each origin with what was seen of it here and in another context.
+    /// Iterates over our origins, each with the sequence numbers seen by `self` and by `other`.
     fn beside<'a>(
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (ReplicaId, &'a Seqs, &'a Seqs)> {
-        // Both are in order. A look-up for each origin would cost more than all else of a push in a cluster that had many.
+        // Both lists are sorted, so advance a cursor. In a cluster that has had many origins, a
+        // lookup per origin would dominate the cost of a push.
         let (ids, all, mut at) = (other.origins.ids(), other.origins.seqs(), 0);
         self.iter().map(move |(origin, seqs)| {
             while ids.get(at).is_some_and(|own| *own < origin) {
@@ -372,7 +397,8 @@ impl Context {
         })
     }
 
-    /// The ranges of `self` that are not in `other`, by origin, ascending. Seals are not among them.
+    /// Iterates over the ranges that are in `self` but not in `other`, as `(origin, first, last)`
+    /// in ascending order. Our sealed origins are not included.
     pub fn without<'a>(
         &'a self,
         other: &'a Self,
@@ -385,7 +411,7 @@ impl Context {
         })
     }
 
-    /// The events of `self` that are not in `other`, as a set.
+    /// Returns the events and seals in `self` that `other` does not cover.
     pub fn difference(&self, other: &Self) -> Self {
         let mut out = Self::new();
         for (origin, first, last) in self.without(other) {
@@ -399,15 +425,17 @@ impl Context {
         out
     }
 
-    /// A part of this context that takes at most about `bytes` encoded: what does not fit is left
-    /// out, never rounded up.
+    /// Returns a subset of this context that encodes to at most about `bytes` bytes.
+    ///
+    /// Entries that do not fit are omitted, never approximated by a superset. All seals are kept,
+    /// even if they exceed the limit.
     pub fn truncated(&self, bytes: usize) -> Self {
         let size = |seqs: &Seqs| 28 + 20 * seqs.gaps();
         let mut left = bytes.saturating_sub(Seals::SIZE * self.seals.len());
         if self.iter().map(|(_, seqs)| size(seqs)).sum::<usize>() <= left {
             return self.clone();
         }
-        // Without a seal nobody could tell that the rest is a part.
+        // Keep the seals, without which the result could not be recognized as a subset.
         let mut out = Self {
             origins: Origins::default(),
             seals: self.seals.clone(),
@@ -423,7 +451,7 @@ impl Context {
         out
     }
 
-    /// The part of these origins.
+    /// Returns the part of this context that covers `origins`, including their seals.
     pub fn restrict(&self, origins: impl IntoIterator<Item = ReplicaId>) -> Self {
         let mut out = Self::new();
         for origin in origins {
@@ -437,8 +465,8 @@ impl Context {
         out
     }
 
-    /// The entries that differ from those in `told`, and all seals if `told` lacks one: what a peer needs that already
-    /// knows `told`.
+    /// Returns the update for a peer that already knows the context `told`: the entries that differ
+    /// from `told`, plus all seals if the seals differ.
     pub fn untold(&self, told: &Self) -> Self {
         let mut out = Self::new();
         for (origin, seqs) in self.iter() {
@@ -452,8 +480,10 @@ impl Context {
         out
     }
 
-    /// Writes the canonical bytes: a seal as the last incarnation that it covers, of which no number was seen,
-    /// and its digest.
+    /// Writes the canonical encoding to `w`.
+    ///
+    /// A seal is encoded as the last incarnation that it covers, followed by an empty set of
+    /// sequence numbers and the digest.
     pub fn encode(&self, w: &mut Writer) {
         w.count(self.entries());
         self.for_each_entry(|origin, entry| {
@@ -462,12 +492,12 @@ impl Context {
         });
     }
 
-    /// Origins and seals.
+    /// Returns the number of unsealed origins plus the number of seals.
     pub(crate) fn entries(&self) -> usize {
         self.origins.len() + self.seals.len()
     }
 
-    /// Origins and seals in the order of their ids.
+    /// Calls `each` for every unsealed origin and every seal, ordered by replica id.
     pub(crate) fn for_each_entry(&self, mut each: impl FnMut(ReplicaId, ContextEntry)) {
         let mut seals = self.seals.iter().peekable();
         for (origin, seqs) in self.iter() {
@@ -481,7 +511,7 @@ impl Context {
         }
     }
 
-    /// Adds an entry behind those that are there. Returns whether it is in order.
+    /// Appends a decoded entry. Returns `false` if it is out of canonical order.
     pub(crate) fn push_entry(&mut self, origin: ReplicaId, entry: ContextEntry) -> bool {
         let before = self.origins.ids().last().copied();
         let sealed = self.seals.last();
@@ -494,7 +524,7 @@ impl Context {
                 true
             }
             ContextEntry::Sealed(digest) => {
-                // A seal replaces the entries that it covers.
+                // A seal replaces the entries that it covers, so it must be its node's first entry.
                 let of_it = |id: Option<ReplicaId>| id.is_some_and(|id| id.node() == origin.node());
                 let alone = !of_it(before) && !of_it(sealed);
                 self.seal(origin, digest);
@@ -503,11 +533,11 @@ impl Context {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes a context written by [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no canonical encoding.
+    /// Returns a [`DecodeError`] if the input is not a canonical encoding.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut out = Self::new();
         for _ in 0..r.count()? {
@@ -520,10 +550,10 @@ impl Context {
     }
 }
 
-/// A context's entry for one origin, as it is written.
+/// One entry of an encoded context.
 pub(crate) enum ContextEntry {
     Seen(Seqs),
-    /// And all before it of its node.
+    /// The digest of a seal that covers this origin and all earlier incarnations of its node.
     Sealed(u64),
 }
 

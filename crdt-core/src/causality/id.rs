@@ -1,13 +1,15 @@
-//! Replica ids, and dots: the writer of an event and its number.
+//! Identifiers for replicas and for the events that they create.
 
 use core::fmt;
 
-/// One incarnation of a node: the identity under which dots are minted.
+/// Identifies one incarnation of a node. Every dot carries the id of the replica that created it.
 ///
-/// A node keeps its name across restarts; a process that may have lost state that it sent or
-/// acknowledged takes a new `ReplicaId`, so that a dot is never minted twice. The two halves say
-/// which node (a hash of its name, or any number of the caller's) and which incarnation of it
-/// (a number that grows with every start). Ids are ordered by node, then incarnation.
+/// A node keeps its name across restarts, but a process that may have lost state that it already
+/// sent or acknowledged must use a new `ReplicaId`, so that no dot is ever used twice.
+///
+/// An id has two halves: the node (a hash of its name, or any number that the caller chooses) and
+/// the incarnation (a number that increases with every start). Ids are ordered by node, then by
+/// incarnation.
 ///
 /// ```
 /// use crdt_core::ReplicaId;
@@ -23,35 +25,37 @@ pub struct ReplicaId {
 }
 
 impl ReplicaId {
-    /// Bytes of an encoded id.
+    /// Length of an encoded id, in bytes.
     pub const LEN: usize = 16;
 
-    /// An id from its two halves.
+    /// Creates the id of the given `incarnation` of `node`.
     pub const fn new(node: u64, incarnation: u64) -> Self {
         Self { node, incarnation }
     }
 
-    /// The half that names the node.
+    /// Returns the node half of the id.
     pub const fn node(self) -> u64 {
         self.node
     }
 
-    /// The half that names the incarnation.
+    /// Returns the incarnation half of the id.
     pub const fn incarnation(self) -> u64 {
         self.incarnation
     }
 
-    /// Big-endian bytes, in the same order as the ids.
+    /// Encodes the id as big-endian bytes, which sort in the same order as the ids.
     #[inline]
     pub fn to_bytes(self) -> [u8; Self::LEN] {
         let both = (u128::from(self.node) << 64) | u128::from(self.incarnation);
         both.to_be_bytes()
     }
 
-    /// An id of 16 random bytes, for clients that nobody numbers; or what [`to_bytes`](Self::to_bytes) gave.
+    /// Creates an id from the output of [`to_bytes`](Self::to_bytes), or from 16 random bytes.
     ///
-    /// Take the bytes from the system: `crypto.getRandomValues(new Uint8Array(16))` in a browser, `getrandom::fill` in
-    /// Rust. Among a billion such ids of one value, the chance that any two are equal is 1 in 10^20.
+    /// Random ids suit clients that have no assigned number. Use the system's random number
+    /// generator: `crypto.getRandomValues(new Uint8Array(16))` in a browser, or `getrandom::fill`
+    /// in Rust. If a billion replicas of one value use random ids, the chance of any collision is 1
+    /// in 10^20.
     ///
     /// ```
     /// use crdt_core::{Causal, OrSet, ReplicaId};
@@ -78,24 +82,25 @@ impl fmt::Debug for ReplicaId {
     }
 }
 
-/// The identity of one event: the `seq`-th update of `replica`, counted from 1.
+/// Uniquely identifies an event: the `seq`-th update made by `replica`, counting from 1.
 ///
-/// The term is from Preguiça et al., *Dotted Version Vectors* (2010).
+/// The term comes from Preguiça et al., *Dotted Version Vectors* (2010).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// The replica that made the event.
+    /// The replica that created the event, also called its *origin*.
     pub replica: ReplicaId,
-    /// Its number among the maker's events, from 1.
+    /// The event's sequence number at that replica, starting at 1.
     pub seq: u64,
 }
 
 impl Dot {
-    /// The `seq`-th event of `replica`.
+    /// Creates the dot of the `seq`-th event of `replica`.
     pub const fn new(replica: ReplicaId, seq: u64) -> Self {
         Self { replica, seq }
     }
 
-    /// Puts dots in order. Where all are of one replica, as they mostly are, the numbers alone are compared.
+    /// Sorts `dots`. In the common case that they share one origin, only the sequence numbers are
+    /// compared.
     pub fn sort(dots: &mut [Self]) {
         let first = dots.first().map(|dot| dot.replica);
         if dots.iter().all(|dot| Some(dot.replica) == first) {

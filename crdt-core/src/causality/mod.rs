@@ -1,4 +1,4 @@
-//! Events and the sets of events that a replica has seen.
+//! Causality tracking: event ids (dots), and the sets of events that a replica has seen.
 
 pub(crate) mod context;
 pub(crate) mod id;

@@ -1,7 +1,9 @@
-//! The events seen of each origin, as two lists: the ids, and what was seen beside them.
+//! The per-origin entries of a context, stored as two parallel lists: replica ids, and the sequence
+//! numbers seen from each.
 //!
-//! Most contexts of a cluster have the same origins, and share one list of ids. Where many nodes write, everything that
-//! replicas do with contexts is a walk over the other lists in step; in a tree it would take ten times as long.
+//! Most contexts in a cluster have the same origins, so they can share one id list. Operations on
+//! two such contexts just zip their sequence number lists. With many writers, a tree would be ten
+//! times slower.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,21 +14,23 @@ use smallvec::{SmallVec, smallvec};
 use crate::ReplicaId;
 use crate::causality::seqs::Seqs;
 
-/// Up to so many ids are not worth a list of their own.
+/// Id lists up to this length are stored by value, because sharing them is not worth an `Arc`.
 const FEW: usize = 8;
 
-/// Each push and each tombstone makes contexts. With the origins of a small cluster one takes a single allocation.
+/// Every push and every tombstone creates contexts. Inline storage keeps the context of a small
+/// cluster to a single allocation.
 type List<T> = SmallVec<[T; 3]>;
 
-/// Origins in order, each with what was seen of it. Cloning is O(1), and so is adding one behind all others. Any other new
-/// one moves those behind it.
+/// A sorted map from each origin to the sequence numbers seen from it.
+///
+/// Cloning and appending are O(1). Inserting anywhere else shifts the following entries.
 #[derive(Clone, Default)]
 pub(super) struct Origins(Option<Arc<Lists>>);
 
 #[derive(Clone, PartialEq, Eq)]
 struct Lists {
     ids: Ids,
-    /// As many.
+    /// Parallel to `ids`.
     seqs: List<Seqs>,
 }
 
@@ -90,7 +94,7 @@ impl PartialEq for Origins {
 impl Eq for Origins {}
 
 impl Origins {
-    /// Takes entries in order.
+    /// Builds the map from strictly ascending `ids` and their corresponding `seqs`.
     pub(super) fn from_sorted(ids: Vec<ReplicaId>, seqs: Vec<Seqs>) -> Self {
         debug_assert!(ids.is_sorted_by(|a, b| a < b) && ids.len() == seqs.len());
         let ids = match ids.len() {
@@ -107,13 +111,14 @@ impl Origins {
         self.0.as_ref().map_or(&[], |lists| &lists.ids[..])
     }
 
-    /// In the order of the ids.
+    /// Returns the sequence number sets, in the same order as the ids.
     #[inline]
     pub(super) fn seqs(&self) -> &[Seqs] {
         self.0.as_ref().map_or(&[], |lists| &lists.seqs[..])
     }
 
-    /// Whether both are clones of one and neither was written since. `false` does not say that they differ.
+    /// Returns `true` if both are unmodified clones of the same map. They may still be equal if
+    /// this returns `false`.
     pub(super) fn same(&self, other: &Self) -> bool {
         match (&self.0, &other.0) {
             (None, None) => true,
@@ -126,13 +131,13 @@ impl Origins {
         self.ids().len()
     }
 
-    /// The entries from one on.
+    /// Iterates over the entries, starting at index `at`.
     pub(super) fn iter_from(&self, at: usize) -> impl Iterator<Item = (ReplicaId, &Seqs)> {
         let ids = self.ids()[at..].iter().copied();
         ids.zip(&self.seqs()[at..])
     }
 
-    /// The entries of a node's incarnations up to this one.
+    /// Iterates over the entries for `last` and for earlier incarnations of the same node.
     pub(super) fn up_to(&self, last: ReplicaId) -> impl Iterator<Item = (ReplicaId, &Seqs)> {
         let (Ok(first) | Err(first)) = self.find(ReplicaId::new(last.node(), 0));
         let entries = self.iter_from(first);
@@ -143,10 +148,10 @@ impl Origins {
         self.0.is_none()
     }
 
-    /// Where an origin stands, or would.
+    /// Returns the index of `origin`, or the index at which it would be inserted.
     pub(super) fn find(&self, origin: ReplicaId) -> Result<usize, usize> {
         let ids = self.ids();
-        // Most lists are written in order.
+        // Fast path: most lists are built in ascending order.
         if ids.last().is_none_or(|last| *last < origin) {
             return Err(ids.len());
         }
@@ -167,7 +172,7 @@ impl Origins {
         self.seqs_mut().get_mut(at)
     }
 
-    /// The ids stay as they are.
+    /// Returns the sequence number sets for modification. The id list stays shared.
     pub(super) fn seqs_mut(&mut self) -> &mut [Seqs] {
         let lists = self.0.as_mut().map(Arc::make_mut);
         lists.map_or(&mut [], |lists| &mut lists.seqs[..])
@@ -206,7 +211,7 @@ impl Origins {
         }
     }
 
-    /// Shares the ids of another if they are the same: each list of many takes memory.
+    /// Shares the id list of `other` if it equals ours, to avoid storing a long list twice.
     pub(super) fn share_ids(&mut self, other: &Self) {
         if let (Some(ours), Some(theirs)) = (&mut self.0, &other.0)
             && matches!(theirs.ids, Ids::Shared(_))
@@ -217,7 +222,8 @@ impl Origins {
         }
     }
 
-    /// Returns true if another with the same origins has all events of this one; `None` if it has others.
+    /// Returns whether `other` contains all our events, or `None` unless both have the same,
+    /// non-empty list of origins.
     pub(super) fn is_subset_in_step(&self, other: &Self) -> Option<bool> {
         let (Some(ours), Some(theirs)) = (&self.0, &other.0) else {
             return None;
@@ -226,8 +232,10 @@ impl Origins {
         (ours.ids == theirs.ids).then(|| both.all(|(ours, theirs)| ours.is_subset(theirs)))
     }
 
-    /// Takes in the events of another with the same origins. Returns false, and changes nothing, if it has others. If one of
-    /// the two has all events of the other, they share them afterwards.
+    /// Adds the events of `other` if it has the same origins. Otherwise returns `false` and changes
+    /// nothing.
+    ///
+    /// If `other` contains all our events, the two share their storage afterwards.
     pub(super) fn join_in_step(&mut self, other: &Self) -> bool {
         let (ours, theirs) = match (&self.0, &other.0) {
             _ if self.same(other) => return true,

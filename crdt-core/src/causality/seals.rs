@@ -1,4 +1,4 @@
-//! Seals: incarnations that are gone and of which everything is settled.
+//! Seals: compact context entries for dead incarnations whose events all replicas agree on.
 
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -9,15 +9,20 @@ use siphasher::sip::SipHasher24;
 
 use crate::ReplicaId;
 
-/// Per node the last incarnation that is sealed, with all before it, and a digest of what was seen of them.
-/// Cloning is O(1), and so is comparing: each node that ever wrote leaves a seal, and no push is to take longer for that.
+/// The seals of a causal context, at most one per node.
+///
+/// A seal names a node's newest sealed incarnation and also covers all earlier ones. It includes a
+/// digest of the events that had been seen from them.
+///
+/// Cloning and comparing are both O(1). Every node that ever wrote leaves a seal, and their number
+/// must not slow down pushes.
 #[derive(Clone, Default)]
 pub struct Seals(Option<Arc<All>>);
 
 #[derive(Clone, Default)]
 struct All {
     by_node: BTreeMap<u64, Seal>,
-    /// The sum of the [`hash`] of each.
+    /// The wrapping sum of every seal's [`hash`].
     sum: u64,
 }
 
@@ -27,7 +32,7 @@ pub(crate) struct Seal {
     pub(crate) digest: u64,
 }
 
-/// The share of a seal in the sum.
+/// Returns the contribution of one seal to the sum.
 fn hash(node: u64, seal: Seal) -> u64 {
     let mut hasher = SipHasher24::new();
     for part in [node, seal.incarnation, seal.digest] {
@@ -46,50 +51,53 @@ impl PartialEq for Seals {
 impl Eq for Seals {}
 
 impl Seals {
-    /// Bytes of one, encoded.
+    /// Encoded size of one seal, in bytes.
     pub(crate) const SIZE: usize = 28;
 
-    /// Whether nothing is sealed.
+    /// Returns `true` if there are no seals.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The number of nodes with sealed incarnations.
+    /// Returns the number of nodes that have sealed incarnations.
     pub fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |all| all.by_node.len())
     }
 
-    /// A digest of all seals. Equal digests mean equal seals, but for one chance in 2^64. O(1).
+    /// Returns a digest of all seals, in O(1). Different sets of seals collide with probability
+    /// 2^-64.
     pub fn sum(&self) -> u64 {
         self.0.as_ref().map_or(0, |all| all.sum)
     }
 
-    /// Whether this incarnation is sealed.
+    /// Returns `true` if the incarnation `replica` is sealed.
     #[inline]
     pub fn covers(&self, replica: ReplicaId) -> bool {
         !self.is_empty() && self.digest_of(replica).is_some()
     }
 
-    /// The last sealed incarnation of each node, with the digest, in the order of the nodes.
+    /// Iterates over the newest sealed incarnation of each node and its digest, ordered by node.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, u64)> + '_ {
         let seals = self.0.iter().flat_map(|all| all.by_node.iter());
         seals.map(|(node, seal)| (ReplicaId::new(*node, seal.incarnation), seal.digest))
     }
 
-    /// The seal that covers an incarnation: the last sealed one of its node, with the digest.
+    /// Returns the seal that covers `replica`, if any, as the node's newest sealed incarnation and
+    /// its digest.
     pub fn digest_of(&self, replica: ReplicaId) -> Option<(ReplicaId, u64)> {
         let seal = self.0.as_ref()?.by_node.get(&replica.node())?;
         let last = ReplicaId::new(replica.node(), seal.incarnation);
         (replica <= last).then_some((last, seal.digest))
     }
 
-    /// Whether this seal is not here with its digest, nor a later one of its node.
+    /// Returns `true` if we hold neither this exact seal, including its digest, nor a later seal
+    /// for the same node.
     pub(crate) fn lacks(&self, (last, digest): (ReplicaId, u64)) -> bool {
         let own = self.digest_of(last);
         own.is_none_or(|(sealed, own)| sealed == last && own != digest)
     }
 
-    /// The last node's last sealed incarnation.
+    /// Returns the greatest sealed replica id.
     pub(crate) fn last(&self) -> Option<ReplicaId> {
         let (node, seal) = self.0.as_ref()?.by_node.last_key_value()?;
         Some(ReplicaId::new(*node, seal.incarnation))
@@ -99,7 +107,10 @@ impl Seals {
         self == other || self.iter().all(|(last, _)| other.covers(last))
     }
 
-    /// Adds one; returns whether it says more. Of two with different digests, a fault, all keep the greater.
+    /// Inserts `seal` unless it is already covered, and returns whether anything changed.
+    ///
+    /// Two seals for the same incarnation with different digests indicate a fault. All replicas
+    /// then keep the greater digest.
     pub(crate) fn insert(&mut self, node: u64, seal: Seal) -> bool {
         let rank = |seal: &Seal| (seal.incarnation, seal.digest);
         let old = self.0.as_ref().and_then(|all| all.by_node.get(&node));

@@ -1,4 +1,4 @@
-//! Sets of sequence numbers of one origin.
+//! Range-compressed sets of sequence numbers from a single origin.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,23 +7,26 @@ use core::ops::Deref;
 
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 
-/// Most ranges beyond the prefix that a decoded context may have for one origin. A replica that
-/// holds more holes than that is not catching up, it is being attacked.
+/// Maximum number of ranges after the contiguous prefix, per origin, in a decoded context.
+///
+/// Normal catch-up never leaves this many gaps, so more are treated as an attack.
 pub const MAX_RANGES: usize = 65_536;
 
-/// The greatest sequence number. Far beyond what a replica can mint, so that arithmetic on
-/// numbers received from a peer can't overflow.
+/// The highest valid sequence number.
+///
+/// It is far more than a replica can use up, and low enough that arithmetic on numbers received
+/// from a peer cannot overflow.
 pub const MAX_SEQ: u64 = (1 << 56) - 1;
 
-/// A set of sequence numbers of one origin: disjoint inclusive ranges, ascending, with a gap
-/// between each two.
+/// A set of sequence numbers from one origin, stored as ascending inclusive ranges that neither
+/// overlap nor touch.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Seqs {
     prefix: u64,
     ranges: Ranges,
 }
 
-/// The ranges beyond a prefix. There mostly are none, which takes one word.
+/// The ranges after the prefix. Boxed so that the common empty case takes a single word.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[allow(clippy::box_collection)]
 struct Ranges(Option<Box<Vec<(u64, u64)>>>);
@@ -57,14 +60,14 @@ static NONE: Seqs = Seqs {
     ranges: Ranges::NONE,
 };
 
-/// All numbers that there are.
+/// The set of all valid sequence numbers.
 static ALL: Seqs = Seqs {
     prefix: MAX_SEQ,
     ranges: Ranges::NONE,
 };
 
 impl Seqs {
-    /// The numbers `1..=prefix`.
+    /// Creates the set `1..=prefix`.
     #[inline]
     pub fn up_to(prefix: u64) -> Self {
         Self {
@@ -73,43 +76,44 @@ impl Seqs {
         }
     }
 
-    /// No numbers.
+    /// Returns the empty set.
     pub fn none() -> &'static Self {
         &NONE
     }
 
-    /// All numbers that there are.
+    /// Returns the set of all valid sequence numbers.
     pub(crate) fn all() -> &'static Self {
         &ALL
     }
 
-    /// How many ranges are beyond the prefix.
+    /// Returns the number of ranges after the contiguous prefix.
     pub fn gaps(&self) -> usize {
         self.ranges.len()
     }
 
-    /// The end of the contiguous run from 1; 0 if 1 is missing.
+    /// Returns the end of the contiguous range that starts at 1, or 0 if the set does not contain
+    /// 1.
     pub fn prefix(&self) -> u64 {
         self.prefix
     }
 
-    /// The greatest number, 0 if there is none.
+    /// Returns the highest number in the set, or 0 if it is empty.
     #[inline]
     pub fn max(&self) -> u64 {
         self.ranges.last().map_or(self.prefix, |r| r.1)
     }
 
-    /// Whether there are no numbers.
+    /// Returns `true` if the set is empty.
     pub fn is_empty(&self) -> bool {
         self.prefix == 0 && self.ranges.is_empty()
     }
 
-    /// How many numbers there are.
+    /// Returns the number of sequence numbers in the set.
     pub fn len(&self) -> u64 {
         self.ranges().map(|(a, b)| b - a + 1).sum()
     }
 
-    /// Whether `seq` is in the set.
+    /// Returns `true` if the set contains `seq`.
     #[inline]
     pub fn contains(&self, seq: u64) -> bool {
         if seq <= self.prefix {
@@ -119,7 +123,7 @@ impl Seqs {
         self.ranges.get(at).is_some_and(|r| r.0 <= seq)
     }
 
-    /// The smallest number at or above `seq` that is not in the set.
+    /// Returns the lowest number at or above `seq` that is not in the set.
     pub fn next_missing(&self, seq: u64) -> u64 {
         if seq <= self.prefix {
             return self.prefix + 1;
@@ -131,25 +135,27 @@ impl Seqs {
         }
     }
 
-    /// All ranges, ascending; the prefix is the first if it begins at 1.
+    /// Iterates over all inclusive ranges in ascending order, starting with the prefix if there is
+    /// one.
     pub fn ranges(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let prefix = (self.prefix > 0).then_some((1, self.prefix));
         prefix.into_iter().chain(self.ranges.iter().copied())
     }
 
-    /// The ranges that end at `from` or behind it, ascending. Found in O(log n).
+    /// Iterates over the ranges that end at or after `from`, in ascending order. Seeking is O(log
+    /// n).
     pub fn ranges_from(&self, from: u64) -> impl Iterator<Item = (u64, u64)> + '_ {
         let prefix = (self.prefix > 0 && self.prefix >= from).then_some((1, self.prefix));
         let at = self.ranges.partition_point(|r| r.1 < from);
         prefix.into_iter().chain(self.ranges[at..].iter().copied())
     }
 
-    /// Adds one number.
+    /// Adds `seq` to the set.
     pub fn insert(&mut self, seq: u64) {
         self.insert_range(seq, seq);
     }
 
-    /// Adds `first..=last`.
+    /// Adds `first..=last` to the set.
     pub fn insert_range(&mut self, first: u64, last: u64) {
         debug_assert!(first > 0 && first <= last);
         if first <= self.prefix + 1 {
@@ -169,7 +175,8 @@ impl Seqs {
         self.absorb();
     }
 
-    /// Adds ranges in order. Those that are here behind them move once, and not once for each.
+    /// Adds the sorted `ranges`. Existing later ranges are shifted once, instead of once per
+    /// inserted range.
     pub(crate) fn insert_ranges(&mut self, ranges: &[(u64, u64)]) {
         let (Some(&(first, _)), Some(&(_, last))) = (ranges.first(), ranges.last()) else {
             return;
@@ -180,7 +187,7 @@ impl Seqs {
         let from = self.ranges.partition_point(|r| r.1 + 1 < first);
         let to = self.ranges.partition_point(|r| r.0 <= last + 1);
         let mut both = [&self.ranges[from..to], ranges].concat();
-        // It finds the two runs that are in order.
+        // The stable sort detects the two sorted runs and merges them.
         both.sort();
         both.dedup_by(|next, before| {
             let touches = next.0 <= before.1 + 1;
@@ -193,7 +200,7 @@ impl Seqs {
         self.absorb();
     }
 
-    /// Lets the prefix take in the ranges that it reaches.
+    /// Merges the ranges that touch or overlap the prefix into it.
     fn absorb(&mut self) {
         let absorbed = self.ranges.partition_point(|r| r.0 <= self.prefix + 1);
         if absorbed > 0 {
@@ -202,7 +209,7 @@ impl Seqs {
         }
     }
 
-    /// Adds all of `other`. Returns whether there was anything new.
+    /// Adds all numbers in `other`. Returns `true` if the set grew.
     #[inline]
     pub fn union(&mut self, other: &Self) -> bool {
         if self.ranges.0.is_none() && other.ranges.0.is_none() {
@@ -221,7 +228,7 @@ impl Seqs {
         grows
     }
 
-    /// Whether all of `self` is in `other`.
+    /// Returns `true` if `other` contains every number in `self`.
     #[inline]
     pub fn is_subset(&self, other: &Self) -> bool {
         if self.ranges.0.is_none() {
@@ -230,7 +237,7 @@ impl Seqs {
         self.without(other).next().is_none()
     }
 
-    /// The ranges of `self` that are not in `other`, ascending.
+    /// Iterates over the ranges that are in `self` but not in `other`, in ascending order.
     pub fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (u64, u64)> + 'a {
         let mut mine = self.ranges();
         let mut current = mine.next();
@@ -270,7 +277,7 @@ impl Seqs {
         })
     }
 
-    /// Writes the canonical bytes.
+    /// Writes the canonical encoding to `w`.
     pub fn encode(&self, w: &mut Writer) {
         w.varint(self.prefix);
         w.count(self.ranges.len());
@@ -282,12 +289,12 @@ impl Seqs {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes a set written by [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no canonical encoding or pass [`MAX_SEQ`] or
-    /// [`MAX_RANGES`].
+    /// Returns a [`DecodeError`] if the input is not a canonical encoding, or if it exceeds
+    /// [`MAX_SEQ`] or [`MAX_RANGES`].
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let seq = |n: u64| {
             if n <= MAX_SEQ {

@@ -1,4 +1,4 @@
-//! A number for each origin.
+//! Version vectors: one sequence number per origin.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,36 +9,36 @@ use crate::causality::seqs::MAX_SEQ;
 use crate::collections::cow_map::CowMap;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 
-/// The greatest sequence number per origin.
+/// Maps each origin to its highest sequence number. A missing origin counts as 0.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct VersionVector {
     origins: CowMap<ReplicaId, u64>,
 }
 
 impl VersionVector {
-    /// Zero everywhere.
+    /// Creates an empty version vector.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Whether it is zero everywhere.
+    /// Returns `true` if every origin is at 0.
     pub fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }
 
-    /// The number of an origin, 0 if it has none.
+    /// Returns the sequence number for `origin`, or 0 if it has no entry.
     pub fn get(&self, origin: ReplicaId) -> u64 {
         self.origins.get(&origin).copied().unwrap_or(0)
     }
 
-    /// Raises the number of an origin to at least `seq`.
+    /// Raises the entry for `origin` to at least `seq`.
     pub fn raise(&mut self, origin: ReplicaId, seq: u64) {
         if self.get(origin) < seq {
             self.origins.insert(origin, seq);
         }
     }
 
-    /// Where it is above `other`, its numbers.
+    /// Returns the entries that are greater than the corresponding entries in `other`.
     #[must_use]
     pub fn beyond(&self, other: &Self) -> Self {
         let mut out = Self::new();
@@ -48,14 +48,14 @@ impl VersionVector {
         out
     }
 
-    /// The greater number everywhere.
+    /// Merges `other` into `self` by taking the maximum for each origin.
     pub fn join(&mut self, other: &Self) {
         for (origin, seq) in other.iter() {
             self.raise(origin, seq);
         }
     }
 
-    /// Drops the numbers of origins that are sealed in a context.
+    /// Removes the entries for origins that are sealed in `context`.
     pub fn drop_sealed(&mut self, context: &Context) {
         if context.seals().is_empty() {
             return;
@@ -67,12 +67,12 @@ impl VersionVector {
         }
     }
 
-    /// Origins with their numbers, in the order of the ids.
+    /// Iterates over the origins and their sequence numbers, ordered by origin.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, u64)> {
         self.origins.iter().map(|(origin, seq)| (*origin, *seq))
     }
 
-    /// Writes the canonical bytes.
+    /// Writes the canonical encoding to `w`.
     pub fn encode(&self, w: &mut Writer) {
         w.count(self.origins.len());
         for (origin, seq) in self.iter() {
@@ -81,11 +81,11 @@ impl VersionVector {
         }
     }
 
-    /// Reads what [`encode`](Self::encode) wrote.
+    /// Decodes a version vector written by [`encode`](Self::encode).
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no canonical encoding.
+    /// Returns a [`DecodeError`] if the input is not a canonical encoding.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut out = Self::new();
         let mut last = None;
