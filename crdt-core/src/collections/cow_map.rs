@@ -1,7 +1,8 @@
-//! A copy-on-write ordered map: a B+tree whose nodes are shared by `Arc`.
+//! A copy-on-write ordered map, implemented as a B+tree whose nodes are shared through `Arc`.
 //!
-//! Cloning is O(1), and a write afterwards copies only the nodes on its path. A [`Context`](crate::Context) is such a map, so a
-//! copy of it costs next to nothing. Values stand in another tree: `kernel/tree/btree.rs`.
+//! Cloning is O(1), and a later write copies only the nodes on its path. This is why a
+//! [`VersionVector`](crate::VersionVector), for example, is cheap to clone. The store's values live
+//! in a different tree, in `kernel/tree/btree.rs`.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -9,32 +10,34 @@ use core::borrow::Borrow;
 use core::fmt;
 use core::ops::Bound;
 
-/// Most entries of a leaf, and most children of an inner node.
+/// Maximum number of entries in a leaf, and of children in an inner node.
 const CAPACITY: usize = 32;
-/// Below this, a node is merged with a neighbour if both fit in one.
+/// A node with fewer items than this is merged with a sibling, if the result has room to spare.
 const SPARSE: usize = CAPACITY / 4;
 
-/// An ordered map that is cloned in O(1). Look-up, insertion and removal are O(log n).
+/// An ordered map with O(1) cloning. Lookup, insertion and removal are O(log n).
 ///
-/// With a [`Measure`] `M` the sum over any range of keys is O(log n) as well; without, it costs nothing.
+/// With a [`Measure`] as `M`, the map can also sum over any key range in O(log n). The default,
+/// `()`, adds no overhead.
 pub struct CowMap<K, V, M = ()> {
     root: Option<Arc<Tree<K, V, M>>>,
     len: usize,
 }
 
-/// A value that can be added to a sum, and taken from it again.
+/// A value that supports addition and subtraction, so that a sum can be updated incrementally.
 pub trait Group: Copy + Default {
-    /// The sum of both.
+    /// Returns the sum of `self` and `other`.
     #[must_use]
     fn plus(self, other: Self) -> Self;
-    /// The sum without `other`, which is in it.
+    /// Subtracts `other`, which must have been added to `self` before.
     #[must_use]
     fn minus(self, other: Self) -> Self;
 }
 
-/// A measure of an entry. The map keeps its sum over all entries through insertions, changes and removals.
+/// A quantity derived from a map entry. The map keeps its sum up to date as entries are inserted,
+/// changed and removed.
 pub trait Measure<K, V>: Group {
-    /// That of one entry.
+    /// Returns the measure of a single entry.
     fn of(key: &K, value: &V) -> Self;
 }
 
@@ -50,14 +53,14 @@ impl Group for () {
 #[derive(Clone)]
 enum Tree<K, V, M> {
     Leaf(Vec<(K, V)>),
-    /// Children, each with its smallest key.
+    /// The children, each paired with its smallest key.
     Inner(Vec<(K, Child<K, V, M>)>),
 }
 
 #[derive(Clone)]
 struct Child<K, V, M> {
     tree: Arc<Tree<K, V, M>>,
-    /// Over the entries in it.
+    /// The total measure of all entries in `tree`.
     sum: M,
 }
 
@@ -71,7 +74,7 @@ impl<K, V, M: Measure<K, V>> Child<K, V, M> {
 }
 
 impl<K, V, M: Measure<K, V>> Tree<K, V, M> {
-    /// Over its entries, from the sums of its children.
+    /// Computes the total measure of this subtree, using the cached sums of its children.
     fn sum(&self) -> M {
         match self {
             Tree::Leaf(entries) => entries
@@ -87,23 +90,23 @@ impl<K, V, M: Measure<K, V>> Tree<K, V, M> {
 }
 
 impl<K, V, M> CowMap<K, V, M> {
-    /// An empty map; allocates nothing.
+    /// Creates an empty map without allocating.
     pub const fn new() -> Self {
         Self { root: None, len: 0 }
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are no entries.
+    /// Returns `true` if the map has no entries.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Whether both are clones of one map and neither was written since. O(1); `false` does not
-    /// say that they differ.
+    /// Returns `true` if both are unmodified clones of the same map, in O(1). They may still be
+    /// equal if this returns `false`.
     pub fn same(&self, other: &Self) -> bool {
         match (&self.root, &other.root) {
             (None, None) => true,
@@ -112,7 +115,7 @@ impl<K, V, M> CowMap<K, V, M> {
         }
     }
 
-    /// All entries in order.
+    /// Iterates over all entries in key order.
     pub fn iter(&self) -> Iter<'_, K, V, M> {
         let mut iter = Iter { stack: Vec::new() };
         if let Some(root) = &self.root {
@@ -123,7 +126,7 @@ impl<K, V, M> CowMap<K, V, M> {
 }
 
 impl<K: Ord, V, M> CowMap<K, V, M> {
-    /// The value of `key`.
+    /// Returns the value for `key`.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -142,7 +145,7 @@ impl<K: Ord, V, M> CowMap<K, V, M> {
         }
     }
 
-    /// Whether there is an entry for `key`.
+    /// Returns `true` if the map contains `key`.
     pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
     where
         K: Borrow<Q>,
@@ -150,7 +153,9 @@ impl<K: Ord, V, M> CowMap<K, V, M> {
         self.get(key).is_some()
     }
 
-    /// The last entry whose key is one that `is_at_most` says yes to; it does for all before one of those.
+    /// Returns the last entry whose key satisfies `is_at_most`.
+    ///
+    /// If the predicate holds for a key, it must also hold for all smaller keys.
     pub fn floor_by(&self, is_at_most: impl Fn(&K) -> bool) -> Option<(&K, &V)> {
         let mut tree = self.root.as_deref()?;
         loop {
@@ -168,7 +173,7 @@ impl<K: Ord, V, M> CowMap<K, V, M> {
         }
     }
 
-    /// The greatest entry.
+    /// Returns the entry with the greatest key.
     pub fn last(&self) -> Option<(&K, &V)> {
         let mut tree = self.root.as_deref()?;
         loop {
@@ -179,7 +184,7 @@ impl<K: Ord, V, M> CowMap<K, V, M> {
         }
     }
 
-    /// Entries in order, beginning at a bound.
+    /// Iterates over the entries in key order, starting at the lower bound `from`.
     pub fn iter_from<Q: Ord + ?Sized>(&self, from: Bound<&Q>) -> Iter<'_, K, V, M>
     where
         K: Borrow<Q>,
@@ -212,7 +217,7 @@ impl<K: Ord, V, M> CowMap<K, V, M> {
 }
 
 impl<K: Ord, V, M: Measure<K, V>> CowMap<K, V, M> {
-    /// The sum over the entries whose keys are less than `key`. O(log n).
+    /// Returns the total measure of all entries with keys less than `key`, in O(log n).
     pub fn sum_below<Q: Ord + ?Sized>(&self, key: &Q) -> M
     where
         K: Borrow<Q>,
@@ -237,8 +242,9 @@ impl<K: Ord, V, M: Measure<K, V>> CowMap<K, V, M> {
         sum
     }
 
-    /// The first entry with which the sum over it and all before it is one that `reaches`, and the sum over
-    /// those before it. O(log n).
+    /// Finds the first entry at which the running total, including that entry, satisfies `reaches`.
+    ///
+    /// Returns the entry and the total of all entries before it. Takes O(log n).
     pub fn first_where(&self, reaches: impl Fn(M) -> bool) -> Option<(&K, &V, M)> {
         let mut sum = M::default();
         let mut tree = self.root.as_deref()?;
@@ -268,7 +274,7 @@ impl<K: Ord, V, M: Measure<K, V>> CowMap<K, V, M> {
 }
 
 impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
-    /// A map of entries whose keys ascend. O(n).
+    /// Builds a map in O(n) from `entries`, whose keys must be strictly ascending.
     pub fn from_sorted(entries: Vec<(K, V)>) -> Self {
         debug_assert!(entries.is_sorted_by(|a, b| a.0 < b.0));
         let len = entries.len();
@@ -288,10 +294,12 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
         Self { root, len }
     }
 
-    /// Takes in the values of a map of the same keys, if the two trees have the same form, as those of
-    /// two versions of one map mostly have. `join` changes a value here and says whether it did.
-    /// Returns whether it was so; if not, nothing has changed. What neither has written since they
-    /// parted is passed over.
+    /// Merges the values of `other` into `self`, provided that both maps have the same keys and the
+    /// same tree structure. That is usually true for two versions of one map.
+    ///
+    /// `join` updates a value in `self` and returns whether it changed. Subtrees that the maps
+    /// still share are skipped. Returns `false`, and leaves `self` unchanged, if the structures
+    /// differ.
     pub fn join_in_step(&mut self, other: &Self, join: impl Fn(&mut V, &V) -> bool) -> bool {
         let (Some(ours), Some(theirs)) = (&self.root, &other.root) else {
             return self.root.is_none() && other.root.is_none();
@@ -304,7 +312,8 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
         in_step
     }
 
-    /// Changes the value of the last key that `is_at_most` says yes to. Copies shared nodes on the way.
+    /// Calls `change` on the last entry whose key satisfies `is_at_most`, and returns the result.
+    /// Copies any shared nodes on the path.
     pub fn change_floor<T>(
         &mut self,
         is_at_most: impl Fn(&K) -> bool,
@@ -316,7 +325,8 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
 }
 
 impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
-    /// The value of `key`, to be changed. Copies shared nodes on the way, also if there is none.
+    /// Returns a mutable reference to the value for `key`. Copies any shared nodes on the path,
+    /// even if the key is absent.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,
@@ -338,8 +348,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         }
     }
 
-    /// The value of the last key that `is_at_most` says yes to, to be changed. Copies shared nodes
-    /// on the way.
+    /// Returns a mutable reference to the value of the last key that satisfies `is_at_most`. Copies
+    /// any shared nodes on the path.
     pub fn floor_mut_by(&mut self, is_at_most: impl Fn(&K) -> bool) -> Option<&mut V> {
         let mut tree = Arc::make_mut(self.root.as_mut()?);
         loop {
@@ -358,7 +368,7 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
-    /// Sets the value of `key` and returns the former one.
+    /// Sets the value for `key` and returns the previous value, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         let Some(root) = &mut self.root else {
             self.root = Some(Arc::new(Tree::Leaf(alloc::vec![(key, value)])));
@@ -377,7 +387,7 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
         former.map(|(value, _)| value)
     }
 
-    /// Takes the entry of `key` out.
+    /// Removes `key` and returns its value, if any.
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
@@ -401,8 +411,8 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
     }
 }
 
-/// See [`CowMap::join_in_step`]. Returns whether anything changed, `None` if the two are not of one
-/// form.
+/// Implements [`CowMap::join_in_step`]. Returns whether anything changed, or `None` if the
+/// structures differ.
 fn join_trees<K: Eq + Clone, V: Clone, M: Copy>(
     ours: &mut Arc<Tree<K, V, M>>,
     theirs: &Arc<Tree<K, V, M>>,
@@ -428,7 +438,8 @@ fn join_trees<K: Eq + Clone, V: Clone, M: Copy>(
     Some(changed)
 }
 
-/// The changed items of a node, each `None` if it stays.
+/// Joins the items of two nodes pairwise. Returns `None` if the structures differ, `Some(None)` if
+/// nothing changed, and the new items otherwise.
 #[allow(clippy::type_complexity)]
 fn join_items<K: Eq + Clone, T: Clone>(
     ours: &[(K, T)],
@@ -447,7 +458,7 @@ fn join_items<K: Eq + Clone, T: Clone>(
     Some(changed.then_some(joined))
 }
 
-/// Items in parts of a node's size.
+/// Splits `items` into chunks of up to `CAPACITY`.
 fn chunks<T>(items: Vec<T>) -> impl Iterator<Item = Vec<T>> {
     let mut items = items.into_iter();
     core::iter::from_fn(move || {
@@ -456,12 +467,12 @@ fn chunks<T>(items: Vec<T>) -> impl Iterator<Item = Vec<T>> {
     })
 }
 
-/// How many of the first keys are at most what is looked for.
+/// Returns the number of leading items whose keys satisfy `is_at_most`.
 fn at_most<K, T>(items: &[(K, T)], is_at_most: &impl Fn(&K) -> bool) -> usize {
     items.partition_point(|(key, _)| is_at_most(key))
 }
 
-/// Returns what `change` did, and the sum over the entry before and after.
+/// Returns the result of `change`, and the entry's measure before and after the change.
 fn change_floor<K: Clone, V: Clone, M: Measure<K, V>, T>(
     tree: &mut Tree<K, V, M>,
     is_at_most: &impl Fn(&K) -> bool,
@@ -486,7 +497,7 @@ fn change_floor<K: Clone, V: Clone, M: Measure<K, V>, T>(
     }
 }
 
-/// The child that may hold `key`.
+/// Returns the index of the child whose key range includes `key`.
 fn child_of<K: Ord + Borrow<Q>, Q: Ord + ?Sized, T>(children: &[(K, T)], key: &Q) -> usize {
     children
         .partition_point(|(first, _)| first.borrow() <= key)
@@ -500,7 +511,7 @@ fn first_key<K, V, M>(tree: &Tree<K, V, M>) -> Option<&K> {
     }
 }
 
-/// Returns the former value, and the sum over the entry of it.
+/// Returns the previous value with its measure, and the new right sibling if `tree` was split.
 fn insert<K: Ord + Clone, V: Clone, M: Measure<K, V>>(
     tree: &mut Tree<K, V, M>,
     key: K,
@@ -548,8 +559,8 @@ fn insert<K: Ord + Clone, V: Clone, M: Measure<K, V>>(
     }
 }
 
-/// Takes the right part out of a node that is too full. Where the last insertion was at the end,
-/// as it is for ascending keys, the left part stays full.
+/// Splits an overfull node and returns the right part. If the last insertion was at the end, as it
+/// is with ascending keys, the left part stays full.
 fn split<K: Clone, T>(items: &mut Vec<(K, T)>, inserted: usize) -> Option<(K, Vec<(K, T)>)> {
     if items.len() <= CAPACITY {
         return None;
@@ -608,7 +619,7 @@ fn merge_with_neighbour<K: Clone, V: Clone, M: Measure<K, V>>(
     children: &mut Vec<(K, Child<K, V, M>)>,
     at: usize,
 ) {
-    // The one behind, or for the last one the one before.
+    // Merge with the next sibling, or with the previous one if this is the last child.
     let left = at.min(children.len().saturating_sub(2));
     if left + 1 >= children.len()
         || size(&children[left].1.tree) + size(&children[left + 1].1.tree) > CAPACITY - SPARSE
@@ -622,12 +633,12 @@ fn merge_with_neighbour<K: Clone, V: Clone, M: Measure<K, V>>(
     match (Arc::make_mut(&mut left.tree), right) {
         (Tree::Leaf(entries), Tree::Leaf(more)) => entries.extend(more),
         (Tree::Inner(entries), Tree::Inner(more)) => entries.extend(more),
-        // All children of a node are of one height, so of one kind.
+        // Siblings have the same height, so they are either both leaves or both inner nodes.
         _ => debug_assert!(false, "siblings of unequal height"),
     }
 }
 
-/// Entries of a [`CowMap`] in order.
+/// An iterator over the entries of a [`CowMap`], in key order.
 #[derive(Clone)]
 pub struct Iter<'a, K, V, M = ()> {
     stack: Vec<(&'a Tree<K, V, M>, usize)>,
@@ -710,7 +721,7 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> FromIterator<(K, V)> for CowMap
 mod tests {
     use super::*;
 
-    /// Number of nodes, each of which has to be within its size.
+    /// Counts the nodes in `tree`, and asserts that none exceeds `CAPACITY`.
     fn nodes(tree: &Tree<u32, (), ()>) -> usize {
         let (size, below) = match tree {
             Tree::Leaf(entries) => (entries.len(), 0),
@@ -728,7 +739,7 @@ mod tests {
         const N: u32 = 5_000;
         let ascending: Vec<u32> = (0..N).collect();
         let descending: Vec<u32> = (0..N).rev().collect();
-        // 1 867 and 5 000 have no factor in common.
+        // 1 867 and 5 000 are coprime, so this is a permutation.
         let scattered: Vec<u32> = (0..N).map(|k| k * 1_867 % N).collect();
         for (arrival, departure) in [
             (&ascending, &ascending),

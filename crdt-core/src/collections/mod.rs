@@ -1,3 +1,3 @@
-//! Collections that know nothing of replication.
+//! General-purpose collections that are independent of replication.
 
 pub(crate) mod cow_map;
