@@ -1,4 +1,4 @@
-//! The settings of a transport, with their defaults and limits.
+//! Transport settings, with their defaults and limits.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -9,21 +9,24 @@ use quinn::{IdleTimeout, TransportConfig, VarInt};
 
 use crate::send_window::SendWindow;
 
-/// Streams that a peer may open: one in one direction carries everything.
+/// Number of unidirectional streams that a peer may open. A single stream carries all reliable
+/// frames.
 const UNI_STREAMS: u32 = 1;
-/// Two-way streams that a peer may open: none is ever used.
+/// Number of bidirectional streams that a peer may open. The protocol uses none.
 const BIDI_STREAMS: u32 = 0;
-/// Bytes of datagrams of one peer that wait to be read, or to be sent; older ones are dropped.
+/// Size in bytes of each peer's datagram send and receive buffers. When full, older datagrams are
+/// dropped.
 const DATAGRAMS: usize = 64 * 1024;
-/// Bytes buffered for a connection attempt that was not looked at yet: a few packets.
+/// Bytes buffered for a connection attempt that has not been accepted yet. Enough for a few
+/// packets.
 const INCOMING_BUFFER: u64 = 16 * 1024;
-/// Longest accepted duration of any setting; keeps sums of durations far from overflow.
+/// Upper bound for every duration setting, so that adding durations cannot overflow.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Settings of a [`QuicTransport`](crate::QuicTransport).
+/// Configuration for a [`QuicTransport`](crate::QuicTransport).
 ///
-/// Memory for one peer is bounded by `send_queue_bytes + send_window + receive_window +
-/// inbox_bytes`; a peer uses that much only if one side doesn't read.
+/// Memory use per peer is bounded by `send_queue_bytes + send_window + receive_window +
+/// inbox_bytes`. That bound is only reached if one side stops reading.
 ///
 /// ```
 /// use std::time::Duration;
@@ -36,63 +39,72 @@ const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QuicConfig {
-    /// The UDP address to bind. Port 0 takes a free one.
+    /// The UDP address to bind. Use port 0 to pick a free port.
     pub listen: SocketAddr,
-    /// Connected peers at most; by default as many as a cluster may have members ([`MAX_MEMBERS`]). Further ones are
-    /// refused with a reason.
+    /// Maximum number of connected peers. Further peers are refused with a reason. Defaults to the
+    /// maximum cluster size, [`MAX_MEMBERS`].
     pub max_connections: usize,
-    /// Handshakes that peers have begun and not finished, at most; 64 by default. Beyond half of
-    /// that a peer must first prove that it receives at its address.
+    /// Maximum number of incoming handshakes in progress. Once more than half are in use, peers
+    /// must validate their address first. Defaults to 64.
     pub max_handshakes: usize,
-    /// Time for a handshake from the first packet until both sides know each other; 5 s by default.
+    /// Time limit for a handshake, from the first packet until both sides have identified each
+    /// other. Defaults to 5 s.
     pub handshake_timeout: Duration,
-    /// A peer from which nothing came for this long is gone; 10 s by default. It is the slowest
-    /// that a dead peer is noticed.
+    /// How long a peer may stay silent before its connection is considered lost. This bounds the
+    /// time it takes to detect a dead peer. Defaults to 10 s.
     pub idle_timeout: Duration,
-    /// How often an idle connection is kept alive; 3 s by default. Keep it under a third of
-    /// `idle_timeout`, so that two lost packets do no harm.
+    /// Interval between keep-alive packets on an idle connection. Keep it below a third of
+    /// `idle_timeout` to tolerate two lost packets. Defaults to 3 s.
     pub keep_alive: Duration,
-    /// Guess of the round trip before it is measured; 30 ms by default (quinn's own is 333 ms). It
-    /// sets how soon a lost handshake packet is sent again.
+    /// Round-trip time to assume until it has been measured. This determines how soon a lost
+    /// handshake packet is retransmitted. Defaults to 30 ms (quinn's default is 333 ms).
     pub initial_rtt: Duration,
-    /// Bytes that a peer may have in flight to us; 16 MiB by default, for a long fat path.
+    /// Maximum number of bytes that a peer may have in flight to us. Defaults to 16 MiB, to suit
+    /// paths with a high bandwidth-delay product.
     pub receive_window: u32,
-    /// Bytes that QUIC may hold for a peer, in flight or not yet, at the most; 16 MiB by default. It is given
-    /// twice what the path takes by then (its congestion window), so that on a slow path nothing waits for long behind
-    /// what is large.
+    /// Maximum number of bytes that QUIC may buffer for a peer, whether in flight or unsent.
+    /// Defaults to 16 MiB.
+    ///
+    /// Below this limit, the window is twice the current congestion window, so that frames do not
+    /// queue for long behind bulk data on a slow path.
     pub send_window: u64,
-    /// Bytes of frames that wait to be written to a peer at the most; 1 MiB by default, at least one frame. It follows
-    /// the path as well, to half of what QUIC is given.
+    /// Maximum number of bytes in a peer's send queue. Must fit at least one frame. Defaults to 1
+    /// MiB.
+    ///
+    /// Below this limit, the queue size adapts to the path and is half the current send window.
     pub send_queue_bytes: usize,
-    /// Frames that wait to be written to a peer; 4096 by default.
+    /// Maximum number of frames in a peer's send queue. Defaults to 4096.
     pub send_queue_frames: usize,
-    /// Bytes of received frames of one peer that wait for
-    /// [`poll_event`](dd_gossip::Transport::poll_event); 1 MiB by default, at least one frame. When
-    /// full, the stream isn't read and the peer's sending stops.
+    /// Maximum number of received bytes per peer waiting for
+    /// [`poll_event`](dd_gossip::Transport::poll_event). Must fit at least one frame. Defaults to 1
+    /// MiB.
+    ///
+    /// When the inbox is full, we stop reading the stream, which applies backpressure to the peer.
     pub inbox_bytes: usize,
-    /// Frames of one peer that wait for [`poll_event`](dd_gossip::Transport::poll_event); 4096 by
-    /// default.
+    /// Maximum number of received frames per peer waiting for
+    /// [`poll_event`](dd_gossip::Transport::poll_event). Defaults to 4096.
     pub inbox_frames: usize,
-    /// [`Refused`](dd_gossip::TransportEvent::Refused) events that wait to be taken; 64 by default.
-    /// Further ones go to the log only, so that strangers can't fill memory.
+    /// Maximum number of queued [`Refused`](dd_gossip::TransportEvent::Refused) events. Further
+    /// refusals are only logged, so that unauthenticated clients cannot exhaust memory. Defaults to
+    /// 64.
     pub max_refusals: usize,
-    /// First pause before dialling again; 100 ms by default. It doubles with each failure, and the
-    /// actual pause is a random 50 to 100 % of it.
+    /// Initial reconnect delay. It doubles after each failure, and jitter scales it to between 50
+    /// and 100 %. Defaults to 100 ms.
     pub backoff_min: Duration,
-    /// Longest pause before dialling again; 10 s by default.
+    /// Maximum reconnect delay. Defaults to 10 s.
     pub backoff_max: Duration,
-    /// A connection that stood for this long resets the pause; 5 s by default.
+    /// How long a connection must last to reset the reconnect delay. Defaults to 5 s.
     pub stable_after: Duration,
-    /// How long [`close`](dd_gossip::Transport::close) waits for peers to take what was accepted for
-    /// sending; 5 s by default.
+    /// How long [`close`](dd_gossip::Transport::close) waits for peers to receive the queued
+    /// frames. Defaults to 5 s.
     pub close_timeout: Duration,
-    /// Whether the system may split large writes into packets (GSO); true by default. Some VPNs and
-    /// network cards lose packets with it.
+    /// Whether to use generic segmentation offload (GSO), which lets the OS split large writes into
+    /// packets. Some VPNs and network cards drop packets when it is enabled. Defaults to `true`.
     pub segmentation_offload: bool,
 }
 
 impl QuicConfig {
-    /// The defaults, listening at this address.
+    /// Creates a default configuration that listens on `listen`.
     pub fn new(listen: SocketAddr) -> Self {
         Self {
             listen,
@@ -117,12 +129,12 @@ impl QuicConfig {
         }
     }
 
-    /// Checks that the settings make sense together; [`bind`](crate::QuicTransport::bind) does so
-    /// too.
+    /// Checks that the settings are valid and consistent. [`bind`](crate::QuicTransport::bind) also
+    /// calls this.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the setting and what it must be.
+    /// Returns a [`ConfigError`] naming the invalid setting and the rule that it breaks.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let holds_frame = "must hold a frame of 64 KiB";
         ConfigError::unless(
@@ -171,7 +183,7 @@ impl QuicConfig {
         )
     }
 
-    /// The same as quinn's transport configuration.
+    /// Converts these settings to quinn's transport configuration.
     pub(crate) fn quinn(&self) -> Result<Arc<TransportConfig>, ConfigError> {
         let idle = IdleTimeout::try_from(self.idle_timeout).map_err(|_| ConfigError {
             setting: "idle_timeout",
@@ -185,7 +197,7 @@ impl QuicConfig {
             .max_idle_timeout(Some(idle))
             .keep_alive_interval(Some(self.keep_alive))
             .initial_rtt(self.initial_rtt)
-            // There is one stream, so it may use the whole window.
+            // The only stream may use the whole connection window.
             .stream_receive_window(window)
             .receive_window(window)
             .send_window(SendWindow::new(self.send_window).size())
@@ -195,7 +207,7 @@ impl QuicConfig {
         Ok(Arc::new(config))
     }
 
-    /// Puts the limits of the accepting side on a server configuration.
+    /// Applies the limits for incoming connections to `server`.
     pub(crate) fn limit_server(&self, server: &mut quinn::ServerConfig) {
         let total = INCOMING_BUFFER.saturating_mul(self.max_handshakes as u64);
         server

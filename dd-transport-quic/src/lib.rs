@@ -1,13 +1,16 @@
 //! Carries replication frames over mutually authenticated QUIC.
 //!
-//! [`QuicTransport`] implements [`dd_gossip::Transport`] with one connection for each pair of nodes
-//! and one stream for each direction. A peer's certificate names its node and cluster, as the DNS name
-//! `<node>.<cluster>.dd`; a certificate of the same authority for another cluster is refused. A node gets its [`Identity`] from
-//! PEM files that an [`Authority`] made, or by a [`JoinToken`] from an [`Enrolment`] service. For development on one machine a
-//! shared secret is enough.
+//! [`QuicTransport`] implements [`dd_gossip::Transport`] with one connection per pair of nodes and
+//! one stream per direction. Each certificate identifies its node and cluster with the DNS name
+//! `<node>.<cluster>.dd`. Certificates for other clusters are rejected, even if the same authority
+//! issued them.
 //!
-//! This crate doesn't find nodes, doesn't decide who is a member, doesn't look into frames and keeps nothing on disk.
-//! When a connection breaks, accepted frames may be lost; the replica repairs that.
+//! A node loads its [`Identity`] from PEM files issued by an [`Authority`], or obtains it from an
+//! [`Enrolment`] service with a [`JoinToken`]. For development on a single machine, a shared secret
+//! is enough.
+//!
+//! This crate does not discover nodes, manage membership, inspect frames or persist any state.
+//! Queued frames may be lost when a connection breaks, and the replica recovers from that.
 //!
 //! ```
 //! use std::future::poll_fn;
@@ -38,14 +41,20 @@
 //! # }
 //! ```
 //!
-//! # One connection for each pair
+//! # One connection per pair
 //!
-//! The node with the smaller [`NodeId`](dd_gossip::NodeId) decides which connection of the pair stands, whoever dialled
-//! it, and tells the other with a message on that connection; the other follows. So the two never disagree, also when
-//! both dial at once: the first connection that the decider has authenticated stands, and further ones are closed as
-//! duplicates before either user sees them. A process draws a number at its start. A connection from another process of
-//! the same node replaces the standing one, and so does one from a peer that knew of the standing connection and dials
-//! nevertheless: both mean that the old one is dead.
+//! The node with the smaller [`NodeId`](dd_gossip::NodeId) decides which connection to keep,
+//! regardless of which side dialled, and sends a confirmation on that connection. The other node
+//! follows the decision, so they agree even if both dial simultaneously. The first connection that
+//! the deciding node authenticates wins. Later ones are closed as duplicates before either
+//! application sees them.
+//!
+//! There are two exceptions, both of which imply that the existing connection is dead. A new
+//! connection replaces it if:
+//!
+//! * it comes from a different process of the same node, as shown by the random id that each
+//!   process picks at startup, or
+//! * the peer knew about the existing connection and dialled anyway.
 
 mod config;
 mod connection;

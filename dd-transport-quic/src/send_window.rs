@@ -1,26 +1,27 @@
-//! How much QUIC is given for a peer before the peer has it.
+//! Adaptive sizing of the QUIC send window.
 //!
-//! New frames can't overtake those that QUIC has taken. So it gets no more than keeps the path busy: its congestion
-//! window once for what is in flight, and once more to go on with when that is acknowledged, as Linux does for the send
-//! buffers of TCP. With a window of a fixed size a write would wait seconds behind bulk on a slow path, or a fast one
-//! would idle.
+//! New frames cannot overtake data that QUIC has already buffered, so we buffer only enough to keep
+//! the path busy. That is twice the congestion window: one for the data in flight, and one to send
+//! when it is acknowledged. Linux sizes TCP send buffers the same way. A fixed window would either
+//! delay writes for seconds behind bulk data on a slow path, or leave a fast path idle.
 
 use dd_gossip::MAX_FRAME;
 
-/// The least window of a new path, and the most that is given between two looks at the path.
+/// Initial and minimum window size, in bytes. The congestion window is sampled each time half this
+/// amount has been written.
 const LEAST: u64 = MAX_FRAME as u64;
 
-/// The window of one connection.
+/// The send window of one connection.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendWindow {
     most: u64,
     size: u64,
-    /// Bytes since the path was looked at.
+    /// Bytes written since the congestion window was last sampled.
     written: u64,
 }
 
 impl SendWindow {
-    /// The window of an unknown path; `most` bytes at the most.
+    /// Creates a window for an unmeasured path. It never grows beyond `most` bytes.
     pub(crate) fn new(most: u64) -> Self {
         Self {
             most,
@@ -29,25 +30,26 @@ impl SendWindow {
         }
     }
 
-    /// Bytes that QUIC may hold.
+    /// Returns the number of bytes that QUIC may buffer.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 
-    /// Bytes that may wait to be given to QUIC, a frame of any size at least.
+    /// Returns the send queue size in bytes: half the window, but enough for the largest frame.
     pub(crate) fn queue(&self) -> usize {
         usize::try_from(self.size / 2)
             .unwrap_or(usize::MAX)
             .max(MAX_FRAME)
     }
 
-    /// So many bytes are written. Returns whether it is time to look at the path: not for small frames now and then.
+    /// Records a write of `bytes` bytes. Returns `true` if it is time to sample the congestion
+    /// window, which occasional small frames rarely trigger.
     pub(crate) fn write(&mut self, bytes: usize) -> bool {
         self.written += bytes as u64;
         self.written >= LEAST / 2
     }
 
-    /// Follows the path, which takes so many bytes in flight. Returns whether the size has changed.
+    /// Resizes the window to match `congestion_window`. Returns `true` if the size changed.
     pub(crate) fn follow(&mut self, congestion_window: u64) -> bool {
         let size = congestion_window
             .saturating_mul(2)

@@ -1,4 +1,4 @@
-//! Errors before there is a transport.
+//! Errors from setting up identities, authorities and transports.
 
 use std::io;
 use std::net::SocketAddr;
@@ -6,115 +6,115 @@ use std::path::Path;
 
 use dd_gossip::ConfigError;
 
-/// Why a transport could not be bound.
+/// An error binding a transport or an enrolment service.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BindError {
-    /// Called outside a tokio runtime.
+    /// There is no current tokio runtime.
     #[error(
         "no tokio runtime here; call bind inside one, for example in async code or after \
          Runtime::enter, with I/O and time enabled"
     )]
     NoRuntime,
-    /// The UDP socket could not be had.
+    /// The UDP socket could not be bound.
     #[error("UDP address {address} can't be bound: {source}; is another process using it?")]
     Socket {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A development identity on an address that others may reach.
+    /// A development identity was used with a non-loopback address.
     #[error(
         "a development identity must not listen on {address}, which is beyond this machine: listen \
          on 127.0.0.1 or ::1, use certificates of an Authority, or, if whoever can reach the \
          address may be trusted, call Identity::allow_dev_beyond_loopback"
     )]
     DevBeyondLoopback {
-        /// The address.
+        /// The requested address.
         address: SocketAddr,
     },
-    /// A setting is out of range.
+    /// A setting is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The identity can't be used for TLS.
+    /// The identity is unusable for TLS.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// Why the identity of a transport, or the authority of an enrolment, could not be replaced. It goes on with the one that it
-/// has.
+/// An error replacing a transport's identity or an enrolment service's authority. The previous one
+/// stays in use.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RenewError {
-    /// The new identity is another node's, or of another cluster.
+    /// The new identity names a different node or cluster.
     #[error(
         "the transport is that of {own}, and the new identity that of {given}: a node keeps its name"
     )]
     Another {
-        /// The node of the transport.
+        /// The transport's node and cluster.
         own: String,
-        /// The node of the new identity.
+        /// The new identity's node and cluster.
         given: String,
     },
-    /// The new authority is of another cluster.
+    /// The new authority belongs to a different cluster.
     #[error("the enrolment is of cluster {own}, and the new authority of {given}")]
     AnotherCluster {
-        /// The cluster of the enrolment.
+        /// The service's cluster.
         own: String,
-        /// The cluster of the new authority.
+        /// The new authority's cluster.
         given: String,
     },
-    /// The identity or the authority can't be used here.
+    /// The new identity or authority is unusable.
     #[error(transparent)]
     Unusable(#[from] BindError),
 }
 
-/// Why an [`Identity`](crate::Identity) could not be made.
+/// An error creating an [`Identity`](crate::Identity).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
     /// A file could not be read.
     #[error("{path} can't be read: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A text is not PEM of the right kind.
+    /// An input is not valid PEM of the expected type.
     #[error("the {what} is not usable PEM: {reason}")]
     Pem {
-        /// Authority, certificate or key.
+        /// Which input is invalid: `"authority"`, `"certificate"` or `"key"`.
         what: &'static str,
-        /// The mistake.
+        /// Why it is invalid.
         reason: String,
     },
-    /// The certificate doesn't name a node of a cluster.
+    /// The certificate does not name exactly one node and cluster.
     #[error(
         "the certificate must have exactly one DNS name of the form <node>.<cluster>.dd, and {found}; \
          issue one with Authority::issue"
     )]
     Name {
-        /// The content that it has instead.
+        /// A description of what was found instead.
         found: String,
     },
-    /// The certificate is not one that peers with the same authority would accept.
+    /// Peers that trust the same authority would reject the certificate.
     #[error("the certificate can't be used: {0}")]
     Untrusted(String),
-    /// The key is not that of the certificate, or is of an unknown kind.
+    /// The key does not match the certificate, or its type is unsupported.
     #[error("the key can't be used: {0}; give the one that was issued with the certificate")]
     Key(String),
-    /// A development secret is empty.
+    /// The development secret is empty.
     #[error("the development secret is empty; give the same non-empty text to all nodes")]
     EmptySecret,
-    /// Making keys or certificates failed.
+    /// A key or certificate could not be generated.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
 }
 
 impl IdentityError {
-    /// Names the file that is meant.
+    /// Adds the path of the offending file to the error message.
     pub(crate) fn in_files(self, authority: &Path, certificate: &Path, key: &Path) -> Self {
         let named = |text: String, path: &Path| format!("{text} (in {})", path.display());
         match self {
@@ -137,49 +137,49 @@ impl IdentityError {
     }
 }
 
-/// Why an [`Authority`](crate::Authority) could not be made or used.
+/// An error creating or using an [`Authority`](crate::Authority).
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AuthorityError {
-    /// Key or certificate could not be made.
+    /// A key or certificate could not be generated.
     #[error("key or certificate could not be made: {0}")]
     Generate(#[from] rcgen::Error),
-    /// The certificate is not one that [`Authority::to_pem`](crate::Authority::to_pem) wrote.
+    /// The certificate was not produced by [`Authority::to_pem`](crate::Authority::to_pem).
     #[error("this is not the certificate of a cluster authority made here: {0}")]
     Certificate(String),
-    /// The key doesn't belong to the certificate.
+    /// The key does not match the certificate.
     #[error("the key does not belong to the authority's certificate; give the matching pair")]
     KeyMismatch,
-    /// The key can't be read.
+    /// The key could not be parsed.
     #[error("the authority's key can't be used: {0}")]
     Key(String),
     /// A file could not be read.
     #[error("{path} can't be read: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The authority has run out.
+    /// The authority has expired.
     #[error(
         "the authority of cluster {cluster} ran out on {day}, and nobody accepts what it issues: renew it \
          (`dd-node certs --renew-authority`, `Authority::renewed`), and give its new certificate to all nodes"
     )]
     Expired {
-        /// Its cluster.
+        /// The authority's cluster.
         cluster: String,
-        /// The last day.
+        /// The last day of validity.
         day: String,
     },
-    /// The authority is valid later.
+    /// The authority is not valid yet.
     #[error(
         "the authority of cluster {cluster} is valid from {day} on; check this machine's clock"
     )]
     NotValidYet {
-        /// Its cluster.
+        /// The authority's cluster.
         cluster: String,
-        /// The first day.
+        /// The first day of validity.
         day: String,
     },
 }

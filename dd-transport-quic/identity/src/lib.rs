@@ -1,8 +1,11 @@
-//! Certificates of the nodes of a cluster: an [`Authority`] issues them, a node has its [`Identity`], and gets it from PEM files or
-//! by a [`JoinToken`] from an [`Enrolment`] service.
+//! Certificates for cluster nodes.
 //!
-//! A certificate names a node and its cluster, as the DNS name `<node>.<cluster>.dd`. `dd-transport-quic` connects nodes by them,
-//! and has all names of this crate that a service needs.
+//! An [`Authority`] issues the certificates. A node loads its [`Identity`] from PEM files, or
+//! obtains it from an [`Enrolment`] service with a [`JoinToken`].
+//!
+//! Each certificate identifies its node and cluster with the DNS name `<node>.<cluster>.dd`.
+//! `dd-transport-quic` uses them to authenticate peers, and re-exports everything from this crate
+//! that an application needs.
 
 mod enrolment;
 mod error;

@@ -1,33 +1,33 @@
-//! Frames on a stream: a length of 4 bytes, big-endian, then that many bytes.
+//! Stream framing: each frame is a 4-byte big-endian length followed by the payload.
 //!
-//! Each frame gets memory of its own: a slice of what quinn received would keep a whole receive
-//! buffer alive for a frame of one byte.
+//! Every frame is copied into its own allocation. Slicing quinn's buffer instead would let a
+//! one-byte frame keep a whole receive buffer alive.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
 use dd_gossip::MAX_FRAME;
 
-/// Bytes before each frame.
+/// Size of the length prefix, in bytes.
 pub(crate) const PREFIX: usize = 4;
 
-/// A length that no frame may have.
+/// Error for a length prefix that is zero or too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a frame of {0} bytes; 1 to {MAX_FRAME} are allowed")]
 pub(crate) struct FrameLength(pub(crate) u32);
 
-/// Cuts a stream into frames, in whatever pieces it arrives.
+/// Incrementally splits a byte stream into frames.
 #[derive(Debug, Default)]
 pub(crate) struct FrameParser {
     prefix: [u8; PREFIX],
     prefix_filled: usize,
     body: Vec<u8>,
-    /// Length of the frame whose body is being filled.
+    /// Length of the frame being read, once its prefix is complete.
     wanted: Option<usize>,
 }
 
 impl FrameParser {
-    /// Takes the next piece and appends the frames that it completes.
+    /// Consumes `piece` and appends any completed frames to `frames`.
     pub(crate) fn feed(
         &mut self,
         mut piece: &[u8],
@@ -47,7 +47,7 @@ impl FrameParser {
                 frames.push_back(Bytes::copy_from_slice(frame));
                 piece = rest;
             } else {
-                // Checked by take_prefix, so at most MAX_FRAME.
+                // `take_prefix` has checked that this is at most `MAX_FRAME`.
                 self.body.reserve_exact(missing);
                 let (part, rest) = piece.split_at(missing.min(piece.len()));
                 self.body.extend_from_slice(part);
@@ -61,13 +61,13 @@ impl FrameParser {
         }
     }
 
-    /// Whether a frame has begun and not ended.
+    /// Returns `true` if a frame has been partially read.
     pub(crate) fn is_inside_frame(&self) -> bool {
         self.prefix_filled > 0 || self.wanted.is_some()
     }
 
-    /// The length of the next frame, once its prefix is complete; checked before anything is
-    /// allocated for it.
+    /// Reads the length prefix and returns the length once it is complete. Validates the length
+    /// before anything is allocated for the frame.
     fn take_prefix(&mut self, piece: &mut &[u8]) -> Result<Option<usize>, FrameLength> {
         let take = (PREFIX - self.prefix_filled).min(piece.len());
         let (part, rest) = piece.split_at(take);

@@ -1,41 +1,41 @@
-//! The first message on each stream: who the sender claims to be, and what it knows of earlier
-//! connections of the pair.
+//! The hello, which is the first message on each stream. It carries the sender's claimed identity
+//! and the last confirmation that it received from the other node.
 //!
-//! `"ddqt"`, version (1 byte), length of the rest (2 bytes, big-endian), then node and cluster (1
-//! byte of length and the name each) and three numbers of 8 bytes. What follows those is ignored,
-//! so that a later version can add to it.
+//! The header is `"ddqt"`, the version (1 byte) and the body length (2 bytes, big-endian). The body
+//! holds the node and cluster names, each with a 1-byte length prefix, followed by three 8-byte
+//! integers. Trailing bytes are ignored so that later versions can add fields.
 
 use bytes::{Buf, BufMut};
 use dd_gossip::{ClusterId, NodeId};
 
-/// Bytes before the body.
+/// Size of the header, in bytes.
 pub(crate) const HEADER: usize = 7;
 const MAGIC: [u8; 4] = *b"ddqt";
 const VERSION: u8 = 1;
-/// Longest body: both names, the numbers, and room for a later version.
+/// Maximum body size in bytes, which leaves room for future fields.
 const MAX_BODY: usize = 512;
 
-/// Which connection of a pair the deciding node confirmed last, as the other one knows it.
+/// Identifies a connection that the deciding node (the one with the smaller name) has confirmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Confirmation {
-    /// The process of the deciding node.
+    /// The deciding node's process id.
     pub(crate) process: u64,
-    /// Its number for the connection; grows.
+    /// The increasing sequence number that the deciding node assigned to the connection.
     pub(crate) number: u64,
 }
 
-/// One side's statement about itself.
+/// The message with which each side introduces itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Hello {
     pub(crate) node: NodeId,
     pub(crate) cluster: ClusterId,
-    /// A random number of the process, never 0.
+    /// The sender's random process id. Never 0.
     pub(crate) process: u64,
-    /// The last connection that the receiver confirmed to the sender, before this one was dialled.
+    /// The last confirmation that the sender had from the receiver before dialling.
     pub(crate) known: Confirmation,
 }
 
-/// A mistake in a hello.
+/// Error for an invalid hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
     #[error("it did not begin with a greeting of this protocol; is it another service?")]
@@ -51,10 +51,10 @@ pub(crate) enum HelloError {
 }
 
 impl Hello {
-    /// The message.
+    /// Encodes the header and body.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let (node, cluster) = (self.node.as_str(), self.cluster.as_str());
-        // Names have at most 63 bytes, so lengths fit.
+        // Names are at most 63 bytes long, so the casts below cannot truncate.
         let body = 2 + node.len() + cluster.len() + 3 * 8;
         let mut out = Vec::with_capacity(HEADER + body);
         out.put_slice(&MAGIC);
@@ -70,7 +70,7 @@ impl Hello {
         out
     }
 
-    /// Checks the header and gives the length of the body.
+    /// Validates `header` and returns the body length.
     pub(crate) fn body_length(header: [u8; HEADER]) -> Result<usize, HelloError> {
         let [m0, m1, m2, m3, version, high, low] = header;
         if [m0, m1, m2, m3] != MAGIC {
@@ -85,7 +85,7 @@ impl Hello {
         }
     }
 
-    /// Reads a body.
+    /// Decodes the body of a hello.
     pub(crate) fn decode(mut body: &[u8]) -> Result<Self, HelloError> {
         let node = name(&mut body)?;
         let cluster = name(&mut body)?;

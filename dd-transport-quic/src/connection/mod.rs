@@ -1,4 +1,4 @@
-//! One connection to a peer: its first frames, its framing, its states, and the reasons for its end.
+//! The hello message, framing and queues of a single peer connection.
 
 pub(crate) mod framing;
 pub(crate) mod hello;

@@ -1,4 +1,4 @@
-//! The state of one authenticated connection: its queues and wakers.
+//! The queues and wakers of an authenticated connection.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,39 +11,39 @@ use tokio::time::Instant;
 
 use crate::QuicConfig;
 
-/// Bytes of frames taken for one write: large enough to spare calls, small enough to keep room for
-/// other connections.
+/// Target size of one write, in bytes. Large enough to amortise the call, and small enough not to
+/// starve other connections.
 const WRITE_BATCH: usize = 64 * 1024;
 
-/// The number of a connection within this process.
+/// Identifies a connection within this process.
 pub(crate) type LinkId = u64;
 
-/// An authenticated connection that stands.
+/// The state of an established, authenticated connection.
 #[derive(Debug)]
 pub(crate) struct LinkState {
     pub(crate) peer: NodeId,
-    /// The peer's process.
+    /// The peer's process id.
     pub(crate) process: u64,
-    /// The deciding node's number for the connection.
+    /// The sequence number that the deciding node assigned to this connection.
     pub(crate) number: u64,
     pub(crate) connection: Connection,
-    /// When it began to stand.
+    /// When the connection was established.
     pub(crate) since: Instant,
     pub(crate) wakers: LinkWakers,
-    /// A `Writable` is among the events.
+    /// Whether a `Writable` event for this connection is already queued.
     pub(crate) writable_queued: bool,
-    /// The peer has finished its stream while we are closing.
+    /// Whether the peer has finished its stream. The writer waits for this during shutdown.
     pub(crate) peer_finished: bool,
     outbox: VecDeque<Bytes>,
     outbox_bytes: usize,
-    /// Bytes that the path lets wait in the outbox: no bound, as long as nothing is known of it.
+    /// Outbox limit in bytes, derived from the congestion window. Unlimited until first measured.
     queue: usize,
     wants_writable: bool,
     inbox_frames: usize,
     inbox_bytes: usize,
 }
 
-/// Wakes the two tasks of a connection.
+/// Wakers for a connection's writer and reader tasks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LinkWakers {
     pub(crate) write: Arc<Notify>,
@@ -70,7 +70,7 @@ impl LinkState {
         }
     }
 
-    /// Queues a frame, or notes that the sender waits.
+    /// Queues `frame`. If the outbox is full, fails and records that the sender is blocked.
     pub(crate) fn push(&mut self, frame: Bytes, limits: &QuicConfig) -> Result<(), SendError> {
         let bytes = self.outbox_bytes + frame.len();
         if self.outbox.len() >= limits.send_queue_frames || bytes > self.queue_bytes(limits) {
@@ -83,7 +83,7 @@ impl LinkState {
         Ok(())
     }
 
-    /// From now on the path lets so many bytes wait in the outbox.
+    /// Sets the outbox limit that is derived from the congestion window.
     pub(crate) fn set_queue(&mut self, bytes: usize) {
         self.queue = bytes;
     }
@@ -92,7 +92,7 @@ impl LinkState {
         self.queue.min(limits.send_queue_bytes)
     }
 
-    /// Moves frames for one write into `batch`.
+    /// Moves the frames for the next write into `batch`.
     pub(crate) fn take_batch(&mut self, batch: &mut Vec<Bytes>) {
         let mut taken = 0;
         while taken < WRITE_BATCH {
@@ -105,20 +105,20 @@ impl LinkState {
         self.outbox_bytes -= taken;
     }
 
-    /// Whether a sender that waits should be told now: half of the queue is free. Answers yes once
-    /// for each wait.
+    /// Returns `true` if the sender is blocked and the outbox is at most half full. Clears the
+    /// blocked flag in that case, so the sender is notified only once.
     pub(crate) fn take_writable(&mut self, limits: &QuicConfig) -> bool {
         let room = self.outbox_bytes <= self.queue_bytes(limits) / 2
             && self.outbox.len() <= limits.send_queue_frames / 2;
         room && std::mem::take(&mut self.wants_writable)
     }
 
-    /// Whether the sender found the queue full again, so that another `Writable` will come.
+    /// Returns `true` if the sender is blocked on a full outbox, so another `Writable` will follow.
     pub(crate) fn waits_for_room(&self) -> bool {
         self.wants_writable
     }
 
-    /// Counts a received frame in, if there is room for it.
+    /// Reserves inbox space for a frame of `length` bytes. Returns `false` if it does not fit.
     pub(crate) fn admit_received(&mut self, length: usize, limits: &QuicConfig) -> bool {
         let bytes = self.inbox_bytes + length;
         if self.inbox_frames >= limits.inbox_frames || bytes > limits.inbox_bytes {
@@ -129,7 +129,8 @@ impl LinkState {
         true
     }
 
-    /// Counts a delivered frame out, and lets the reader go on when half of the room is free.
+    /// Releases a delivered frame's inbox space, and wakes the reader if the inbox is at most half
+    /// full.
     pub(crate) fn release_received(&mut self, length: usize, limits: &QuicConfig) {
         self.inbox_frames -= 1;
         self.inbox_bytes -= length;

@@ -1,4 +1,4 @@
-//! Accepts QUIC connections from peers.
+//! Accepts incoming QUIC connections.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::canonical;
 use dd_identity::network::connection_error;
 
-/// Accepts until the endpoint is closed.
+/// Runs the accept loop until the endpoint is closed.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let limit = shared.config.max_handshakes;
     let slots = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
@@ -27,7 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             incoming.refuse();
             continue;
         };
-        // Under load a peer must show that it receives at its address; costs it one round trip.
+        // Under load, require address validation. This costs the peer one round trip.
         let loaded = slots.available_permits() < limit / 2;
         if loaded && !incoming.remote_address_validated() && incoming.may_retry() {
             if incoming.retry().is_err() {

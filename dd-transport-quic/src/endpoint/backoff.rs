@@ -1,9 +1,9 @@
-//! How long to wait before dialling again: exponential, with jitter, so that nodes that lost each
-//! other at the same moment don't all come back at the same moment.
+//! Exponential backoff for reconnects. Jitter keeps nodes that were disconnected together from all
+//! reconnecting at the same time.
 
 use std::time::Duration;
 
-/// The pauses of one dialler.
+/// Generates a sequence of reconnect delays.
 #[derive(Debug)]
 pub(crate) struct Backoff {
     min: Duration,
@@ -13,7 +13,8 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// Pauses from `min` to `max`. The seed should differ between diallers and processes.
+    /// Creates a backoff that grows from `min` to `max`. `seed` should differ between diallers and
+    /// between processes.
     pub(crate) fn new(min: Duration, max: Duration, seed: u64) -> Self {
         Self {
             min,
@@ -23,20 +24,20 @@ impl Backoff {
         }
     }
 
-    /// The pause after a failure: 50 to 100 % of a time that doubles with each.
+    /// Returns 50 to 100 % of the current delay, and doubles the delay for the next failure.
     pub(crate) fn after_failure(&mut self) -> Duration {
         let full = self.next;
         self.next = full.saturating_mul(2).min(self.max);
         self.jitter(full)
     }
 
-    /// Starts over, after a connection that stood.
+    /// Resets the delay to the minimum, for use after a stable connection.
     pub(crate) fn reset(&mut self) {
         self.next = self.min;
     }
 
     fn jitter(&mut self, full: Duration) -> Duration {
-        // SplitMix64 (Steele, Lea, Flood 2014): a counter and a mixer.
+        // SplitMix64 (Steele, Lea and Flood, 2014).
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.random;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

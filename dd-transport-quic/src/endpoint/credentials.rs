@@ -1,4 +1,4 @@
-//! An identity as TLS configurations, and how it is replaced under a transport that runs.
+//! Builds TLS configurations from an identity, and replaces them on a running transport.
 
 use std::sync::{Arc, Weak};
 
@@ -9,15 +9,15 @@ use crate::{BindError, Identity, QuicConfig, RenewError};
 use dd_identity::Trust;
 use dd_identity::tls;
 
-/// Settings for new connections.
+/// The TLS and QUIC configurations for new connections.
 #[derive(Clone, Debug)]
 pub(crate) struct Credentials {
     pub(crate) server: ServerConfig,
-    /// For dialling a node by its name.
+    /// Used to dial a specific node.
     pub(crate) client: ClientConfig,
-    /// For dialling whichever node of the cluster is at an address.
+    /// Used to dial a seed, where any node of the cluster may answer.
     pub(crate) seed_client: ClientConfig,
-    /// Peers need a certificate of these authorities.
+    /// The certificate authorities that we accept peers from.
     pub(crate) trust: Trust,
 }
 
@@ -40,8 +40,9 @@ impl Credentials {
     }
 }
 
-/// Replaces the certificate of a transport that runs, before it expires; see
-/// [`QuicTransport::renewal`](crate::QuicTransport::renewal).
+/// A handle for replacing a running transport's certificate before it expires.
+///
+/// Returned by [`QuicTransport::renewal`](crate::QuicTransport::renewal).
 #[derive(Clone, Debug)]
 pub struct Renewal(Weak<Shared>);
 
@@ -50,14 +51,18 @@ impl Renewal {
         Self(Arc::downgrade(shared))
     }
 
-    /// From now on new connections, in both directions, are made with this identity. A connection that stands goes on if
-    /// an authority that the identity trusts has issued the peer's certificate, and ends otherwise: a peer that has a newer
-    /// certificate by now connects again. The identity has to be of the same node and cluster; its authority may be another
-    /// one. Of a transport that has ended there is nothing to renew.
+    /// Uses `identity` for all new incoming and outgoing connections.
+    ///
+    /// `identity` must name the same node and cluster, but may come from a different authority.
+    /// Existing connections stay open if `identity` trusts the issuer of the peer's certificate,
+    /// and are closed otherwise. A peer that has since obtained a newer certificate can reconnect.
+    ///
+    /// Does nothing if the transport no longer exists.
     ///
     /// # Errors
     ///
-    /// [`RenewError`]; nothing was replaced then.
+    /// Returns a [`RenewError`] if `identity` names another node or cluster, or is unusable. The
+    /// current identity stays in use.
     pub fn renew(&self, identity: &Identity) -> Result<(), RenewError> {
         let Some(shared) = self.0.upgrade() else {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Keeps a connection to one configured node.
+//! Maintains a connection to one configured node.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -22,7 +22,7 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::{Address, MAX_ADDRESSES};
 use dd_identity::network::{connection_error, is_away};
 
-/// Dials one node whenever no connection with it stands.
+/// A task that dials a node whenever we are not connected to it.
 pub(crate) struct Dialler {
     shared: Arc<Shared>,
     node: NodeId,
@@ -44,9 +44,9 @@ impl Dialler {
         }
     }
 
-    /// Runs until the transport closes or is dropped.
+    /// Runs until the transport is closed or dropped.
     pub(crate) async fn run(mut self) {
-        // The node may have been dialled before, at another address.
+        // An earlier dialler may have tried this node at another address, so respect its backoff.
         if !self.may_hurry() && !self.pause().await {
             return;
         }
@@ -66,7 +66,7 @@ impl Dialler {
         }
     }
 
-    /// Waits while a connection stands; false when the transport is gone.
+    /// Waits until the node is disconnected. Returns `false` if the transport is gone.
     async fn stands(&mut self) -> bool {
         let mut changes = self.shared.changes();
         while self
@@ -81,7 +81,7 @@ impl Dialler {
         true
     }
 
-    /// Waits until the node may be dialled again; false when the transport is gone.
+    /// Waits until the node may be redialled. Returns `false` if the transport is gone.
     async fn pause(&mut self) -> bool {
         let pause = self
             .shared
@@ -132,8 +132,10 @@ impl Dialler {
     }
 }
 
-/// A handshake that goes on when nobody waits for it any more, and ends with a close. Broken off at its first packet it
-/// would leave a connection behind at the peer, for ever, because of a fault in quinn-proto 0.11.
+/// A handshake that, if dropped, completes in the background and then closes the connection.
+///
+/// This works around a bug in quinn-proto 0.11: aborting a handshake at its first packet leaks the
+/// connection on the peer.
 struct Handshake(Option<Connecting>);
 
 impl Future for Handshake {
@@ -151,7 +153,7 @@ impl Future for Handshake {
 
 impl Drop for Handshake {
     fn drop(&mut self) {
-        // Without a runtime the endpoint is gone too.
+        // If the runtime is gone, so is the endpoint.
         if let (Some(connecting), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async {
                 if let Ok(connection) = connecting.await {
@@ -162,7 +164,7 @@ impl Drop for Handshake {
     }
 }
 
-/// The addresses behind one that was configured; so many at most.
+/// Resolves `address` to at most `most` socket addresses.
 pub(crate) async fn targets(
     shared: &Shared,
     address: &Address,
@@ -174,7 +176,8 @@ pub(crate) async fn targets(
     found.unwrap_or_else(late).map_err(DialError::Refused)
 }
 
-/// One handshake with one address: with the expected node, or with whichever of the cluster is there.
+/// Connects to `target` and performs the handshake. If `expected` is `None`, accepts any node of
+/// the cluster.
 pub(crate) async fn dial(
     shared: &Arc<Shared>,
     target: SocketAddr,

@@ -1,26 +1,26 @@
-//! Chooses the failed connections that are logged.
+//! Decides which dial failures are reported.
 
 use std::time::Duration;
 
 use dd_gossip::NOBODY_ANSWERED;
 use tokio::time::Instant;
 
-/// A peer that was connected may be away for so long before that is told: it restarts, or membership tells that it is
-/// down.
+/// Grace period before a previously connected peer is reported as unreachable. It may be
+/// restarting, and otherwise the membership layer reports it as down.
 const RESTART: Duration = Duration::from_secs(30);
 
-/// Why an attempt to connect came to nothing.
+/// The reason why a dial attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DialError {
-    /// Another connection of the pair stands, or one side is closing.
+    /// The nodes are already connected, or one of them is shutting down.
     NotNeeded,
-    /// Nobody is there.
+    /// The peer is unreachable.
     Away(String),
-    /// Somebody is there, and one side refuses the other; or the address is of no use.
+    /// One side rejected the other, or the address is unusable.
     Refused(String),
 }
 
-/// The complaint that was told last of one peer or seed: a reason that lasts is told once.
+/// Tracks the last failure reported for a peer or seed, so a persistent error is reported once.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints {
     told: Option<String>,
@@ -28,18 +28,19 @@ pub(crate) struct Complaints {
 }
 
 impl Complaints {
-    /// There is a connection.
+    /// Records that the peer is connected.
     pub(crate) fn connected(&mut self) {
         self.told = None;
         self.last_seen = Some(Instant::now());
     }
 
-    /// The address is another one: what fails there is news, as far as a restart is.
+    /// Forgets the last reported failure after an address change. The restart grace period still
+    /// applies.
     pub(crate) fn start_over(&mut self) {
         self.told = None;
     }
 
-    /// The reason of a failure, if it is to be told.
+    /// Returns the message for `error`, or `None` if it should not be reported.
     pub(crate) fn reason(&mut self, error: DialError) -> Option<String> {
         let reason = match error {
             DialError::NotNeeded => return None,

@@ -1,41 +1,41 @@
-//! Processes that have one name.
+//! Detects multiple processes running under the same node name.
 //!
-//! A process that connects under the name of one that is connected is mostly the same node, restarted: it takes the
-//! place of the former one, which is gone and never comes back. One that does come back runs beside the other. Both are
-//! told so then, and from then on the one with the greater number stays, at every node, while it is there: so the two do
-//! not take each other's place without end.
+//! A new process that connects under an already connected name is usually a restart, so it replaces
+//! the old process. If a replaced process connects again, both must be running, and both are
+//! notified. From then on, every node prefers the one with the higher process id for as long as it
+//! is connected. This keeps the two from replacing each other indefinitely.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use dd_gossip::NodeId;
 
-/// Processes of one node that are remembered at most, of those that gave way and of those that run side by side.
+/// Maximum number of replaced processes, and of concurrent processes, remembered per node.
 const MOST_PROCESSES: usize = 16;
 
-/// The decision about a process that connects while another one of its name is connected.
+/// How to handle a process that connects under the name of an already connected one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Namesake {
-    /// It takes the place of the other one.
+    /// The new process replaces the connected one.
     Replaces,
-    /// It came back after it had given way: both run. Both are told, and may connect again.
+    /// A replaced process has returned, so both are running. Both are notified and may reconnect.
     Found,
-    /// It is known to run beside the other one, which stays.
+    /// The new process is a known duplicate, and the connected one takes precedence.
     Refused,
 }
 
-/// The known processes of each name. A forgotten one is taken for a restart once more.
+/// The known processes for each node name. An evicted process is treated as a restart again.
 #[derive(Debug)]
 pub(crate) struct Namesakes {
-    /// Nodes that are remembered at most.
+    /// Maximum number of nodes to remember.
     most: usize,
     nodes: BTreeMap<NodeId, Processes>,
 }
 
-/// The processes of one node.
+/// The processes seen under one node name.
 #[derive(Debug, Default)]
 struct Processes {
-    /// Those that gave way, the last one at the end.
+    /// Processes that have been replaced, oldest first.
     gave_way: VecDeque<u64>,
     side_by_side: BTreeSet<u64>,
 }
@@ -48,7 +48,8 @@ impl Namesakes {
         }
     }
 
-    /// Judges `new`, which connects as `node` while the process `standing` is connected.
+    /// Decides what to do when process `new` connects as `node` while process `standing` is
+    /// connected.
     pub(crate) fn judge(&mut self, node: &NodeId, standing: u64, new: u64) -> Namesake {
         if self.are_known(node, standing, new) {
             return if new > standing {
@@ -75,7 +76,7 @@ impl Namesakes {
         Namesake::Replaces
     }
 
-    /// Whether these two are known to run side by side.
+    /// Returns `true` if `standing` and `new` are known to be running concurrently.
     pub(crate) fn are_known(&self, node: &NodeId, standing: u64, new: u64) -> bool {
         self.nodes.get(node).is_some_and(|processes| {
             let known = &processes.side_by_side;
@@ -84,9 +85,9 @@ impl Namesakes {
     }
 }
 
-/// The message to both processes.
+/// Builds the error message that is sent to both processes.
 pub(crate) fn explain(node: &NodeId, standing: SocketAddr, new: SocketAddr) -> String {
-    // The same text whichever of the two comes, so that each says it once.
+    // Sort the addresses so that the message is always the same and each process logs it once.
     let (one, other) = (standing.min(new), standing.max(new));
     format!(
         "two processes are node {node}, one at {one} and one at {other}; stop one, or give it a certificate with a \

@@ -1,7 +1,8 @@
-//! The events that wait for the application, in order, and how many of each kind there are.
+//! The ordered queue of events for the application.
 //!
-//! Frames are bounded for each connection, changes by refusing new connections, refusals by leaving
-//! them to the log; at most one `Writable` waits for each connection.
+//! Each kind of event is bounded separately. Frames are limited per connection, connects and
+//! disconnects by refusing new connections, and refusals by only logging the excess. At most one
+//! `Writable` is queued per connection.
 
 use std::collections::VecDeque;
 
@@ -10,20 +11,20 @@ use dd_gossip::{NodeId, TransportEvent};
 
 use crate::connection::state::LinkId;
 
-/// An event, and the connection that it counts for.
+/// A queued event, tagged with its connection where that is needed for accounting.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A `Connected` or `Disconnected`.
+    /// A `Connected` or `Disconnected` event.
     Change(TransportEvent),
-    /// A `Refused`.
+    /// A `Refused` event.
     Refused(TransportEvent),
-    /// A received frame.
+    /// A frame received from a peer.
     Frame(LinkId, NodeId, Bytes),
-    /// A sender that waits may go on.
+    /// A blocked sender may resume.
     Writable(LinkId, NodeId),
 }
 
-/// Events in the order in which they happened.
+/// A FIFO queue of events that counts connection changes and refusals.
 #[derive(Debug, Default)]
 pub(crate) struct EventQueue {
     events: VecDeque<Event>,
@@ -36,12 +37,12 @@ impl EventQueue {
         self.events.is_empty()
     }
 
-    /// Connects and disconnects that wait.
+    /// Returns the number of queued `Connected` and `Disconnected` events.
     pub(crate) fn changes(&self) -> usize {
         self.changes
     }
 
-    /// Refusals that wait.
+    /// Returns the number of queued `Refused` events.
     pub(crate) fn refusals(&self) -> usize {
         self.refusals
     }

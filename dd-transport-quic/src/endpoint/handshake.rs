@@ -1,8 +1,8 @@
-//! From an encrypted connection to one that stands: certificates and hellos are checked on both
-//! sides, and the node with the smaller name decides.
+//! The application handshake that follows TLS. Both sides check the peer's certificate and hello,
+//! and the node with the smaller name then decides whether to keep the connection.
 //!
-//! A dialler that TLS let through knows nothing yet: in TLS 1.3 the server checks the client's
-//! certificate later. So nobody counts as connected before the other side's hello has come.
+//! In TLS 1.3, the client's handshake completes before the server has verified the client
+//! certificate. A peer therefore only counts as connected once its hello has arrived.
 
 use std::sync::Arc;
 
@@ -22,24 +22,26 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::connection_error;
 use dd_identity::network::remote;
 
-/// Why a connection did not come to stand.
+/// The reason why a connection was not established.
 #[derive(Debug)]
 pub(crate) enum GreetingError {
-    /// It ended under us.
+    /// The connection was lost during the handshake.
     Lost(ConnectionError),
-    /// We refuse the peer.
+    /// We rejected the peer.
     Refused(CloseCode, String),
-    /// Another connection of the pair stands.
+    /// The two nodes are already connected.
     Duplicate,
-    /// Another process of the peer's name runs.
+    /// Another process is running under the peer's name.
     Namesake(String),
-    /// This transport is closing.
+    /// This transport is shutting down.
     Closed,
 }
 
 impl GreetingError {
-    /// As it is, when the peer has been told. To be done while the streams are there: when they are dropped they end, and
-    /// the peer may see that first, and take it for a greeting that was broken off.
+    /// Closes `connection` with this error's code and reason, and returns the error.
+    ///
+    /// Call this before dropping the streams. Dropping ends them, and a peer that sees that first
+    /// would report a truncated hello instead of the real reason.
     fn told(self, connection: &Connection) -> Self {
         match &self {
             Self::Lost(_) => {}
@@ -53,13 +55,13 @@ impl GreetingError {
         self
     }
 
-    /// Tells the peer, and gives the reason for our own user, if there is anything to say.
+    /// Closes `connection` and returns the reason to report to the application, if any.
     pub(crate) fn conclude(self, shared: &Shared, connection: &Connection) -> Option<String> {
         let told = self.told(connection);
         shared.with(|registry| registry.count_wire(connection));
         match told {
             Self::Lost(ConnectionError::ApplicationClosed(close))
-                // 0 is sent where nobody waits for the connection any more.
+                // quinn sends code 0 when the peer drops the connection.
                 if CloseCode::Duplicate.is(close.error_code)
                     || CloseCode::Bye.is(close.error_code)
                     || close.error_code.into_inner() == 0 =>
@@ -74,13 +76,13 @@ impl GreetingError {
                 Some(reason)
             }
             Self::Refused(_, reason) => Some(reason),
-            // The user was told of two processes of one name when they were found.
+            // A duplicate name was already reported when it was detected.
             Self::Duplicate | Self::Namesake(_) | Self::Closed => None,
         }
     }
 }
 
-/// Greets as the side that dialled `expected`, or an address at which any node may be.
+/// Runs the dialling side of the handshake. `expected` is `None` if any node may answer.
 pub(crate) async fn dialled(
     shared: &Arc<Shared>,
     connection: &Connection,
@@ -88,7 +90,7 @@ pub(crate) async fn dialled(
     known: Confirmation,
 ) -> Result<(), GreetingError> {
     let name = certificate_name(shared, connection)?;
-    // TLS has checked this by the name asked for; it is the rule that matters most, so once more.
+    // TLS has already verified the server name, but this check is important enough to repeat.
     if let Some(expected) = expected.filter(|expected| **expected != name.node) {
         let reason = format!(
             "node {expected} was expected at this address, and node {} answered; correct the \
@@ -105,7 +107,7 @@ pub(crate) async fn dialled(
     conclude(shared, connection, name.node, &hello, None, send, recv).await
 }
 
-/// Greets as the side that was dialled.
+/// Runs the accepting side of the handshake.
 pub(crate) async fn accepted(
     shared: &Arc<Shared>,
     connection: &Connection,
@@ -123,13 +125,14 @@ pub(crate) async fn accepted(
     conclude(shared, connection, name.node, &hello, known, send, recv).await
 }
 
-/// The peer's certificate, and those that lead to its authority.
+/// Returns the peer's certificate chain, starting with its own certificate.
 pub(crate) fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'static>>> {
     let chain = connection.peer_identity()?.downcast().ok()?;
     Some(*chain)
 }
 
-/// The name in the peer's certificate: of our cluster, and not our own.
+/// Returns the name in the peer's certificate, after checking that it is another node of our
+/// cluster.
 pub(crate) fn certificate_name(
     shared: &Shared,
     connection: &Connection,
@@ -165,7 +168,8 @@ pub(crate) fn certificate_name(
     Ok(name)
 }
 
-/// Decides or waits for the decision, and lets the connection's tasks begin.
+/// Decides whether to keep the connection, or waits for the peer's decision, and then spawns the
+/// connection's tasks.
 async fn conclude(
     shared: &Arc<Shared>,
     connection: &Connection,
@@ -196,11 +200,11 @@ async fn conclude(
         Verdict::Namesake(reason) => Err(GreetingError::Namesake(reason)),
     };
     let admitted = admitted.map_err(|error| error.told(connection))?;
-    // No await between admission and this: an aborted dialler must not leave a connection without
-    // tasks.
+    // Do not await between admission and spawning. If the dialler were aborted there, it would
+    // leave a registered connection without tasks.
     let (link, confirm) = (admitted.link, deciding.then_some(admitted.number));
     tasks::spawn(shared, peer, admitted, connection, send, recv, confirm);
-    // The authority may have been replaced since TLS looked at the certificate.
+    // The trusted authorities may have changed since TLS verified the certificate.
     shared.end_if_untrusted(link, connection);
     Ok(())
 }

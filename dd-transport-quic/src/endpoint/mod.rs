@@ -1,4 +1,4 @@
-//! The transport itself: hands out events, takes frames, and owns the tasks.
+//! The QUIC transport, which sends frames, yields events and owns the background tasks.
 
 pub(crate) mod accept;
 pub(crate) mod backoff;
@@ -43,14 +43,17 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::{Address, MAX_ADDRESSES, MAX_SEED_ADDRESSES};
 use dd_identity::{PeerName, network};
 
-/// How long closed connections are waited for before the address is freed: a few round trips. QUIC itself may take for
-/// ever, because quinn-proto 0.11 never ends a connection whose first packet closes it.
+/// How long to let closed connections drain before releasing the address: a few round trips.
+///
+/// A timeout is needed because quinn-proto 0.11 never finishes draining a connection that was
+/// closed by its first packet.
 const DRAINED: Duration = Duration::from_millis(500);
 
-/// Carries frames over QUIC; see the [crate's documentation](crate) for what it promises.
+/// A transport that carries frames over QUIC. See the [crate documentation](crate) for its
+/// guarantees.
 ///
-/// Its tasks run on the tokio runtime that [`bind`](Self::bind) was called in; polling it needs no
-/// runtime. Dropping it closes all connections at once.
+/// Background tasks run on the tokio runtime in which [`bind`](Self::bind) was called. Polling the
+/// transport does not require a runtime. Dropping it closes all connections immediately.
 ///
 /// ```
 /// use dd_transport_quic::{Identity, QuicConfig, QuicTransport};
@@ -70,7 +73,7 @@ pub struct QuicTransport {
     loopback_only: bool,
     diallers: BTreeMap<NodeId, DiallerHandle>,
     seeds: BTreeMap<String, AbortHandle>,
-    /// Yields nothing and ends when the last writer is done.
+    /// Never yields a message. The channel closes when the last writer task exits.
     writers: Option<mpsc::Receiver<()>>,
 }
 
@@ -80,12 +83,12 @@ struct DiallerHandle {
 }
 
 impl QuicTransport {
-    /// Binds the socket and begins to accept.
+    /// Binds the UDP socket and starts accepting connections.
     ///
     /// # Errors
     ///
-    /// [`BindError`]: no tokio runtime, the address can't be bound, a development identity beyond
-    /// loopback, or settings out of range.
+    /// Returns a [`BindError`] if there is no tokio runtime, `config` is invalid, the address
+    /// cannot be bound, or a development identity would listen on a non-loopback address.
     pub fn bind(identity: Identity, config: QuicConfig) -> Result<Self, BindError> {
         let runtime = Handle::try_current().map_err(|_| BindError::NoRuntime)?;
         config.validate()?;
@@ -136,22 +139,22 @@ impl QuicTransport {
         })
     }
 
-    /// The address that the socket is bound to, with the actual port.
+    /// Returns the local socket address, including the port that was actually bound.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// The node that this is.
+    /// Returns the name of the local node.
     pub fn node(&self) -> &NodeId {
         &self.shared.name.node
     }
 
-    /// The cluster that it belongs to.
+    /// Returns the name of the local node's cluster.
     pub fn cluster(&self) -> &ClusterId {
         &self.shared.name.cluster
     }
 
-    /// The handle that replaces its certificate while it runs.
+    /// Returns a handle for replacing the certificate while the transport is running.
     pub fn renewal(&self) -> Renewal {
         Renewal::of(&self.shared)
     }
@@ -163,8 +166,8 @@ impl QuicTransport {
         self.forget_seeds();
     }
 
-    /// Whether `host:port` stands for nothing but the socket that is bound to `local`, which is then no way to another
-    /// node. Sends nothing but a question to DNS.
+    /// Returns `true` if `address` (`host:port`) resolves only to the socket bound to `local`, and
+    /// so cannot lead to another node. Sends no packets other than a DNS query.
     pub async fn is_own(local: SocketAddr, address: &str) -> bool {
         let Ok(address) = Address::parse(address, false) else {
             return false;
@@ -173,17 +176,20 @@ impl QuicTransport {
         targets.is_ok_and(|targets| targets.iter().all(|target| seed::is_own(local, *target)))
     }
 
-    /// Checks that `host:port` is an address that can be dialled.
+    /// Checks that `address` is a well-formed `host:port` for dialling.
     ///
     /// # Errors
     ///
-    /// [`AddressError`] says what is wrong with it, and how it should look.
+    /// Returns an [`AddressError`] that describes the problem and the expected format.
     pub fn check_address(address: &str) -> Result<(), AddressError> {
         Address::parse(address, false).map(drop)
     }
 
-    /// The address from which packets to `host:port` would go: one that others can reach this node at,
-    /// where it listens on all. `None` if the name can't be resolved. Sends nothing but a question to DNS.
+    /// Returns the source IP address for packets sent to `address` (`host:port`), or `None` if it
+    /// cannot be resolved.
+    ///
+    /// If this node listens on all interfaces, peers can reach it at the returned address. Sends no
+    /// packets other than a DNS query.
     pub async fn source_towards(&self, address: &str) -> Option<IpAddr> {
         let address = Address::parse(address, self.loopback_only).ok()?;
         let targets = address.resolve(self.local, MAX_ADDRESSES).await.ok()?;
@@ -309,7 +315,7 @@ impl Drop for QuicTransport {
         self.shared
             .endpoint
             .close(CloseCode::Dropped.into(), b"stopped");
-        // A clean close that is under way frees the address itself.
+        // If a graceful close is in progress, it releases the address itself.
         if self.writers.is_some() {
             self.runtime.spawn(release(Arc::clone(&self.shared)));
         }
@@ -326,7 +332,7 @@ impl fmt::Debug for QuicTransport {
     }
 }
 
-/// Waits until the writers have flushed, then closes what is left; both within the limit.
+/// Waits up to `close_timeout` for the writers to flush, then closes the remaining connections.
 async fn finish(shared: Arc<Shared>, mut writers: mpsc::Receiver<()>) {
     let limit = shared.config.close_timeout;
     if timeout(limit, writers.recv()).await.is_err() {
@@ -345,7 +351,7 @@ async fn finish(shared: Arc<Shared>, mut writers: mpsc::Receiver<()>) {
     }
 }
 
-/// Lets the last packets leave, and frees the address.
+/// Waits briefly for the final packets to be sent, then releases the address.
 async fn release(shared: Arc<Shared>) {
     if timeout(DRAINED, shared.endpoint.wait_idle()).await.is_err() {
         tracing::debug!("connections were still draining");
@@ -355,8 +361,9 @@ async fn release(shared: Arc<Shared>) {
     }
 }
 
-/// Other tasks have the endpoint for a moment longer, and its address is to be free for whoever binds it next. It keeps
-/// the socket that it had before a rebind, so it takes two.
+/// Releases the listening address right away, although other tasks may still hold the endpoint.
+///
+/// This takes two rebinds, because quinn keeps the previous socket open after a rebind.
 fn free_address(endpoint: &Endpoint) -> io::Result<()> {
     for _ in 0..2 {
         endpoint.rebind(UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?)?;
@@ -364,7 +371,8 @@ fn free_address(endpoint: &Endpoint) -> io::Result<()> {
     Ok(())
 }
 
-/// A number that tells this process from an earlier one of the same node; 0 means none.
+/// Generates a random id that distinguishes this process from earlier ones of the same node. Never
+/// returns 0, which means "no process".
 fn random_process() -> Result<u64, BindError> {
     let mut bytes = [0; 8];
     SystemRandom::new().fill(&mut bytes).map_err(|_| {

@@ -1,7 +1,7 @@
-//! When each node may be dialled again, whichever task dials and whatever ended the last connection.
+//! Per-node reconnect backoff, regardless of which task dials or why the last connection ended.
 //!
-//! The pauses belong to the node and not to a dialler: one that is made anew, or gets a new address, goes on from the
-//! pause that the node had reached. Otherwise a node that refuses, or is refused, would be dialled without end.
+//! The backoff is stored per node so that it survives a new dialler or an address change.
+//! Otherwise, a node that rejects us, or that we reject, could be redialled in a tight loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use tokio::time::Instant;
 use crate::QuicConfig;
 use crate::endpoint::backoff::Backoff;
 
-/// The pauses of all nodes that failed lately.
+/// The backoff state of recently dialled nodes.
 #[derive(Debug)]
 pub(crate) struct Redials {
     min: Duration,
     max: Duration,
     stable_after: Duration,
     seed: u64,
-    /// Nodes that are remembered at most.
+    /// Maximum number of nodes to remember.
     most: usize,
     nodes: BTreeMap<NodeId, Redial>,
 }
@@ -27,7 +27,7 @@ pub(crate) struct Redials {
 #[derive(Debug)]
 struct Redial {
     backoff: Backoff,
-    /// When a new address was last reason enough to dial at once.
+    /// When an address change last bypassed the backoff.
     hurried: Option<Instant>,
 }
 
@@ -43,21 +43,24 @@ impl Redials {
         }
     }
 
-    /// A connection ended that stood for so long. One that stood long, and was not ended for a fault, starts the pauses
-    /// over.
+    /// Records that a connection closed after lasting for `stood`. Resets the backoff if the
+    /// connection was stable and did not end with a fault.
     pub(crate) fn ended(&mut self, node: &NodeId, stood: Duration, fault: bool) {
         if !fault && stood >= self.stable_after {
             self.nodes.remove(node);
         }
     }
 
-    /// The pause before the next attempt; each is longer than the one before.
+    /// Returns the delay before the next attempt to dial `node`, and increases the backoff.
     pub(crate) fn pause(&mut self, node: &NodeId) -> Duration {
         self.node(node).backoff.after_failure()
     }
 
-    /// Whether a new address may be dialled at once: not more often than the longest pause allows, since two processes of
-    /// one name change its address without end.
+    /// Returns `true`, and resets the backoff, if a new address for `node` may be dialled
+    /// immediately.
+    ///
+    /// This is allowed only once per maximum delay, because two processes that share a name make
+    /// the address change constantly.
     pub(crate) fn may_hurry(&mut self, node: &NodeId, now: Instant) -> bool {
         let max = self.max;
         let redial = self.node(node);
@@ -91,7 +94,7 @@ mod tests {
         (Redials::new(&config, 1, 2), "b".parse().unwrap())
     }
 
-    /// Connections in an hour, if each ends after it stood for so long.
+    /// Counts the connections made in an hour if each one lasts for `stood`.
     fn in_an_hour(stood: Duration, fault: bool) -> usize {
         let (mut redials, node) = redials();
         let (mut time, mut connections) = (Duration::ZERO, 0);
@@ -105,7 +108,7 @@ mod tests {
 
     #[test]
     fn connections_that_end_at_once_or_for_a_fault_become_rare() {
-        // The pauses reach 10 s, and are 7.5 s on average.
+        // The delay grows to 10 s, or 7.5 s on average with jitter.
         assert!(in_an_hour(Duration::ZERO, false) < 600);
         assert!(in_an_hour(Duration::from_secs(4), false) < 400);
         assert!(in_an_hour(Duration::from_secs(6), true) < 400);

@@ -1,9 +1,8 @@
-//! Everything that the transport and its tasks share, changed under one lock: which connections
-//! stand, their queues, and the events in order.
+//! The established connections, their queues and the event queue, all guarded by one lock.
 //!
-//! Because a frame is queued as an event only while its connection stands, and a connection is
-//! removed and its `Disconnected` queued in one step, nothing of a former connection comes after
-//! its `Disconnected`.
+//! Frames are only queued while their connection is registered, and removing a connection queues
+//! its `Disconnected` event atomically. No event from a connection can therefore follow its
+//! `Disconnected`.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -26,18 +25,19 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::connection_error;
 use dd_identity::network::{canonical, remote};
 
-/// Connects and disconnects that may wait to be taken, for each connection allowed. Beyond that no
-/// connection is admitted until the application reads its events.
+/// Maximum number of queued connect and disconnect events, as a multiple of `max_connections`. At
+/// the limit, new connections are refused until the application polls its events.
 const WAITING_CHANGES: usize = 4;
-/// Confirmations, pauses and processes that gave way, remembered for each connection allowed. A forgotten confirmation
-/// costs a peer at most an idle timeout.
+/// Number of nodes for which we remember confirmations, backoff state and replaced processes, as a
+/// multiple of `max_connections`. Evicting a confirmation delays that peer by at most one idle
+/// timeout.
 const REMEMBERED: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Registry {
     config: QuicConfig,
     own: NodeId,
-    /// A random number of this process.
+    /// Our random process id.
     process: u64,
     pub(crate) closed: bool,
     pub(crate) done: bool,
@@ -45,7 +45,7 @@ pub(crate) struct Registry {
     standing: BTreeMap<NodeId, LinkId>,
     confirmed: BTreeMap<NodeId, Confirmation>,
     namesakes: Namesakes,
-    /// The last reported reason about a second process of this name, so that each is logged once.
+    /// The last message logged about another process using our name, to avoid repeating it.
     told_of_namesake: Option<String>,
     pub(crate) redials: Redials,
     next_link: LinkId,
@@ -53,28 +53,28 @@ pub(crate) struct Registry {
     events: EventQueue,
     pub(crate) event_waker: Option<Waker>,
     pub(crate) closed_waker: Option<Waker>,
-    /// Each writer holds a clone. When the last one is dropped, all frames were flushed.
+    /// Cloned into each writer task. Once all clones are dropped, all frames have been flushed.
     writers: Option<mpsc::Sender<()>>,
     stats: TransportStats,
-    /// Set whenever a connection came or went; cleared by whoever tells the diallers.
+    /// Set when a connection is added or removed. `Shared::with` clears it and wakes the diallers.
     pub(crate) changed: bool,
 }
 
-/// The outcome of a greeting.
+/// The outcome of a handshake.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     Stands(Admitted),
-    /// Another connection of the pair stands.
+    /// The two nodes are already connected.
     Duplicate,
-    /// A limit is reached.
+    /// A limit has been reached.
     Busy(&'static str),
-    /// Another process of the peer's name runs.
+    /// Another process is running under the peer's name.
     Namesake(String),
-    /// This transport is closing.
+    /// This transport is shutting down.
     Closed,
 }
 
-/// Everything that the tasks of an admitted connection need.
+/// The handles needed by the tasks of a newly admitted connection.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     pub(crate) link: LinkId,
@@ -83,38 +83,38 @@ pub(crate) struct Admitted {
     pub(crate) writer: mpsc::Sender<()>,
 }
 
-/// The state of a peer when a dialler wants to dial.
+/// Whether a dialler should dial its peer.
 #[derive(Debug)]
 pub(crate) enum DialState {
-    /// A connection stands already.
+    /// Already connected.
     Standing,
-    /// This transport is closing.
+    /// This transport is shutting down.
     Closed,
-    /// Dial, and send back the last confirmation that came from the peer.
+    /// Not connected. Dial, and include the peer's last confirmation in the hello.
     Free(Confirmation),
 }
 
-/// The outcome for received frames.
+/// The result of queueing received frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
-    /// All are queued, or discarded because this transport is closing.
+    /// All frames were queued, or discarded because the transport is shutting down.
     Taken,
-    /// The rest must wait until the reader is woken.
+    /// The inbox is full. The reader must retry the remaining frames when it is woken.
     Full,
-    /// The connection no longer stands.
+    /// The connection has been removed.
     Gone,
 }
 
-/// A writer's next step.
+/// The next action for a writer task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteStep {
-    /// Write the batch.
+    /// Write the batch to the stream.
     Write,
-    /// Wait to be woken.
+    /// Sleep until notified.
     Wait,
-    /// Finish the stream; nothing more will come.
+    /// Finish the stream, because no more frames will be queued.
     Finish,
-    /// The connection no longer stands.
+    /// The connection has been removed.
     Gone,
 }
 
@@ -161,7 +161,7 @@ impl Registry {
         !self.standing.is_empty()
     }
 
-    /// All connections that stand.
+    /// Returns all established connections.
     pub(crate) fn connections(&self) -> Vec<(LinkId, Connection)> {
         let links = self.links.iter();
         links
@@ -169,14 +169,16 @@ impl Registry {
             .collect()
     }
 
-    /// Whether a connection with whoever is at this address stands.
+    /// Returns `true` if we are connected to any peer at `address`.
     pub(crate) fn is_connected_to(&self, address: SocketAddr) -> bool {
         let mut links = self.links.values();
         links.any(|link| remote(&link.connection) == canonical(address))
     }
 
-    /// Reads the standing connection and the last confirmation in one step. So the peer may conclude that the confirmed
-    /// connection is dead.
+    /// Checks whether `peer` needs dialling and reads its last confirmation in the same step.
+    ///
+    /// Because this is atomic, a peer that receives the confirmation can conclude that the
+    /// confirmed connection is dead.
     pub(crate) fn begin_dial(&self, peer: &NodeId) -> DialState {
         if self.closed {
             DialState::Closed
@@ -187,13 +189,13 @@ impl Registry {
         }
     }
 
-    /// The round trip that QUIC measured on the connection that stands.
+    /// Returns QUIC's round-trip time estimate for `peer`, if it is connected.
     pub(crate) fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
         let link = self.links.get(self.standing.get(peer)?)?;
         Some(link.connection.rtt())
     }
 
-    /// Whether a new connection to this peer would find room.
+    /// Checks that the limits allow a new connection to `peer`.
     pub(crate) fn room_for(&self, peer: &NodeId) -> Result<(), &'static str> {
         if !self.is_standing(peer) && self.standing.len() >= self.config.max_connections {
             return Err("it has max_connections peers already; raise the setting or connect fewer");
@@ -204,7 +206,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Decides on an authenticated connection; called on the node with the smaller name.
+    /// Decides whether to keep an authenticated connection. Runs on the node with the smaller name.
     pub(crate) fn decide(
         &mut self,
         peer: &NodeId,
@@ -220,8 +222,8 @@ impl Registry {
             .get(peer)
             .and_then(|link| self.links.get(link))
         {
-            // The peer knows that the standing connection was confirmed and still dials, so it has lost that
-            // connection.
+            // If the peer dials although it knows that the current connection was confirmed, it
+            // must have lost that connection.
             let lost = known
                 .is_some_and(|known| known.process == self.process && known.number >= old.number);
             if old.process == process && !lost && old.connection.close_reason().is_none() {
@@ -238,7 +240,7 @@ impl Registry {
         self.admit(peer, process, self.next_number, connection)
     }
 
-    /// Follows the decision of the node with the smaller name.
+    /// Applies a confirmation received from the node with the smaller name.
     pub(crate) fn follow(
         &mut self,
         peer: &NodeId,
@@ -249,7 +251,7 @@ impl Registry {
             return Verdict::Closed;
         }
         let last = self.confirmed.get(peer).copied().unwrap_or_default();
-        // Confirmations on different connections can overtake each other.
+        // Confirmations sent on different connections can arrive out of order.
         let stale = last.process == confirmation.process && last.number >= confirmation.number;
         if stale || connection.close_reason().is_some() {
             return Verdict::Duplicate;
@@ -298,7 +300,7 @@ impl Registry {
         })
     }
 
-    /// Why a connection gives way to a newer one of the same node.
+    /// Returns the close code and reason for connection `old`, which a newer one is replacing.
     fn why_replaced(
         &self,
         peer: &NodeId,
@@ -319,7 +321,9 @@ impl Registry {
         (CloseCode::Replaced, reason.to_owned())
     }
 
-    /// Why a process may not connect, if another one runs under its name.
+    /// Returns the reason to refuse `process` if another process is running under the same name.
+    ///
+    /// When the duplicate is first detected, also reports it and closes the existing connection.
     fn refuse_namesake(
         &mut self,
         peer: &NodeId,
@@ -344,21 +348,21 @@ impl Registry {
         Some(reason)
     }
 
-    /// Closes the connection with a peer whose frames were refused.
+    /// Closes the connection to `peer` because the application rejected its frames.
     pub(crate) fn disconnect(&mut self, peer: &NodeId, reason: &str) {
         if let Some(&link) = self.standing.get(peer) {
             self.close_link(link, CloseCode::Violation, reason);
         }
     }
 
-    /// Closes the connection with a node that is no peer any more.
+    /// Closes the connection to a node that is no longer a peer.
     pub(crate) fn forget(&mut self, peer: &NodeId) {
         if let Some(&link) = self.standing.get(peer) {
             self.close_link(link, CloseCode::Bye, "it is no peer any more");
         }
     }
 
-    /// Closes a connection with a code, if it still stands.
+    /// Closes `link` with `code` and `reason`, unless it has already been removed.
     pub(crate) fn close_link(&mut self, link: LinkId, code: CloseCode, reason: &str) {
         if let Some(state) = self.links.get(&link) {
             code.close(&state.connection, reason);
@@ -366,14 +370,15 @@ impl Registry {
         }
     }
 
-    /// A connection was lost, or the peer closed it.
+    /// Handles a connection that was lost or closed by the peer.
     pub(crate) fn lost(&mut self, link: LinkId, error: &ConnectionError) {
         let reason = connection_error(error);
         self.note_namesake(error, &reason);
         self.end(link, &reason, CloseCode::is_fault_of(error));
     }
 
-    /// Says so, once, if a peer ended a connection because another process runs under this node's name.
+    /// Logs an error, once, if a peer closed the connection because another process is using our
+    /// name.
     pub(crate) fn note_namesake(&mut self, error: &ConnectionError, reason: &str) {
         if CloseCode::Namesake.has_closed(error) && self.told_of_namesake.as_deref() != Some(reason)
         {
@@ -382,8 +387,8 @@ impl Registry {
         }
     }
 
-    /// Forgets a connection and says so to the application; does nothing the second time. After a fault the next
-    /// connection has to wait for longer.
+    /// Removes `link` and queues a `Disconnected` event. Does nothing if it was already removed. If
+    /// `fault` is set, the reconnect backoff keeps growing.
     fn end(&mut self, link: LinkId, reason: &str, fault: bool) {
         let Some(state) = self.links.remove(&link) else {
             return;
@@ -409,14 +414,14 @@ impl Registry {
         });
     }
 
-    /// Adds the bytes of a connection that ends to those of former ones.
+    /// Adds the UDP byte counts of a closing connection to the totals.
     pub(crate) fn count_wire(&mut self, connection: &Connection) {
         let stats = connection.stats();
         self.stats.wire_bytes_sent += stats.udp_tx.bytes;
         self.stats.wire_bytes_received += stats.udp_rx.bytes;
     }
 
-    /// Counts since the start, live connections included.
+    /// Returns cumulative statistics, including those of open connections.
     pub(crate) fn stats(&self) -> TransportStats {
         let mut all = self.stats;
         for link in self.links.values() {
@@ -443,7 +448,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Hands a frame that may be lost to QUIC as a datagram.
+    /// Sends `frame` as an unreliable QUIC datagram.
     pub(crate) fn send_lossy(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
         if self.closed {
             return Err(SendError::NotConnected);
@@ -461,12 +466,13 @@ impl Registry {
                 Ok(())
             }
             Err(SendDatagramError::TooLarge) => Err(SendError::Size(length)),
-            // It will be said by the reader of the connection.
+            // The reader task reports the disconnect.
             Err(_) => Err(SendError::NotConnected),
         }
     }
 
-    /// The next step of a connection's writer; frames to write go into `batch`.
+    /// Returns the next action for the writer of `link`, and moves any frames to write into
+    /// `batch`.
     pub(crate) fn write_step(&mut self, link: LinkId, batch: &mut Vec<Bytes>) -> WriteStep {
         let Some(state) = self.links.get_mut(&link) else {
             return WriteStep::Gone;
@@ -484,14 +490,14 @@ impl Registry {
         }
     }
 
-    /// Sets how many bytes of frames may wait to be written, up to the configured limit.
+    /// Sets the send queue size of `link`, in bytes. The configured limit still applies.
     pub(crate) fn set_queue(&mut self, link: LinkId, bytes: usize) {
         if let Some(state) = self.links.get_mut(&link) {
             state.set_queue(bytes);
         }
     }
 
-    /// Queues received frames as far as there is room.
+    /// Moves as many of `frames` into the event queue as the inbox limits allow.
     pub(crate) fn deliver(&mut self, link: LinkId, frames: &mut VecDeque<Bytes>) -> Delivery {
         let Some(state) = self.links.get_mut(&link) else {
             return Delivery::Gone;
@@ -512,8 +518,8 @@ impl Registry {
         Delivery::Taken
     }
 
-    /// Notes that the peer has finished its stream. Answers whether this transport is closing too,
-    /// in which case the writer ends the connection.
+    /// Records that the peer has finished its stream. Returns `true` if we are shutting down too,
+    /// in which case the writer closes the connection.
     pub(crate) fn peer_finished(&mut self, link: LinkId) -> bool {
         if let Some(state) = self.links.get_mut(&link) {
             state.peer_finished = true;
@@ -522,16 +528,16 @@ impl Registry {
         self.closed
     }
 
-    /// Whether the peer has finished its stream, or the connection is gone.
+    /// Returns `true` if the peer has finished its stream or the connection has been removed.
     pub(crate) fn is_peer_finished(&self, link: LinkId) -> bool {
         self.links
             .get(&link)
             .is_none_or(|state| state.peer_finished)
     }
 
-    /// Says that somebody was refused; beyond the limit only in the log.
+    /// Logs a refusal, and queues a `Refused` event unless `max_refusals` are already queued.
     pub(crate) fn refuse(&mut self, whom: String, reason: String) {
-        // The receiver of the event decides how loud it is.
+        // Log at debug level, and let the consumer of the event choose the severity.
         debug!(own = %self.own, whom, reason, "refused");
         if !self.closed && self.events.refusals() < self.config.max_refusals {
             self.events
@@ -539,7 +545,7 @@ impl Registry {
         }
     }
 
-    /// The next event for the application.
+    /// Pops the next event for the application.
     pub(crate) fn next_event(&mut self) -> Option<TransportEvent> {
         loop {
             match self.events.pop()? {
@@ -553,8 +559,8 @@ impl Registry {
                     return Some(TransportEvent::Frame { peer, frame });
                 }
                 Event::Writable(link, peer) => {
-                    // If the queue was found full again, a later event will say when there is
-                    // room; if the connection went, its Disconnected follows.
+                    // Skip stale events. If the queue filled up again, another `Writable` will
+                    // follow. If the connection is gone, its `Disconnected` will.
                     let Some(state) = self.links.get_mut(&link) else {
                         continue;
                     };
@@ -567,7 +573,8 @@ impl Registry {
         }
     }
 
-    /// Takes no more frames, drops events, and lets the writers finish.
+    /// Starts shutting down: rejects new frames, discards queued events and tells the writers to
+    /// flush.
     pub(crate) fn close(&mut self) {
         self.closed = true;
         self.writers = None;

@@ -1,4 +1,4 @@
-//! Dials addresses at which some node of the cluster is expected, whichever that is.
+//! Dials seeds: addresses at which any node of the cluster may answer.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::endpoint::dial_errors::{Complaints, DialError};
 use crate::endpoint::shared::Shared;
 use dd_identity::network::{Address, MAX_SEED_ADDRESSES, canonical};
 
-/// How often seeds are tried again while there are connections: two parts of a cluster that have lost each
-/// other find each other so.
+/// Interval between seed retries while we have connections. This lets the two sides of a
+/// partitioned cluster find each other again.
 const AGAIN: Duration = Duration::from_secs(30);
 
-/// Tries a seed until the transport closes.
+/// Keeps dialling the seed at `address` until the transport closes.
 pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
     let (min, max) = (shared.config.backoff_min, shared.config.backoff_max);
     let mut backoff = Backoff::new(min, max, seed);
@@ -35,7 +35,8 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
             }
         }
         if tokio::time::timeout(AGAIN, alone(&shared)).await.is_err() {
-            // Connections that ended before would end again: only one that stood starts the pauses over.
+            // Only reset the backoff after staying connected. Connections that closed sooner are
+            // likely to do so again.
             backoff.reset();
         } else {
             sleep(backoff.after_failure()).await;
@@ -43,7 +44,7 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
     }
 }
 
-/// Waits until nobody is connected.
+/// Waits until no peer is connected.
 async fn alone(shared: &Shared) {
     let mut changes = shared.changes();
     while shared.with(|registry| registry.has_connections()) {
@@ -53,7 +54,7 @@ async fn alone(shared: &Shared) {
     }
 }
 
-/// Dials all addresses of a seed to which there is no connection. One that answers is enough.
+/// Dials each of the seed's addresses that we are not connected to. Succeeds if any one answers.
 async fn attempt(shared: &Arc<Shared>, address: &Address) -> Result<(), DialError> {
     let mut attempts = JoinSet::new();
     let mut answered = false;
@@ -72,7 +73,7 @@ async fn attempt(shared: &Arc<Shared>, address: &Address) -> Result<(), DialErro
     let mut last = Ok(());
     while let Some(result) = attempts.join_next().await {
         match result {
-            // There may be a connection with that node already.
+            // `NotNeeded` may mean that we are already connected to that node.
             Ok(Ok(()) | Err(DialError::NotNeeded)) => answered = true,
             Ok(Err(error)) => last = Err(error),
             Err(error) => last = Err(DialError::Refused(error.to_string())),
@@ -81,8 +82,8 @@ async fn attempt(shared: &Arc<Shared>, address: &Address) -> Result<(), DialErro
     if answered { Ok(()) } else { last }
 }
 
-/// Whether an address is that of this node's own socket: all nodes may be given the same seeds. Sends
-/// nothing.
+/// Returns `true` if `target` is our own socket, which happens when all nodes share a seed list.
+/// Sends no packets.
 pub(crate) fn is_own(local: SocketAddr, target: SocketAddr) -> bool {
     let (local, target) = (canonical(local), canonical(target));
     if local.port() != target.port() {
@@ -94,7 +95,7 @@ pub(crate) fn is_own(local: SocketAddr, target: SocketAddr) -> bool {
     local.ip().is_unspecified() && source_towards(target) == Some(target.ip())
 }
 
-/// The address from which packets to a target would go.
+/// Returns the source IP address that the OS would use to reach `target`.
 pub(crate) fn source_towards(target: SocketAddr) -> Option<std::net::IpAddr> {
     let any: SocketAddr = if target.is_ipv4() {
         ([0, 0, 0, 0], 0).into()

@@ -1,4 +1,4 @@
-//! The state that the transport and its tasks share.
+//! State shared between the transport and its tasks.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use crate::endpoint::registry::Registry;
 use dd_identity::PeerName;
 use dd_identity::network::CloseCode;
 
-/// Why a connection ends after an authority was replaced. Both sides log it.
+/// Close reason for a peer whose authority is no longer trusted. Both sides log it.
 const UNTRUSTED: &str = "the connection was made with a certificate of an authority that is not trusted any more; with a newer \
                          certificate the node can connect again";
 
@@ -24,10 +24,10 @@ pub(crate) struct Shared {
     pub(crate) name: PeerName,
     pub(crate) config: QuicConfig,
     pub(crate) endpoint: Endpoint,
-    /// The address that its socket is bound to.
+    /// The address that the endpoint is bound to.
     pub(crate) local: SocketAddr,
     credentials: Mutex<Credentials>,
-    /// A random number of this process, never 0.
+    /// Our random process id. Never 0.
     pub(crate) process: u64,
     registry: Mutex<Registry>,
     changes: watch::Sender<u64>,
@@ -57,7 +57,7 @@ impl Shared {
         })
     }
 
-    /// Changes the registry, then wakes those that wait for what changed.
+    /// Runs `change` with the registry locked, then wakes the tasks affected by it.
     pub(crate) fn with<R>(&self, change: impl FnOnce(&mut Registry) -> R) -> R {
         let (result, waker, changed) = {
             let mut registry = self.lock();
@@ -79,7 +79,7 @@ impl Shared {
         result
     }
 
-    /// With what new connections are made.
+    /// Returns the current credentials for new connections.
     pub(crate) fn credentials(&self) -> Credentials {
         let credentials = self.credentials.lock();
         credentials.unwrap_or_else(PoisonError::into_inner).clone()
@@ -90,14 +90,14 @@ impl Shared {
         *former.unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
-    /// Ends all connections with peers whose certificate is of no authority that this node trusts now.
+    /// Closes all connections to peers whose certificate issuer we no longer trust.
     pub(crate) fn end_untrusted(&self) {
         for (link, connection) in self.with(|registry| registry.connections()) {
             self.end_if_untrusted(link, &connection);
         }
     }
 
-    /// Ends a connection if the peer's certificate is of no authority that this node trusts now.
+    /// Closes `connection` if we no longer trust the issuer of the peer's certificate.
     pub(crate) fn end_if_untrusted(&self, link: LinkId, connection: &Connection) {
         let chain = handshake::peer_chain(connection).unwrap_or_default();
         if !self.credentials().trust.has_issued(&chain) {
@@ -105,12 +105,12 @@ impl Shared {
         }
     }
 
-    /// Reports each time that a connection came or went.
+    /// Returns a receiver that is notified whenever a connection is added or removed.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// Our hello, to a peer that confirmed this to us last.
+    /// Builds our hello. `known` is the last confirmation that we received from the peer.
     pub(crate) fn hello(&self, known: Confirmation) -> Hello {
         Hello {
             node: self.name.node.clone(),
@@ -120,8 +120,8 @@ impl Shared {
         }
     }
 
-    /// A panic under the lock would be a bug of ours; the state behind it is still the best there
-    /// is, and the process of a user should go on.
+    /// Locks the registry, ignoring poisoning. A panic under the lock would be our bug, and
+    /// carrying on with the existing state is better than taking down the application.
     fn lock(&self) -> MutexGuard<'_, Registry> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }

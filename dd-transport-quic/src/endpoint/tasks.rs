@@ -1,7 +1,7 @@
-//! The tasks of a connection that stands: one writes queued frames, one reads, one reads datagrams.
+//! The three tasks of an established connection: stream writer, stream reader and datagram reader.
 //!
-//! The reader alone says that the connection has ended, after it has queued all that came before
-//! the end; so an end never overtakes frames.
+//! Only the stream reader reports a lost connection, and only after queueing everything it has
+//! read, so a disconnect never overtakes frames.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,10 +19,11 @@ use crate::endpoint::shared::Shared;
 use crate::send_window::SendWindow;
 use dd_identity::network::CloseCode;
 
-/// Most bytes taken from a stream at once.
+/// Maximum number of bytes per stream read.
 const READ_SIZE: usize = 64 * 1024;
 
-/// Starts the tasks. With `confirm` the writer first tells the peer that the connection stands.
+/// Spawns the connection's tasks. If `confirm` is set, the writer first sends that sequence number
+/// to confirm the connection.
 pub(crate) fn spawn(
     shared: &Arc<Shared>,
     peer: NodeId,
@@ -70,7 +71,7 @@ impl Link {
                 self.violation(&reason);
             }
         }
-        // Tells a closing transport that this connection is done with.
+        // Signals to a closing transport that this writer is done.
         drop(writer);
     }
 
@@ -106,7 +107,7 @@ impl Link {
         }
     }
 
-    /// Gives QUIC as much as the path takes by now.
+    /// Resizes the send window and send queue to match the current congestion window.
     fn follow_path(&self, window: &mut SendWindow) {
         if window.follow(self.connection.stats().path.cwnd) {
             self.connection.set_send_window(window.size());
@@ -115,8 +116,9 @@ impl Link {
         }
     }
 
-    /// Ends the stream, and waits until the peer has taken it all: it then closes the connection,
-    /// or, when it is closing too, finishes its own stream. The transport puts a limit to this.
+    /// Finishes the stream and waits until the peer has received all of it. The peer then closes
+    /// the connection, or finishes its own stream if it is also shutting down. The transport's
+    /// `close_timeout` bounds the wait.
     async fn finish(&self, send: &mut SendStream) {
         if send.finish().is_err() || send.stopped().await.is_err() {
             return;
@@ -164,7 +166,7 @@ impl Link {
         }
     }
 
-    /// Passes datagrams on as long as the connection stands. For which there is no room are lost.
+    /// Forwards datagrams until the connection closes, dropping those that do not fit in the inbox.
     async fn read_datagrams(&self) {
         let mut frames = VecDeque::new();
         while let Ok(datagram) = self.connection.read_datagram().await {
@@ -182,7 +184,8 @@ impl Link {
         }
     }
 
-    /// Queues frames, waiting for room; false when the connection no longer stands.
+    /// Queues `frames`, waiting for inbox space if needed. Returns `false` if the connection is
+    /// gone.
     async fn deliver(&self, frames: &mut VecDeque<Bytes>) -> bool {
         loop {
             match self
@@ -196,7 +199,8 @@ impl Link {
         }
     }
 
-    /// The peer has finished its stream: it is closing and waits for us to have taken everything.
+    /// Handles the end of the peer's stream. The peer is shutting down and is waiting for us to
+    /// receive everything.
     async fn finished(&self, parser: &FrameParser) {
         if parser.is_inside_frame() {
             return self.violation(&format!("node {} ended inside a frame", self.peer));
@@ -205,7 +209,8 @@ impl Link {
             .shared
             .with(|registry| registry.peer_finished(self.link))
         {
-            // We are closing too; the writer ends the connection when the peer has our frames.
+            // We are also shutting down. The writer closes the connection once the peer has our
+            // frames.
             let error = self.connection.closed().await;
             self.shared
                 .with(|registry| registry.lost(self.link, &error));
@@ -224,12 +229,13 @@ impl Link {
     }
 }
 
-/// Frames with their lengths in one piece, so that many small ones cost one call and few packets.
+/// Drains `batch` into one buffer of length-prefixed frames, so that many small frames need only
+/// one write and few packets.
 fn coalesce(batch: &mut Vec<Bytes>) -> Bytes {
     let size = batch.iter().map(|frame| PREFIX + frame.len()).sum();
     let mut piece = BytesMut::with_capacity(size);
     for frame in batch.drain(..) {
-        // At most MAX_FRAME, checked when it was accepted.
+        // `send` has checked that the length is at most `MAX_FRAME`.
         piece.put_u32(frame.len() as u32);
         piece.put_slice(&frame);
     }

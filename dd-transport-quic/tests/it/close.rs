@@ -1,4 +1,4 @@
-//! A clean close delivers what was accepted; a drop ends everything at once.
+//! Tests that a graceful close delivers queued frames, and that a drop disconnects immediately.
 
 use dd_gossip::{SendError, Transport, TransportEvent};
 use dd_transport_quic::{Authority, QuicTransport};
@@ -27,7 +27,7 @@ async fn everything_accepted_before_the_close_arrives() {
         frame[..4].copy_from_slice(&n.to_be_bytes());
         a.send("b", frame).unwrap();
     }
-    // More than b's inbox holds, so b reads while a closes.
+    // The frames do not all fit in b's inbox, so b has to read while a closes.
     let reader = tokio::spawn(async move {
         for n in 0..FRAMES {
             assert_eq!(b.frame("a").await[..4], n.to_be_bytes());
@@ -71,8 +71,8 @@ async fn a_peer_that_never_reads_delays_a_close_only_to_its_limit() {
         a.send("b", vec![1; 1000]).unwrap();
     }
     a.closed().await;
-    // Frames that had come until then are delivered, then the end: no more than inbox, window and the piece that the
-    // reader held in between.
+    // Buffered frames are delivered before the disconnect. They are bounded by the inbox, the
+    // receive window and the reader's current chunk.
     let mut held = 0;
     while let TransportEvent::Frame { frame, .. } = b.event().await {
         held += frame.len();
@@ -101,7 +101,7 @@ async fn the_address_is_free_when_it_is_closed() {
     let mut config = config();
     config.listen = a.address();
     a.closed().await;
-    // Though it is not dropped.
+    // The address is free although the transport has not been dropped.
     assert_eq!(Node::dev_with("a", config).address(), a.address());
 }
 
@@ -122,7 +122,7 @@ async fn a_dial_that_was_broken_off_at_once_holds_up_no_close() {
         patient.close_timeout = std::time::Duration::from_secs(3600);
         let mut a = Node::with(issued(&authority, "a"), patient.clone());
         patient.listen = a.address();
-        // Its first packet closes it.
+        // Start a connection that is closed by its first packet.
         drop(rogue.endpoint.connect(a.address(), "a.shop.dd").unwrap());
         let (_, reason) = a.refused().await;
         assert!(reason.contains("closed during the handshake"), "{reason}");

@@ -1,4 +1,4 @@
-//! Certificates and authorities that have run out, or are not valid yet.
+//! Tests for certificates and authorities that have expired or are not valid yet.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,13 +10,13 @@ use crate::rogue::Rogue;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// An authority made by hand, whose certificates are valid for any time.
+/// A hand-built authority that can issue certificates with arbitrary validity periods.
 struct Dated {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// Valid from so many days ago until in so many.
+/// Returns certificate parameters valid from `ago` days ago until `days` days from now.
 fn params(name: &str, ago: u64, days: i64) -> CertificateParams {
     let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -43,7 +43,7 @@ impl Dated {
         }
     }
 
-    /// Another one under it.
+    /// Creates an intermediate authority signed by this one.
     fn intermediate(&self, name: &str, days: i64) -> Self {
         let mut made = Self::new(name, 1, days);
         let mut params = params(name, 1, days);
@@ -80,7 +80,7 @@ fn an_identity_ends_with_the_first_certificate_of_its_chain() {
         let chain = format!("{certificate}{}", intermediate.certificate);
         let identity = Identity::from_pem(&authority.certificate, &chain, &key).unwrap();
         assert_eq!(days_left(&identity), ends);
-        // An authority that has nothing to do with it doesn't count.
+        // An unrelated authority does not affect the expiry.
         let other = Dated::new("other", 1, 5).certificate;
         let both = format!("{other}{}", authority.certificate);
         let identity = Identity::from_pem(&both, &chain, &key).unwrap();
@@ -99,7 +99,7 @@ fn a_node_whose_authority_is_not_valid_does_not_start_and_says_what_to_do() {
             && error.contains("--renew-authority"),
         "{error}"
     );
-    // Another that is valid does not vouch for it.
+    // Trusting a second, valid authority does not help.
     let other = Dated::new("new", 1, 30);
     let both = format!("{}{}", over.certificate, other.certificate);
     let error = Identity::from_pem(&both, &certificate, &key).unwrap_err();
@@ -114,7 +114,7 @@ async fn a_peer_whose_authority_has_run_out_is_refused_and_told_why() {
     let both = format!("{}{}", over.certificate, valid.certificate_pem());
     let b = Identity::from_pem(&both, own.certificate_pem(), own.key_pem()).unwrap();
     let mut b = Node::with(b, config());
-    // One that does not look at its own dates, as a former version.
+    // Simulate an older version that does not check its own authority's dates.
     let (certificate, key) = over.issue("a", 30);
     let rogue = Rogue::with(valid.certificate_pem(), &certificate, &key);
     let connecting = rogue.endpoint.connect(b.address(), "b.shop.dd").unwrap();
@@ -127,11 +127,11 @@ async fn a_peer_whose_authority_has_run_out_is_refused_and_told_why() {
         reason.contains("or the authority that issued it, has expired"),
         "{reason}"
     );
-    // And it is not dialled either.
+    // Outgoing connections to that peer are rejected too.
     let address = rogue.endpoint.local_addr().unwrap();
     tokio::spawn(async move {
         while let Some(incoming) = rogue.endpoint.accept().await {
-            // Refused, as this test says.
+            // The handshake is expected to fail.
             let _ = incoming.await;
         }
     });
@@ -146,12 +146,12 @@ async fn a_peer_whose_authority_has_run_out_is_refused_and_told_why() {
 #[tokio::test]
 async fn an_authority_takes_the_place_of_another_while_nodes_run() {
     let [old, new] = [0, 1].map(|_| Authority::new(&cluster()).unwrap());
-    // The result of `cat old/ca.pem >> new/ca.pem`.
+    // Equivalent to `cat old/ca.pem >> new/ca.pem`.
     let both = format!("{}{}", new.certificate_pem(), old.certificate_pem());
     let new = Authority::from_pem(&both, &new.to_pem().1).unwrap();
     let mut a = Node::with(issued(&old, "a"), config());
     let mut b = Node::with(issued(&old, "b"), config());
-    // First all trust both, then they have certificates of the new one.
+    // All nodes first trust both authorities, then switch to certificates from the new one.
     for (authority, node) in [(&old, &a), (&old, &b), (&new, &a), (&new, &b)] {
         let name = node.transport.node();
         let own = authority.issue(name).unwrap();
@@ -161,7 +161,7 @@ async fn an_authority_takes_the_place_of_another_while_nodes_run() {
     a.dial("b", b.address());
     a.connected("b").await;
     b.connected("a").await;
-    // A node that is late is let in as well.
+    // A node that still has a certificate from the old authority is accepted too.
     let own = old.issue(&"c".parse().unwrap()).unwrap();
     let late = Identity::from_pem(&both, own.certificate_pem(), own.key_pem()).unwrap();
     let mut c = Node::with(late, config());

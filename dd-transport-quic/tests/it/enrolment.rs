@@ -1,4 +1,4 @@
-//! Joining by token, over real sockets.
+//! Tests for token enrolment over real sockets.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +16,7 @@ fn authority() -> Authority {
     Authority::new(&cluster()).unwrap()
 }
 
-/// Another handle to the same authority.
+/// Returns a copy of `authority`.
 fn again(authority: &Authority) -> Authority {
     let (certificate, key) = authority.to_pem();
     Authority::from_pem(&certificate, &key).unwrap()
@@ -85,7 +85,7 @@ async fn a_token_for_a_name_is_good_for_it_and_once() {
         let error = refused(&address, &only_b, None).await;
         assert!(matches!(error, EnrolError::Used), "{error}");
     }
-    // Another token for the same name is another permission.
+    // A second token for the same name can be used independently.
     let more = token(&authority, "b");
     soon(Identity::enrol(&address, &more, None)).await.unwrap();
 }
@@ -99,7 +99,7 @@ async fn what_has_expired_or_was_changed_is_refused() {
     let error = refused(&address, &expired, None).await;
     assert!(matches!(error, EnrolError::Expired), "{error}");
 
-    // The last characters are the MAC, and the first ones the version and the authority.
+    // A token starts with the version and authority, and ends with the MAC.
     let good = token(&authority, "pod-*");
     let text = good.as_str();
     let at = text.len() - 20;
@@ -125,14 +125,14 @@ async fn a_name_that_is_in_use_is_not_given_away() {
 async fn nobody_but_the_service_of_the_authority_is_shown_the_token() {
     let ours = authority();
     let token = token(&ours, "*");
-    // Another authority, of a cluster of the same name.
+    // A different authority for a cluster with the same name.
     let (_service, address) = serve(&authority(), EnrolmentOptions::default());
     let error = refused(&address, &token, None).await;
     assert!(
         matches!(error, EnrolError::OtherAuthority { .. }),
         "{error}"
     );
-    // A node of the cluster, whose certificate is good in every other way.
+    // An ordinary node of the cluster, with an otherwise valid certificate.
     let node = ours.issue(&id("a")).unwrap();
     let chain = format!("{}{}", node.certificate_pem(), ours.certificate_pem());
     let rogue = server(&chain, node.key_pem(), PROTOCOL);
@@ -142,7 +142,7 @@ async fn nobody_but_the_service_of_the_authority_is_shown_the_token() {
     assert!(matches!(error, EnrolError::OtherService { .. }), "{error}");
     assert!(error.to_string().contains("cluster shop"), "{error}");
     assert!(!soon(taken).await.unwrap(), "it heard nothing");
-    // A server with a certificate in the authority's name, without its key.
+    // A server that presents the authority's certificate but was not signed by its key.
     let forged = under_another_key(&ours);
     let rogue = server(&forged.0, &forged.1, PROTOCOL);
     let address = rogue.local_addr().unwrap().to_string();
@@ -151,7 +151,8 @@ async fn nobody_but_the_service_of_the_authority_is_shown_the_token() {
     assert!(matches!(error, EnrolError::OtherService { .. }), "{error}");
 }
 
-/// A chain that ends with the authority's certificate, under one of another authority.
+/// Returns a chain and key whose leaf is from another authority, followed by the certificate of
+/// `ours`.
 fn under_another_key(ours: &Authority) -> (String, String) {
     let other = authority().issue(&id("a")).unwrap();
     let chain = format!("{}{}", other.certificate_pem(), ours.certificate_pem());
@@ -163,7 +164,7 @@ async fn nobody_there_and_no_address_are_said() {
     let token = token(&authority(), "*");
     let error = refused("nowhere", &token, None).await;
     assert!(matches!(error, EnrolError::Address(_)), "{error}");
-    // A socket that never answers is as good as none.
+    // A socket that never responds counts as unreachable.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let error = refused(&address, &token, None).await;
@@ -201,13 +202,13 @@ async fn garbage_is_answered_or_dropped_and_others_are_served() {
     ] {
         let connection = connect().await;
         let (mut send, mut recv) = soon(connection.open_bi()).await.unwrap();
-        // It may have heard enough before all is written.
+        // The service may reject the request before we finish writing it.
         let _ = soon(send.write_all(bytes)).await;
         let _ = send.finish();
         let answer = soon(recv.read_to_end(1000)).await;
         assert_eq!(answer.unwrap_or_else(|_| vec![1, 1]), [1, 1], "malformed");
     }
-    // Those that say nothing hold a place until they are given up, and no more places than there are.
+    // Idle clients each hold a slot until they time out, but other clients can still enrol.
     let mut silent = Vec::new();
     for _ in 0..MAX_ENROLMENT_CONNECTIONS / 2 {
         silent.push(connect().await);
@@ -225,7 +226,7 @@ async fn an_authority_is_replaced_while_the_service_runs() {
     let (service, address) = serve(&old, EnrolmentOptions::default());
     let (former, once) = (token(&old, "pod-*"), token(&old, "b"));
     soon(Identity::enrol(&address, &once, None)).await.unwrap();
-    // The same one again forgets no token that was used.
+    // Renewing with the same authority does not forget spent tokens.
     service.renew(again(&old)).unwrap();
     let error = refused(&address, &once, None).await;
     assert!(matches!(error, EnrolError::Used), "{error}");

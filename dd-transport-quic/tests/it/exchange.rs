@@ -1,4 +1,4 @@
-//! Addresses, counts, and frames that a peer refuses. The suite has the rest.
+//! Tests for addresses, statistics and rejected frames. The conformance suite covers the rest.
 
 use dd_gossip::{Transport, TransportEvent};
 

@@ -1,4 +1,4 @@
-//! Back-pressure from the application that doesn't read to the one that sends.
+//! Tests for backpressure from a slow receiver to the sender.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,7 +16,7 @@ async fn frames_are_counted_as_well_as_bytes() {
     a.dial("b", b.address());
     a.connected("b").await;
     b.connected("a").await;
-    // One thread: the writer can't run between these.
+    // The runtime is single-threaded, so the writer task cannot run between these calls.
     assert_eq!(a.send("b", "1"), Ok(()));
     assert_eq!(a.send("b", "2"), Ok(()));
     assert_eq!(a.send("b", "3"), Err(SendError::Full));
@@ -26,19 +26,19 @@ async fn frames_are_counted_as_well_as_bytes() {
     for expected in ["1", "2", "3"] {
         assert_eq!(b.frame("a").await, expected);
     }
-    // One Writable for the two refusals: the next event is something else.
+    // The two failed sends produced only one `Writable`, so the next event is the frame.
     b.send("a", "end").unwrap();
     assert_eq!(a.frame("b").await, "end");
 }
 
-/// New frames wait only for those that QUIC took before: so it takes no more than a slow path needs to be busy, however
-/// large the windows may become.
+/// New frames queue behind the data that QUIC has buffered, so it must buffer only enough to keep a
+/// slow path busy, however large the configured windows are.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_what_goes_to_a_slow_peer_no_more_is_taken_than_its_path_needs() {
     const FRAME: usize = 8 * 1024;
     const FRAMES: usize = 768;
-    /// In flight and as much again, half of that in the queue, a write under way, what the relay holds, and frames that
-    /// were lost and are sent again: together a tenth of the windows.
+    /// Allows for twice the data in flight, half of that again in the queue, one write in progress,
+    /// the relay's buffer and retransmissions. The total is about a tenth of the windows.
     const AHEAD: usize = 2 * 1024 * 1024;
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     let relay = Relay::new(1).unwrap();

@@ -1,4 +1,4 @@
-//! Peers that hold a valid certificate and misbehave, and limits.
+//! Tests for limits, and for authenticated peers that misbehave.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,7 +22,7 @@ async fn a_frame_of_a_forbidden_length_costs_the_connection() {
         let hello = hello("b", "shop", 1, (0, 0));
         let mut link = rogue.greet(a.address(), "a.shop.dd", &hello).await;
         a.connected("b").await;
-        // Earlier frames are delivered.
+        // Frames before the invalid one are still delivered.
         link.send.write_all(b"\0\0\0\x02ok").await.unwrap();
         link.send.write_all(&length.to_be_bytes()).await.unwrap();
         assert_eq!(a.frame("b").await, "ok");
@@ -126,7 +126,7 @@ async fn peers_beyond_the_limit_are_told_so() {
         whom.starts_with("c at ") && reason.contains("max_connections"),
         "{whom}: {reason}"
     );
-    // The place is free again when the peer leaves.
+    // The slot becomes available when the peer leaves.
     b.closed().await;
     loop {
         match a.event().await {

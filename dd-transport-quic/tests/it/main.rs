@@ -1,5 +1,5 @@
-//! Real endpoints on one machine. Nothing here waits for a time to pass: each test awaits events,
-//! with a limit that only a broken build reaches.
+//! Integration tests with real endpoints on one machine. Tests wait for events where they can, with
+//! a timeout that only a broken build reaches.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"

@@ -1,4 +1,4 @@
-//! A transport under test, and what tests ask of it.
+//! A wrapper around the transport under test, with assertion helpers.
 
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dd_gossip::{ClusterId, NodeId, SendError, Transport, TransportEvent, TransportStats};
 use dd_transport_quic::{Authority, Identity, QuicConfig, QuicTransport};
 
-/// Far longer than anything here takes.
+/// Timeout for any single wait, far longer than a passing test needs.
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Node {
@@ -36,7 +36,7 @@ pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
         .expect("nothing happened within the limit")
 }
 
-/// The identity that an authority gives to a node.
+/// Returns an identity for `name` issued by `authority`.
 pub(crate) fn issued(authority: &Authority, name: &str) -> Identity {
     let issued = authority.issue(&id(name)).unwrap();
     Identity::from_pem(

@@ -1,4 +1,5 @@
-//! One connection for each pair: both dial, restarts, and confirmations out of order.
+//! Tests that each pair of nodes keeps one connection despite simultaneous dials, restarts and
+//! reordered confirmations.
 
 use std::net::SocketAddr;
 
@@ -8,7 +9,7 @@ use dd_transport_quic::Authority;
 use crate::node::{Node, cluster, config, id, issued, soon};
 use crate::rogue::{DUPLICATE, REPLACED, Rogue, hello};
 
-/// Length of the hello of a node whose name has one letter.
+/// Size in bytes of the hello from a node with a one-letter name.
 const HELLO: usize = 7 + 2 + 5 + 24;
 
 #[tokio::test]
@@ -36,7 +37,7 @@ async fn a_restarted_peer_is_noticed_and_dialled_again() {
     }
 }
 
-/// Binds the same port; the old socket is closed when its last connection has drained.
+/// Starts a node on `address`, retrying until the old socket has drained and closed.
 async fn restarted(name: &str, address: SocketAddr) -> Node {
     let mut config = config();
     config.listen = address;
@@ -82,7 +83,7 @@ async fn a_second_connection_of_the_same_process_is_a_duplicate() {
     a.connected("b").await;
     let second = rogue.greet(a.address(), "a.shop.dd", &hello).await;
     assert_eq!(second.closed().await.0, DUPLICATE);
-    // The user saw nothing of it.
+    // The duplicate produced no events.
     first.send.write_all(b"\0\0\0\x05first").await.unwrap();
     assert_eq!(a.frame("b").await, "first");
 }
@@ -96,7 +97,7 @@ async fn a_peer_that_lost_the_standing_connection_is_not_locked_out() {
         .greet(a.address(), "a.shop.dd", &hello("b", "shop", 1, (0, 0)))
         .await;
     a.connected("b").await;
-    // The process of a stands in its hello, and its confirmation after that.
+    // Read a's process id from its hello, and the confirmation that follows.
     let mut recv = soon(first.connection.accept_uni()).await.unwrap();
     let mut bytes = [0; HELLO + 8];
     soon(recv.read_exact(&mut bytes)).await.unwrap();
@@ -119,14 +120,14 @@ async fn the_larger_node_follows_confirmations_and_ignores_overtaken_ones() {
     let mut late = rogue.greet(b.address(), "b.shop.dd", &hello).await;
     early.answer(HELLO).await;
     late.answer(HELLO).await;
-    // Confirmed second, arrives first.
+    // The second confirmation arrives first.
     late.send.write_all(&2u64.to_be_bytes()).await.unwrap();
     b.connected("a").await;
     early.send.write_all(&1u64.to_be_bytes()).await.unwrap();
     assert_eq!(early.closed().await.0, DUPLICATE);
     late.send.write_all(b"\0\0\0\x04late").await.unwrap();
     assert_eq!(b.frame("a").await, "late");
-    // A newer confirmation replaces.
+    // A newer confirmation replaces the connection.
     let mut newest = rogue.greet(b.address(), "b.shop.dd", &hello).await;
     newest.send.write_all(&3u64.to_be_bytes()).await.unwrap();
     b.disconnected("a").await;

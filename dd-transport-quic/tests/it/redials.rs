@@ -1,4 +1,4 @@
-//! Whatever ends connections without end, they become rare.
+//! Tests that reconnects back off, whatever keeps closing the connections.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,8 @@ use dd_gossip::{Transport, TransportEvent};
 
 use crate::node::{Node, config, id};
 
-/// How long it takes until `a` was connected so often, if it ends each connection at once.
+/// Measures how long `a` takes to connect `connections` times if it disconnects immediately each
+/// time.
 async fn time_for(connections: usize, a: &mut Node) -> Duration {
     let start = Instant::now();
     let mut seen = 0;
@@ -37,7 +38,8 @@ async fn connections_that_are_refused_each_time_become_rare() {
             a.dial("b", b.address());
             b.dial("a", a.address());
         }
-        // Each side waits for at least 10, 20, 40, 80, 160 and 320 ms, and so dials 7 times at most meanwhile.
+        // Each side waits at least 10, 20, 40, 80, 160 and 320 ms, so it dials at most 7 times in
+        // that period.
         let taken = time_for(15, &mut a).await;
         assert!(taken >= Duration::from_millis(630), "{seeds} {taken:?}");
     }
@@ -63,12 +65,12 @@ async fn a_peer_whose_address_changes_all_the_time_is_not_dialled_all_the_time()
         if let TransportEvent::Connected { peer } = a.event().await {
             seen += 1;
             a.transport.disconnect(&peer, "its frames are refused");
-            // As where membership takes the node for gone, and hears of it again elsewhere.
+            // Simulate membership removing the node and rediscovering it at another address.
             a.transport.forget(&peer);
             a.transport.connect(&peer, &addresses[seen % 2]).unwrap();
         }
     }
-    // At once at first, and then after 10, 20, 40, 80, 160 and 320 ms at least.
+    // The first dial is immediate. The rest wait at least 10, 20, 40, 80, 160 and 320 ms.
     let taken = start.elapsed();
     assert!(taken >= Duration::from_millis(630), "{taken:?}");
 }

@@ -1,4 +1,4 @@
-//! A peer that speaks QUIC by hand, so that it can misbehave.
+//! A peer built directly on quinn, so that tests can make it violate the protocol.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::node::{id, soon};
 
-/// Codes with which connections are closed; they are part of the protocol.
+/// Close codes, whose values are part of the wire protocol.
 pub(crate) const REFUSED: u32 = 2;
 pub(crate) const DUPLICATE: u32 = 3;
 pub(crate) const REPLACED: u32 = 4;
@@ -24,14 +24,14 @@ pub(crate) struct Rogue {
     pub(crate) endpoint: Endpoint,
 }
 
-/// A connection of a rogue, with its stream.
+/// A rogue peer's connection and its send stream.
 pub(crate) struct RogueLink {
     pub(crate) connection: Connection,
     pub(crate) send: SendStream,
 }
 
 impl Rogue {
-    /// With a certificate that the authority issued.
+    /// Creates a peer with a certificate issued by `authority`.
     pub(crate) fn issued(authority: &Authority, name: &str) -> Self {
         let issued = authority.issue(&id(name)).unwrap();
         Self::with(
@@ -67,12 +67,12 @@ impl Rogue {
         Self::client(endpoint, client)
     }
 
-    /// Trusts the authority and shows no certificate.
+    /// Creates a peer that trusts `authority` but presents no certificate.
     pub(crate) fn anonymous(authority: &str) -> Self {
         Self::anonymous_speaking(authority, b"dd/1")
     }
 
-    /// As well, with another protocol.
+    /// Like `anonymous`, but offers the ALPN identifier `protocol`.
     pub(crate) fn anonymous_speaking(authority: &str, protocol: &[u8]) -> Self {
         let mut client = client_builder(roots(authority)).with_no_client_auth();
         client.alpn_protocols = vec![protocol.to_vec()];
@@ -97,7 +97,7 @@ impl Rogue {
             .unwrap()
     }
 
-    /// Connects and greets with these bytes.
+    /// Connects to `address` and sends the raw bytes `hello`.
     pub(crate) async fn greet(&self, address: SocketAddr, name: &str, hello: &[u8]) -> RogueLink {
         let connection = self.connect(address, name).await;
         let mut send = soon(connection.open_uni()).await.unwrap();
@@ -107,12 +107,12 @@ impl Rogue {
 }
 
 impl RogueLink {
-    /// The code and the reason with which the other side closed.
+    /// Waits for the other side to close, and returns its code and reason.
     pub(crate) async fn closed(&self) -> (u32, String) {
         closed(&self.connection).await
     }
 
-    /// The other side's stream, after its hello of this length was read.
+    /// Accepts the other side's stream and skips its hello, which is `hello` bytes long.
     pub(crate) async fn answer(&self, hello: usize) -> RecvStream {
         let mut recv = soon(self.connection.accept_uni()).await.unwrap();
         soon(recv.read_exact(&mut vec![0; hello])).await.unwrap();
@@ -130,7 +130,7 @@ pub(crate) async fn closed(connection: &Connection) -> (u32, String) {
     }
 }
 
-/// A well-formed hello. The golden bytes are tested in the crate.
+/// Encodes a valid hello. The crate's unit tests check the exact wire format.
 pub(crate) fn hello(node: &str, cluster: &str, process: u64, known: (u64, u64)) -> Vec<u8> {
     let mut body = Vec::new();
     for name in [node, cluster] {
@@ -160,7 +160,7 @@ fn client_builder(
         .with_root_certificates(roots)
 }
 
-/// Serves a protocol with a chain of certificates, and asks for none.
+/// Starts a server for `protocol` that presents `chain` and requests no client certificate.
 pub(crate) fn server(chain: &str, key: &str, protocol: &[u8]) -> Endpoint {
     let chain = CertificateDer::pem_slice_iter(chain.as_bytes());
     let chain = chain.collect::<Result<Vec<_>, _>>().unwrap();

@@ -1,4 +1,4 @@
-//! No error and no `Debug` shows a key, a token or a secret.
+//! Tests that errors and `Debug` output never reveal keys, tokens or secrets.
 
 use std::error::Error;
 
@@ -8,13 +8,14 @@ use dd_transport_quic::{
 
 use crate::node::{Node, cluster, config, id, soon};
 
-/// The secret number of a key on P-256 in PKCS#8. What stands around it is in the certificate too.
+/// Extracts the private scalar from a PKCS#8 P-256 key. The surrounding data also appears in the
+/// certificate.
 fn secret_part(key: &str) -> String {
     let lines = key.lines().filter(|line| !line.starts_with('-'));
     lines.collect::<String>()[48..90].to_owned()
 }
 
-/// Whether a text shows some characters in a row of a secret, as text, as numbers or in hexadecimal.
+/// Returns `true` if `text` contains 8 consecutive bytes of `secret` as text, decimal or hex.
 fn shows(text: &str, secret: &str) -> bool {
     secret.as_bytes().windows(8).any(|piece| {
         let numbers: Vec<_> = piece.iter().map(u8::to_string).collect();
@@ -104,12 +105,12 @@ async fn nothing_shows_its_secret() {
     let listen = "127.0.0.1:0".parse().unwrap();
     let service = Enrolment::serve(authority, listen, EnrolmentOptions::default());
     let shown = format!("{shown} {:?}", service.unwrap());
-    // Given where the address belongs.
+    // Pass the token in place of the address.
     let swapped = soon(Identity::enrol(token.as_str(), &token, None)).await;
     let dev = Identity::dev(&cluster(), &id("a"), "an old secret").unwrap();
     let shown = format!("{shown} {} {dev:?}", said(&swapped.unwrap_err()));
     let keys = [issued.key_pem(), &authority_key].map(secret_part);
-    // The end of a token is its MAC; before it stands what everybody may know.
+    // Only the MAC at the end of a token is secret.
     let mac = &token.as_str()[token.as_str().len() - 40..];
     for secret in [&keys[0], &keys[1], mac] {
         assert!(!shows(&shown, secret), "{shown}");

@@ -1,4 +1,4 @@
-//! Seeds: addresses at which some node of the cluster is, frames that may be lost, and forgetting.
+//! Tests for seeds, unreliable frames and forgetting peers.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn a_seed_that_comes_late_or_anew_is_connected() {
     assert_eq!(whom, format!("seed {address}"));
     assert!(!reason.is_empty());
     for _ in 0..2 {
-        // A socket is free a moment after its transport was dropped.
+        // The port is released shortly after its transport is dropped.
         let identity = Identity::dev(&cluster(), &id("c"), "secret").unwrap();
         let mut config = config();
         config.listen = address;
@@ -63,7 +63,7 @@ async fn the_own_address_as_a_seed_is_passed_over() {
     let own = a.address().to_string();
     a.transport.seed(&own).unwrap();
     a.transport.seed(&b.address().to_string()).unwrap();
-    // The first event: nothing was refused before it.
+    // This must be the first event, with no refusal before it.
     a.connected("b").await;
     b.connected("a").await;
 }
@@ -89,13 +89,13 @@ async fn a_seed_of_another_cluster_or_authority_is_refused() {
 
 #[tokio::test]
 async fn a_seed_under_one_authority_must_be_of_the_own_cluster() {
-    // A certificate that another cluster's node has from the same authority is no pass.
+    // A node of another cluster is rejected even if it shares our authority.
     let common = crate::trust::Common::new();
     let mut a = Node::with(common.identity("a.shop.dd"), config());
     let b = Node::with(common.identity("b.mall.dd"), config());
     a.transport.seed(&b.address().to_string()).unwrap();
     let (_, reason) = a.refused().await;
-    // Both clusters are named.
+    // The error names both clusters.
     assert!(reason.contains("\"shop.dd\""), "{reason}");
     assert!(reason.contains("b.mall.dd"), "{reason}");
 }
@@ -151,7 +151,7 @@ async fn a_node_that_was_forgotten_is_dialled_no_more() {
     a.disconnected("b").await;
     b.disconnected("a").await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    // Nothing happened in between, and b may still come.
+    // No events occurred in the meantime, and b can still connect to a.
     b.dial("a", a.address());
     b.connected("a").await;
     a.connected("b").await;

@@ -1,4 +1,4 @@
-//! The conformance suite for transports, over QUIC.
+//! Runs the transport conformance suite over QUIC.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ impl TransportFactory for OverQuic {
     }
 
     fn in_flight(&self) -> usize {
-        // The four buffers, a write under way and the reader's piece.
+        // The four buffers, plus one write in progress and the reader's current chunk.
         (4 * 128 + 2 * 64) * 1024
     }
 

@@ -1,4 +1,4 @@
-//! Trust: the nodes that are let in, those that are not, and the reasons that both sides give.
+//! Tests for which nodes are accepted, and for the reasons that both sides report on rejection.
 
 use dd_gossip::{Transport, TransportEvent};
 use dd_transport_quic::{Authority, BindError, Identity, QuicConfig, QuicTransport};
@@ -6,7 +6,7 @@ use dd_transport_quic::{Authority, BindError, Identity, QuicConfig, QuicTranspor
 use crate::node::{Node, cluster, config, id, issued};
 use crate::rogue::{NAMESAKE, REFUSED, REPLACED, Rogue, closed, hello};
 
-/// Both sides refuse, and neither ever sees the other as connected.
+/// Asserts that both sides report a refusal containing `word`, without first seeing a connection.
 async fn refuse_each_other(a: &mut Node, b: &mut Node, word: &str) {
     let address = b.address();
     a.dial("b", address);
@@ -37,8 +37,7 @@ async fn another_authority_is_refused() {
 
 #[tokio::test]
 async fn a_client_that_trusts_the_server_but_is_not_trusted_is_never_connected() {
-    // The trap of TLS 1.3: the client's handshake succeeds before the server has seen its
-    // certificate.
+    // In TLS 1.3, the client's handshake succeeds before the server has seen its certificate.
     let old = Authority::new(&cluster()).unwrap();
     let new = Authority::new(&cluster()).unwrap();
     let own = old.issue(&id("a")).unwrap();
@@ -57,14 +56,14 @@ async fn an_identity_is_renewed_while_connections_go_on() {
     a.dial("b", b.address());
     a.connected("b").await;
     b.connected("a").await;
-    // Somebody else's is refused, and changes nothing.
+    // Another node's identity is rejected and has no effect.
     let renewal = a.transport.renewal();
     let error = renewal.renew(&issued(&new, "b")).unwrap_err();
     assert!(error.to_string().contains("that of b of shop"), "{error}");
     renewal.renew(&between(&old, &new, "a")).unwrap();
     a.send("b", "over the connection from before").unwrap();
     assert!(matches!(b.event().await, TransportEvent::Frame { .. }));
-    // New ones are made with the new one: dialled, found as a seed, and accepted.
+    // The new identity is used for dialled, seed and incoming connections.
     let mut c = Node::with(issued(&new, "c"), config());
     a.dial("c", c.address());
     a.connected("c").await;
@@ -77,13 +76,14 @@ async fn an_identity_is_renewed_while_connections_go_on() {
     e.dial("a", a.address());
     e.connected("a").await;
     a.connected("e").await;
-    // Nothing is there any more to renew.
+    // Renewing a dropped transport does nothing.
     a.closed().await;
     drop(a);
     renewal.renew(&issued(&new, "a")).unwrap();
 }
 
-/// The identity of a node while one authority takes the place of another: issued by the new one, with trust in both.
+/// Returns an identity for use during a CA rotation: issued by `new`, and trusting both
+/// authorities.
 fn between(old: &Authority, new: &Authority, name: &str) -> Identity {
     let own = new.issue(&id(name)).unwrap();
     let both = format!("{}{}", new.certificate_pem(), old.certificate_pem());
@@ -116,7 +116,7 @@ async fn connections_end_with_the_trust_in_their_authority() {
         assert!(reason.contains("not trusted any more"), "{reason}");
     }
     assert!(thief.disconnected("a").await.contains("newer certificate"));
-    // The one that has another certificate by now is back at once, and the other one is refused.
+    // The peer with a new certificate reconnects immediately, and the other one is rejected.
     b.disconnected("a").await;
     b.connected("a").await;
     let mut refused = false;
@@ -235,7 +235,7 @@ async fn two_processes_of_one_name_refuse_each_other() {
 #[tokio::test]
 async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to_rest() {
     for own in ["a", "c"] {
-        // The one decides on connections, and the other follows the peer's decision.
+        // Cover both roles: "a" is the deciding node, and "c" follows the peer's decision.
         let authority = Authority::new(&cluster()).unwrap();
         let mut node = Node::with(issued(&authority, own), config());
         let rogue = Rogue::issued(&authority, "b");
@@ -247,7 +247,7 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
             let name = format!("{own}.shop.dd");
             let mut link = rogue.greet(address, &name, &hello).await;
             if own > "b" {
-                // It may be refused before it has taken this.
+                // The node may reject the connection before reading this.
                 let _ = link.send.write_all(&u64::to_be_bytes(number)).await;
             }
             link
@@ -261,7 +261,8 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
             node.connected("b").await;
         }
         assert_eq!(second.closed().await.0, REPLACED);
-        // The second process comes back: it runs beside the third. Both are told, with both addresses.
+        // The second process returns, so it must be running alongside the third. Both are notified,
+        // and the message includes both addresses.
         let back = greet(2).await;
         let (whom, reason) = node.refused().await;
         assert_eq!(whom, "b");
@@ -273,7 +274,7 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
         let address = rogue.endpoint.local_addr().unwrap().to_string();
         assert_eq!(reason.matches(&address).count(), 2, "{reason}");
         node.disconnected("b").await;
-        // From now on the third stays, and the node hears no more of it.
+        // From now on the third process wins, and the node gets no more events about the duplicate.
         let _third = greet(3).await;
         node.connected("b").await;
         for _ in 0..3 {
@@ -293,7 +294,7 @@ async fn nobody_enters_without_a_certificate() {
     let mut b = Node::with(issued(&authority, "b"), config());
     let rogue = Rogue::anonymous(authority.certificate_pem());
     let connecting = rogue.endpoint.connect(b.address(), "b.shop.dd").unwrap();
-    // The client may or may not see its own side of the handshake succeed.
+    // The handshake may or may not appear to succeed on the client.
     let _connection = connecting.await;
     assert!(b.refused().await.1.contains("no certificate"));
 }
@@ -337,7 +338,7 @@ fn without_a_runtime_there_is_an_error_and_no_panic() {
 async fn a_lasting_refusal_is_told_once() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     a.dial("c", b.address());
-    // The other side sees each attempt.
+    // The accepting side reports every attempt.
     for _ in 0..3 {
         b.refused().await;
     }
@@ -346,7 +347,7 @@ async fn a_lasting_refusal_is_told_once() {
     assert_eq!(a.event().await, TransportEvent::Connected { peer: id("b") });
 }
 
-/// An authority for several clusters, as a company might have one; made by hand.
+/// A hand-built authority shared by several clusters, like a company-wide CA.
 pub(crate) struct Common {
     certificate: String,
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,

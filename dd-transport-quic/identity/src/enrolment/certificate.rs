@@ -1,4 +1,4 @@
-//! The certificate of the enrolment service itself, made anew before it ends.
+//! The enrolment service's own certificate, which is renewed automatically before it expires.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,10 @@ use crate::identity::period::seconds;
 use crate::identity::tls::{key_error, provider};
 use crate::{Authority, IdentityError};
 
-/// How long to wait after an attempt that failed.
+/// Delay before retrying a failed renewal.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Its key never leaves it.
+/// Holds and renews the service's certificate. The private key is never exported.
 pub(super) struct OwnCertificate {
     authority: Arc<Authority>,
     present: Mutex<Present>,
@@ -22,7 +22,7 @@ pub(super) struct OwnCertificate {
 
 struct Present {
     certificate: Arc<CertifiedKey>,
-    /// From this second on another one is made: a third of its time is left then.
+    /// Unix time in seconds at which to renew, when a third of the lifetime remains.
     until: u64,
 }
 
@@ -44,7 +44,8 @@ impl OwnCertificate {
         Ok(Self { authority, present })
     }
 
-    /// The one to show now. If no other can be made the last one is shown on: joiners say what is wrong with it.
+    /// Returns the certificate to present at `now`, renewing it if due. If renewal fails, keeps
+    /// presenting the old one, and clients report any problem with it.
     fn at(&self, now: SystemTime) -> Arc<CertifiedKey> {
         let present = self.present.lock();
         let mut present = present.unwrap_or_else(PoisonError::into_inner);

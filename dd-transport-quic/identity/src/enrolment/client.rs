@@ -1,4 +1,4 @@
-//! The client of enrolment: a node that gets a certificate for its token.
+//! The enrolment client, which exchanges a join token for a certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,126 +21,126 @@ use crate::network::connection_error;
 use crate::network::{Address, MAX_SEED_ADDRESSES};
 use crate::{AuthorityError, Identity, IdentityError};
 
-/// The limit for enrolling, from the look-up of the name to the answer.
+/// Timeout for the whole enrolment, from the DNS lookup to the response.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long an address of a name has before the next one is tried beside it (RFC 8305, 5).
+/// Delay before trying the next resolved address in parallel (RFC 8305, section 5).
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// Why a node got no certificate, and what to do.
+/// An error obtaining a certificate. The message suggests a remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnrolError {
-    /// The address of the service can't be used.
+    /// The service address is invalid.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// Nobody answered there.
+    /// The service could not be reached.
     #[error("no enrolment service answered at {address}: {reason}")]
     Unreachable {
-        /// The address.
+        /// The address that was dialled.
         address: String,
-        /// The cause.
+        /// Why the connection failed.
         reason: String,
     },
-    /// The other side does not have the authority that made the token.
+    /// The server does not belong to the authority that issued the token.
     #[error(
         "what answers at {address} does not have the authority that made this token: give the address of that \
          authority's service, or a token of this one's. The token was not shown to it"
     )]
     OtherAuthority {
-        /// The address.
+        /// The address that was dialled.
         address: String,
     },
-    /// The other side is not the enrolment service of the token's cluster.
+    /// The server is not the enrolment service of the token's cluster.
     #[error(
         "what answers at {address} is not the enrolment service of cluster {cluster}: {reason}. The token was \
          not shown to it"
     )]
     OtherService {
-        /// The address.
+        /// The address that was dialled.
         address: String,
-        /// The cluster of the token.
+        /// The cluster named in the token.
         cluster: String,
-        /// The mistake in its certificate.
+        /// Why the server's certificate was rejected.
         reason: String,
     },
     /// The token has expired.
     #[error("the token has expired; have a new one made, and check the clocks if it is new")]
     Expired,
-    /// The token is not good for the name.
+    /// The token does not allow the requested node name.
     #[error(
         "the token is good for {allowed} and not for {node}; take such a name, or have a token made for this one"
     )]
     NameNotAllowed {
-        /// The name.
+        /// The requested name.
         node: NodeId,
-        /// The names that it is good for.
+        /// The names that the token allows.
         allowed: String,
     },
-    /// The token was good for once.
+    /// The token is single-use and has already been used.
     #[error(
         "the token was used already: one for a single name is good for once; have a new one made"
     )]
     Used,
-    /// Something in the token was changed.
+    /// The token was modified, or was signed with a different key.
     #[error(
         "the token was changed on its way, or another key made it; copy all of it, or have a new one made"
     )]
     Tampered,
-    /// A member of that name is up.
+    /// A member with the requested name is already running.
     #[error("a node {node} is up; take another name, or stop that node first")]
     NameTaken {
-        /// The name.
+        /// The requested name.
         node: NodeId,
     },
-    /// A limit of the service is reached.
+    /// The service is overloaded.
     #[error("the enrolment service has too much to do; try again in some seconds")]
     Busy,
-    /// The service answers something else.
+    /// The service failed to handle the request or sent an unexpected response.
     #[error(
         "the enrolment service did not understand or could not do it: {0}; is it of another version?"
     )]
     Failed(String),
-    /// A name can't be made up.
+    /// A node name could not be generated.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A key can't be made.
+    /// A key could not be generated.
     #[error(transparent)]
     Key(#[from] AuthorityError),
-    /// There is neither an identity that is kept nor a token.
+    /// There is no valid stored identity, and no token was provided.
     #[error("{path} keeps no identity that is valid, so that a token is needed")]
     NoToken {
-        /// The folder.
+        /// The identity directory.
         path: String,
     },
-    /// The identity that is kept is another node's.
+    /// The stored identity belongs to a different node.
     #[error(
         "{path} keeps the identity of {kept}, and not that of {node}: give another folder, or leave the name out"
     )]
     KeptName {
-        /// The folder.
+        /// The identity directory.
         path: String,
-        /// The node of the kept identity.
+        /// The node named in the stored identity.
         kept: NodeId,
-        /// The node that was asked for.
+        /// The requested node.
         node: NodeId,
     },
-    /// The identity that is kept can't be read.
+    /// The stored identity could not be read.
     #[error("{path} can't be used: {reason}; delete it, and another identity is got by token")]
     Kept {
-        /// The file.
+        /// The identity file.
         path: String,
-        /// The mistake.
+        /// Why it could not be read.
         reason: String,
     },
-    /// The folder in which the identity is to be kept can't be written.
+    /// The identity directory could not be written to.
     #[error("no identity can be kept in {path}: {source}")]
     Folder {
-        /// The folder.
+        /// The identity directory.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The certificate that was issued is not the one that was asked for.
+    /// The issued certificate is unusable.
     #[error("the certificate that was issued can't be used: {0}")]
     Identity(#[from] IdentityError),
 }
@@ -166,18 +166,22 @@ impl EnrolError {
 }
 
 impl Identity {
-    /// Gets a certificate with a token that the cluster's authority made, from its
-    /// [`Enrolment`](crate::Enrolment) service at `host:port`. The key is made here and does not leave the
-    /// process. Without a name it takes the one that the token is for, or makes up one under its prefix.
+    /// Obtains a certificate from the [`Enrolment`](crate::Enrolment) service at `address`
+    /// (`host:port`), using a `token` issued by the cluster's authority.
     ///
-    /// Such a certificate is valid for a day, unless the service is set otherwise: see
-    /// [`valid_until`](Self::valid_until). A transport goes on with the certificate that it has, and peers that connect
-    /// later refuse it once that has expired. Another is put in its place by `Cluster::renew` where there is a store,
-    /// and by `Renewal::renew` where a transport is used by itself; where the service gives none for a name that is up, the node has to be restarted with a new token before that.
+    /// The private key is generated locally and never leaves the process. If `node` is `None`, the
+    /// token's name is used, or a random name with the token's prefix.
+    ///
+    /// By default the certificate is valid for one day; see [`valid_until`](Self::valid_until). A
+    /// transport keeps using its certificate after it expires, but peers then reject new
+    /// connections. Replace it with `Cluster::renew` if you use a store, or with `Renewal::renew`
+    /// if you use the transport directly. If the service does not issue certificates for running
+    /// nodes, restart the node with a new token before the certificate expires.
     ///
     /// # Errors
     ///
-    /// [`EnrolError`] says what is wrong with the token, the name, or whoever answers.
+    /// Returns an [`EnrolError`] if the token or name is rejected, or if the service is unreachable
+    /// or cannot be authenticated.
     pub async fn enrol(
         address: &str,
         token: &JoinToken,
@@ -195,7 +199,7 @@ impl Identity {
             Some(node) => node,
             None => token.names().pick()?,
         };
-        // Said here too, so that the token is not spent on it.
+        // The service checks this too, but failing early avoids spending the token.
         if !token.names().allow(&node) {
             return Err(EnrolError::of(Refusal::NameNotAllowed, token, &node));
         }
@@ -223,7 +227,7 @@ struct Joiner {
     key: KeyPair,
 }
 
-/// A connection to the service of the token's authority.
+/// An authenticated connection to the enrolment service.
 struct Met {
     endpoint: Endpoint,
     connection: Connection,
@@ -238,7 +242,7 @@ impl Joiner {
         }
     }
 
-    /// Tries the addresses of a name, each a moment after the one before it, and asks the first that answers.
+    /// Dials `targets` with staggered starts, and enrols with the first service that answers.
     async fn try_all(self: &Arc<Self>, targets: Vec<SocketAddr>) -> Result<Identity, EnrolError> {
         let mut targets = targets.into_iter();
         let mut attempts = JoinSet::new();
@@ -259,7 +263,7 @@ impl Joiner {
                     answered => return answered,
                 },
             };
-            // An answer of the wrong server says more than no answer.
+            // Reaching the wrong server is a more informative error than reaching none.
             if matches!(failed, None | Some(EnrolError::Unreachable { .. })) {
                 failed = Some(error);
             }
@@ -267,7 +271,7 @@ impl Joiner {
         Err(failed.unwrap_or_else(|| self.unreachable("its name has no address".to_owned())))
     }
 
-    /// Connects with the service, and shows it nothing yet.
+    /// Connects to `target` and authenticates the service, without sending the token.
     async fn meet(&self, target: SocketAddr) -> Result<Met, EnrolError> {
         let local: SocketAddr = if target.is_ipv4() {
             ([0, 0, 0, 0], 0).into()
@@ -350,7 +354,8 @@ impl Joiner {
         Answer::decode(&answer).ok_or(failed("its answer can't be read"))
     }
 
-    /// Checks what was issued as if anybody had. The service shows which authorities nodes are to trust besides.
+    /// Validates the issued certificate as untrusted input and builds the identity. Any additional
+    /// authorities in the service's chain become trusted too.
     fn take(
         &self,
         met: &Met,
@@ -404,7 +409,7 @@ mod tests {
         let all = with(&[service.local_addr()]);
         let enrolled = timeout(PATIENCE, joiner.try_all(all)).await.unwrap();
         assert_eq!(enrolled.unwrap().node().as_str(), "b");
-        // The error names the wrong server that answered, rather than those that did not.
+        // The error reports the wrong server, not the unreachable ones.
         let none = timeout(PATIENCE, joiner.try_all(with(&[]))).await.unwrap();
         assert!(
             matches!(none, Err(EnrolError::OtherAuthority { .. })),

@@ -1,4 +1,4 @@
-//! Where a node keeps the identity that it got by token.
+//! On-disk storage for an identity obtained through enrolment.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,11 +11,13 @@ use crate::identity::peer_name::PeerName;
 use crate::identity::pem;
 use crate::{EnrolError, Identity, IdentityError, JoinToken};
 
-/// Key, certificate and authorities in one file, so that they always belong together.
+/// Holds the key, certificate and authorities. Using a single file keeps them consistent.
 const FILE: &str = "identity.key";
 
-/// A folder in which a node keeps the identity that it got by token, so that it comes back under its name after a
-/// restart, without another token. It is for one process at a time.
+/// A directory that stores a node's enrolled identity, so that the node can restart under the same
+/// name without a new token.
+///
+/// Only one process may use the directory at a time.
 ///
 /// ```
 /// use dd_identity::{Authority, Enrolment, EnrolmentOptions, IdentityFolder, TokenOptions};
@@ -41,37 +43,41 @@ pub struct IdentityFolder {
     path: PathBuf,
 }
 
-/// The content of the file.
+/// The parsed identity file.
 struct Kept {
     name: PeerName,
-    /// An error if peers don't accept it now.
+    /// The identity, or an error if peers would currently reject it.
     identity: Result<Identity, IdentityError>,
-    /// It is not time yet for [another](Identity::renew_from).
+    /// Whether the identity is valid and not yet [due for renewal](Identity::renew_from).
     lasts: bool,
 }
 
 impl IdentityFolder {
-    /// The folder at a path. It is made when something is kept.
+    /// Creates a handle for the directory at `path`. The directory is created on first enrolment.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }
 
-    /// The identity that is kept. `None` if there is none, or none that peers accept now.
+    /// Returns the stored identity, or `None` if there is none or peers would currently reject it.
     ///
     /// # Errors
     ///
-    /// [`EnrolError::Kept`] if the file can't be read.
+    /// Returns [`EnrolError::Kept`] if the file cannot be read.
     pub fn identity(&self) -> Result<Option<Identity>, EnrolError> {
         Ok(self.kept()?.and_then(|kept| kept.identity.ok()))
     }
 
-    /// The identity that is kept, until it is [time for another](Identity::renew_from). From then on, or where there is
-    /// none, another is got by token, as by [`Identity::enrol`], under the name that the node had, and kept. Where that
-    /// fails the one that is kept is returned as long as peers accept it.
+    /// Returns the stored identity, enrolling first if it is missing or [due for
+    /// renewal](Identity::renew_from).
+    ///
+    /// Enrolment works like [`Identity::enrol`], reuses the stored node name and saves the result.
+    /// If it fails, the stored identity is returned as long as it is still valid.
     ///
     /// # Errors
     ///
-    /// [`EnrolError`]; before the token is used if the folder can't be written.
+    /// Returns an [`EnrolError`] if the stored identity is unreadable or names a node other than
+    /// `node`, or if no valid identity can be obtained. An unwritable directory is detected before
+    /// the token is used.
     pub async fn enrol(
         &self,
         address: &str,
@@ -89,7 +95,8 @@ impl IdentityFolder {
                 lasts,
                 ..
             }) => {
-                // That of a cluster that was made anew since, under the same name, says that the kept one is of no use.
+                // A token from a different authority means that the cluster was recreated under the
+                // same name, so the stored identity is obsolete.
                 let is_current = token.is_none_or(|token| token.is_of(&identity));
                 if lasts && is_current {
                     return Ok(identity);
@@ -113,11 +120,11 @@ impl IdentityFolder {
         }
     }
 
-    /// Gets another identity by token, however long the one that is kept is valid, under the name that the node had.
+    /// Enrols again under the stored node name, even if the stored identity is not due for renewal.
     ///
     /// # Errors
     ///
-    /// As those of [`enrol`](Self::enrol). The one that is kept stays then.
+    /// Returns the same errors as [`enrol`](Self::enrol). The stored identity is left unchanged.
     pub async fn renew(
         &self,
         address: &str,
@@ -138,7 +145,7 @@ impl IdentityFolder {
         token: &JoinToken,
         node: Option<NodeId>,
     ) -> Result<Identity, EnrolError> {
-        // Before the token is used up.
+        // Check that the directory is writable before spending the token.
         let failed = |source| self.failed(source);
         make_folder(&self.path).map_err(failed)?;
         let file = NewFile::new(&self.path, Readers::Owner).map_err(failed)?;
@@ -213,7 +220,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// One that was made days ago.
+    /// Returns an authority that was created two days ago.
     fn authority() -> Authority {
         let key = rcgen::KeyPair::generate().unwrap();
         let then = SystemTime::now() - MINUTE * 60 * 48;
@@ -234,7 +241,7 @@ mod tests {
         authority.token(options).unwrap()
     }
 
-    /// Keeps an identity that was issued so long ago.
+    /// Stores an identity that was issued `ago` in the past.
     fn keep(folder: &IdentityFolder, authority: &Authority, node: &str, ago: Duration) {
         let key = rcgen::KeyPair::generate().unwrap();
         let day = Duration::from_secs(24 * 60 * 60);
@@ -260,7 +267,7 @@ mod tests {
         let pods = token(&authority, "pod-*");
         let first = folder.enrol(&address, Some(&pods), None).await.unwrap();
         drop(service);
-        // Nobody is asked, so nobody has to be there.
+        // The stored identity is reused without contacting the service.
         for token in [None, Some(&pods)] {
             let again = folder.enrol(&address, token, None).await.unwrap();
             assert_eq!(again.node(), first.node());
@@ -287,11 +294,11 @@ mod tests {
         let authority = authority();
         let (_service, address) = serve(&authority, MINUTE * 60 * 24);
         let (pods, others) = (token(&authority, "pod-*"), token(&authority, "other-*"));
-        // After 17 hours of 24, and after 25.
+        // A 24-hour certificate is due for renewal after 17 hours, and expired after 25.
         for (ago, is_valid) in [(MINUTE * 60 * 17, true), (MINUTE * 60 * 25, false)] {
             keep(&folder, &authority, "pod-a", ago);
             assert_eq!(folder.identity().unwrap().is_some(), is_valid);
-            // Where there is no token for the name, it goes on as long as it can.
+            // Without a token for this name, the stored identity is used until it expires.
             for token in [None, Some(&others)] {
                 let kept = folder.enrol(&address, token, None).await;
                 assert_eq!(kept.is_ok(), is_valid, "{kept:?}");
@@ -301,7 +308,7 @@ mod tests {
             let left = renewed.valid_until().duration_since(SystemTime::now());
             assert!(left.unwrap() > MINUTE * 60 * 23);
         }
-        // One that lasts is not renewed, unless that is asked for.
+        // A fresh identity is only renewed on request.
         let kept = folder.identity().unwrap().unwrap();
         let same = folder.enrol(&address, Some(&pods), None).await.unwrap();
         assert_eq!(same.chain(), kept.chain());

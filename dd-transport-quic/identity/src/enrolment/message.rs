@@ -1,8 +1,15 @@
-//! The request and the response of enrolment: one of each on a connection.
+//! Enrolment messages. Each connection carries one request and one response.
 //!
-//! Question: version (1 byte), token (2 bytes of length and the text), name (1 byte of length and the text), key
-//! (65 bytes), signature (1 byte of length and itself). Answer: version, a code (1 byte); after code 0 the node's
-//! certificate and the authority's (2 bytes of length and the DER each).
+//! The request (`Question`) consists of:
+//!
+//! * the version (1 byte)
+//! * the token (2-byte length prefix)
+//! * the node name (1-byte length prefix)
+//! * the public key (65 bytes)
+//! * the signature (1-byte length prefix)
+//!
+//! The response (`Answer`) is the version and a 1-byte status code. Code 0 is followed by the
+//! node's certificate and the authority's certificate, each as DER with a 2-byte length prefix.
 
 use std::fmt;
 
@@ -12,12 +19,12 @@ use crate::enrolment::proof::{JoinerKey, MAX_SIGNATURE, POINT};
 use crate::identity::join_token::MAX_TOKEN;
 
 const VERSION: u8 = 1;
-/// Longest question.
+/// Maximum request size, in bytes.
 pub(super) const MAX_QUESTION: usize = 5 + MAX_TOKEN + dd_gossip::MAX_NAME + POINT + MAX_SIGNATURE;
-/// Longest answer.
+/// Maximum response size, in bytes.
 pub(super) const MAX_ANSWER: usize = 8 * 1024;
 
-/// A joiner's question. Its `Debug` does not show the token.
+/// An enrolment request. The `Debug` output omits the token.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Question {
     pub(super) token: String,
@@ -26,7 +33,7 @@ pub(super) struct Question {
     pub(super) signature: Vec<u8>,
 }
 
-/// The answer.
+/// An enrolment response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     Issued {
@@ -36,22 +43,22 @@ pub(super) enum Answer {
     Refused(Refusal),
 }
 
-/// Why a joiner gets nothing.
+/// The reason why the service refused a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The question can't be read.
+    /// The request could not be decoded.
     Malformed = 1,
-    /// The authority did not make the token, or something in it was changed.
+    /// The token was modified, or was not issued by this authority.
     Tampered = 2,
     Expired = 3,
     NameNotAllowed = 4,
     Used = 5,
     NameTaken = 6,
-    /// A limit is reached.
+    /// A limit has been reached.
     Busy = 7,
-    /// The signature is not by the key.
+    /// The signature does not match the public key.
     Proof = 8,
-    /// The certificate could not be made.
+    /// The certificate could not be generated.
     Failed = 9,
 }
 
@@ -79,7 +86,7 @@ impl fmt::Debug for Question {
 
 impl Question {
     pub(super) fn encode(&self) -> Vec<u8> {
-        // All lengths are within their limits: token and name were parsed, the signature is one of P-256.
+        // The casts cannot truncate: the token and name were validated, and the signature is P-256.
         let mut out = vec![VERSION];
         out.put_u16(self.token.len() as u16);
         out.put_slice(self.token.as_bytes());
@@ -147,7 +154,7 @@ impl Answer {
     }
 }
 
-/// A part with its length before it, in so many bytes.
+/// Reads a field whose length prefix is `length` bytes wide.
 fn part<'b>(bytes: &mut &'b [u8], length: usize) -> Option<&'b [u8]> {
     let length = bytes.try_get_uint(length).ok()?;
     let (part, rest) = bytes.split_at_checked(usize::try_from(length).ok()?)?;

@@ -1,13 +1,18 @@
-//! Joining by token: a node without a certificate gets one.
+//! Enrolment: lets a node obtain a certificate with a join token.
 //!
-//! The holder of the [`Authority`](crate::Authority) makes a [`JoinToken`] and serves [`Enrolment`] at an address of
-//! its own; a node that was given the token and that address makes a key, and calls
-//! [`Identity::enrol`](crate::Identity::enrol). Its key never leaves it.
+//! The holder of the [`Authority`](crate::Authority) creates a [`JoinToken`] and runs an
+//! [`Enrolment`] service on a dedicated address. A node passes the token and that address to
+//! [`Identity::enrol`](crate::Identity::enrol), which generates a key. The private key never leaves
+//! the node.
 //!
-//! The service is QUIC with the protocol `dd-join/1`. Its certificate bears a name that no node's does, and
-//! leads to the authority whose fingerprint is in the token: so nobody else is shown the token. The joiner
-//! sends the token, the name that it wants, its public key, and a signature by the key over what is particular
-//! to this connection, so that nobody can have a certificate made for a key of somebody else.
+//! The protocol runs over QUIC with the ALPN identifier `dd-join/1`:
+//!
+//! 1. The client verifies that the server's certificate has the service name, which no node can
+//!    have, and chains to the authority whose fingerprint is in the token. This keeps the token
+//!    from being revealed to any other server.
+//! 2. The client sends the token, the requested name, its public key and a signature that is bound
+//!    to this connection. The signature prevents it from obtaining a certificate for a key that it
+//!    does not own.
 
 mod certificate;
 mod client;
@@ -24,5 +29,5 @@ pub use service::{
 };
 pub use spent_tokens::MAX_USED;
 
-/// The protocol and its version (ALPN).
+/// The ALPN identifier, which includes the protocol version.
 const ALPN: &[u8] = b"dd-join/1";

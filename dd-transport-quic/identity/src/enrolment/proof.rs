@@ -1,23 +1,24 @@
-//! Keys of joiners, and the proof that a joiner has one.
+//! Client public keys, and proof of possession of the private key.
 
 use dd_gossip::NodeId;
 use quinn::Connection;
 use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 
-/// A point of P-256, uncompressed.
+/// Size of an uncompressed P-256 point, in bytes.
 pub(super) const POINT: usize = 65;
-/// Longest signature by such a key.
+/// Maximum size of a P-256 signature, in bytes.
 pub(super) const MAX_SIGNATURE: usize = 72;
 
 const LABEL: &[u8] = b"EXPORTER-dd-join/1";
 
-/// The public key of a joiner.
+/// The public key of an enrolling node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct JoinerKey(pub(super) [u8; POINT]);
 
 impl JoinerKey {
-    /// Whether its holder signed this; no where it is no key at all.
+    /// Returns `true` if `signature` is this key's signature of `transcript`. Returns `false` if
+    /// the key is malformed.
     pub(super) fn signed(&self, transcript: &[u8], signature: &[u8]) -> bool {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.0);
         key.verify(transcript, signature).is_ok()
@@ -34,8 +35,10 @@ impl PublicKeyData for JoinerKey {
     }
 }
 
-/// The text that a joiner signs: a secret that only the two ends of this connection know, and its question. `None` if
-/// the connection has no such secret, which is never so after a handshake.
+/// Builds the message that the client signs: keying material exported from this TLS session, the
+/// node name and the token.
+///
+/// Returns `None` if the export fails, which cannot happen after a completed handshake.
 pub(super) fn transcript(connection: &Connection, token: &str, node: &NodeId) -> Option<Vec<u8>> {
     let mut secret = [0; 32];
     connection

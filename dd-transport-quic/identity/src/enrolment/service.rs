@@ -1,4 +1,4 @@
-//! The server of enrolment: issues certificates for tokens, with the key of the authority.
+//! The enrolment server, which uses the authority's key to issue certificates to token holders.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -23,26 +23,28 @@ use crate::identity::join_token::{JoinToken, TokenKey, TokenNames, now};
 use crate::network;
 use crate::{Authority, AuthorityError, BindError, IdentityError, RenewError};
 
-/// How long certificates are valid that are got by token, unless set otherwise: a day, long enough for its work, so
-/// that one that is lost is soon worth nothing.
+/// Default lifetime of certificates issued through enrolment. One day is long enough to be useful,
+/// and short enough that a leaked certificate soon expires.
 pub const ENROLLED_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
-/// Joiners that are served at a time; more are refused. From half of that a joiner must first prove that it
-/// receives at its address.
+/// Maximum number of concurrent enrolment connections. Further clients are refused. Once more than
+/// half are in use, clients must validate their address first.
 pub const MAX_CONNECTIONS: usize = 64;
-/// Questions that are answered in a second, on average, and at once; more are told to come again.
+/// Maximum number of enrolment requests per second, which is also the burst size. Excess requests
+/// are told to retry.
 pub const MAX_PER_SECOND: u32 = 50;
-/// The limit for a joiner, from its first packet to the end.
+/// Time limit for one client, from its first packet until the connection closes.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Bytes of a connection that wait to be looked at.
+/// Bytes buffered for a connection attempt that has not been accepted yet.
 const BUFFER: u64 = 16 * 1024;
 
 type IsTaken = Arc<dyn Fn(&NodeId) -> bool + Send + Sync>;
 
-/// How certificates are issued by token.
+/// Options for an [`Enrolment`] service.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct EnrolmentOptions {
-    /// How long they are valid, at least a minute; a day by default ([`ENROLLED_VALIDITY`]).
+    /// Lifetime of issued certificates, with a minimum of one minute. Defaults to one day
+    /// ([`ENROLLED_VALIDITY`]).
     pub validity: Duration,
     is_taken: Option<IsTaken>,
 }
@@ -57,14 +59,16 @@ impl Default for EnrolmentOptions {
 }
 
 impl EnrolmentOptions {
-    /// Certificates are valid for this long.
+    /// Sets the lifetime of issued certificates.
     #[must_use]
     pub fn validity(self, validity: Duration) -> Self {
         Self { validity, ..self }
     }
 
-    /// Is asked whether a name is in use, before it is given to somebody: by a member that is up, say. It is
-    /// called in the task that serves, so it must not wait.
+    /// Sets a callback that reports whether a name is in use, for example by a running member.
+    ///
+    /// It is called before each certificate is issued. It runs on the serving task, so it must not
+    /// block.
     #[must_use]
     pub fn is_taken(self, is_taken: impl Fn(&NodeId) -> bool + Send + Sync + 'static) -> Self {
         Self {
@@ -82,11 +86,13 @@ impl fmt::Debug for EnrolmentOptions {
     }
 }
 
-/// Serves certificates to whoever has a [`JoinToken`] of the authority. It ends when this is dropped.
+/// A service that issues certificates to holders of a [`JoinToken`]. Dropping it stops the service.
 ///
-/// The process that serves has the authority's key, so it can make any node: keep it apart from nodes that do
-/// other work if you can. Which tokens for a single name were used is remembered by the process alone: after
-/// it was started anew such a token can be used again, while it is valid.
+/// The serving process holds the authority's key and can impersonate any node, so keep it separate
+/// from ordinary nodes if possible.
+///
+/// Spent single-use tokens are only tracked in memory. After a restart, they can be used again
+/// until they expire.
 ///
 /// ```
 /// use dd_identity::{Authority, Enrolment, EnrolmentOptions, Identity, TokenOptions};
@@ -97,7 +103,7 @@ impl fmt::Debug for EnrolmentOptions {
 /// let token = authority.token(TokenOptions::new("pod-*".parse()?))?;
 /// let service = Enrolment::serve(authority, "127.0.0.1:0".parse()?, EnrolmentOptions::default())?;
 ///
-/// // Elsewhere, with nothing but an address and the token:
+/// // The joining node only needs the address and the token.
 /// let address = service.local_addr().to_string();
 /// let token = token.as_str().parse()?;
 /// let identity = Identity::enrol(&address, &token, None).await?;
@@ -112,18 +118,20 @@ pub struct Enrolment {
     serving: Mutex<Serving>,
 }
 
-/// The task that serves, and ends with its connections, and what it serves with.
+/// The accept task and its server state. Aborting the task also drops its connections.
 struct Serving {
     server: Arc<Server>,
     task: AbortHandle,
 }
 
 impl Enrolment {
-    /// Serves at this UDP address; port 0 takes a free one. Must be called inside of a tokio runtime.
+    /// Starts the service on the UDP address `listen`. Use port 0 to pick a free port. Must be
+    /// called from within a tokio runtime.
     ///
     /// # Errors
     ///
-    /// [`BindError`]: no tokio runtime, the address can't be bound, or a certificate can't be made.
+    /// Returns a [`BindError`] if there is no tokio runtime, the address cannot be bound, or the
+    /// service's certificate cannot be generated.
     pub fn serve(
         authority: Authority,
         listen: SocketAddr,
@@ -151,12 +159,15 @@ impl Enrolment {
         })
     }
 
-    /// Serves with this authority from now on, if it is another one than before. Tokens of the former one are worth nothing
-    /// then, and joiners that are under way with them are disconnected.
+    /// Switches to `authority`. Does nothing if its certificates are the same as the current ones.
+    ///
+    /// Enrolments in progress are disconnected. If the authority has a different key, tokens issued
+    /// by the previous one become invalid.
     ///
     /// # Errors
     ///
-    /// [`RenewError`]: it is the authority of another cluster, or can't be used. It goes on with the one that it has.
+    /// Returns a [`RenewError`] if `authority` belongs to another cluster or is unusable. The
+    /// current authority stays in use.
     pub fn renew(&self, authority: Authority) -> Result<(), RenewError> {
         let mut serving = lock(&self.serving);
         let former = &serving.server;
@@ -177,7 +188,7 @@ impl Enrolment {
         Ok(())
     }
 
-    /// The address that it is served at, with the actual port.
+    /// Returns the local socket address, including the port that was actually bound.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
@@ -206,7 +217,8 @@ impl fmt::Debug for Enrolment {
     }
 }
 
-/// One stream each way, and no more than one question and one answer.
+/// Returns transport limits that allow one bidirectional stream, sized for one request and
+/// response.
 pub(super) fn limits() -> Arc<TransportConfig> {
     let window = VarInt::from_u32(MAX_ANSWER.max(MAX_QUESTION) as u32);
     let mut config = TransportConfig::default();
@@ -223,7 +235,7 @@ pub(super) fn limits() -> Arc<TransportConfig> {
 
 async fn accept(endpoint: Endpoint, server: Arc<Server>) {
     let slots = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    // Connections end with the service, because they are tasks of this set.
+    // Aborting this task drops the set, which aborts all connection tasks.
     let mut connections = tokio::task::JoinSet::new();
     while let Some(incoming) = endpoint.accept().await {
         while connections.try_join_next().is_some() {}
@@ -233,7 +245,7 @@ async fn accept(endpoint: Endpoint, server: Arc<Server>) {
         };
         let loaded = slots.available_permits() < MAX_CONNECTIONS / 2;
         if loaded && !incoming.remote_address_validated() && incoming.may_retry() {
-            // A joiner that can't be asked to try again comes again by itself.
+            // If the retry cannot be sent, the client tries again on its own.
             let _ = incoming.retry();
             continue;
         }
@@ -270,7 +282,7 @@ impl Server {
         })
     }
 
-    /// The settings of connections, with a certificate of the authority for this service.
+    /// Builds the QUIC server configuration, with a newly issued service certificate.
     fn config(&self) -> Result<quinn::ServerConfig, BindError> {
         let own = OwnCertificate::new(Arc::clone(&self.authority), SystemTime::now())?;
         let mut config = quinn::ServerConfig::with_crypto(tls::server(Arc::new(own))?);
@@ -283,7 +295,8 @@ impl Server {
         Ok(config)
     }
 
-    /// Reads one question and answers it. Whatever goes wrong in between is the joiner's loss.
+    /// Reads one request and responds to it. Connection errors only affect the client and are
+    /// ignored.
     async fn serve(&self, incoming: Incoming) -> Option<()> {
         let address = incoming.remote_address();
         let connection = incoming.await.ok()?;
@@ -308,7 +321,7 @@ impl Server {
         };
         send.write_all(&answer.encode()).await.ok()?;
         send.finish().ok()?;
-        // The joiner closes when it has read.
+        // The client closes the connection after reading the response.
         connection.closed().await;
         Some(())
     }
@@ -326,7 +339,8 @@ impl Server {
         if !self.tokens.made(&token) {
             return Err(Refusal::Tampered);
         }
-        // Joiners without a token keep no others out.
+        // Rate-limit after verifying the token, so that clients without one cannot use up the
+        // quota.
         if !lock(&self.rate).take(Instant::now()) {
             return Err(Refusal::Busy);
         }
@@ -370,7 +384,7 @@ impl Server {
     }
 }
 
-/// So many a second, saved up to a second's worth.
+/// A token bucket that refills at `MAX_PER_SECOND` and holds one second's worth.
 struct Rate {
     left: f64,
     since: Instant,
@@ -451,7 +465,7 @@ mod tests {
             let other = question(pods.as_str(), node, &key);
             assert_eq!(ask(&server, &other), Err(Refusal::Malformed));
         }
-        // The key of somebody else, no key, and a token of somebody else.
+        // Reject another party's key, an invalid key, and a token from another authority.
         let stranger = KeyPair::generate().unwrap();
         let mut stolen = good.clone();
         stolen.key = question("", "", &stranger).key;
@@ -462,7 +476,7 @@ mod tests {
         let foreign = other.token(TokenOptions::new(TokenNames::Any)).unwrap();
         let foreign = question(foreign.as_str(), "pod-1", &key);
         assert_eq!(ask(&server, &foreign), Err(Refusal::Tampered));
-        // A token for one name is spent by who may have it, and by nobody else.
+        // Only a request that passes all checks spends a single-use token.
         let once = token("b");
         let mut unproven = question(once.as_str(), "b", &stranger);
         unproven.signature = vec![0; 70];

@@ -1,25 +1,26 @@
-//! Tokens that are good for once and were used.
+//! Tracks spent single-use tokens.
 
 use std::collections::BTreeMap;
 
-/// Used tokens that are remembered at most, each until it expires. Beyond, no more of the kind are taken.
+/// Maximum number of spent tokens to remember. Each is kept until it expires. At the limit, further
+/// single-use tokens are refused.
 pub const MAX_USED: usize = 4096;
 
-/// By the id of a token: when it expires, and for which key it was used.
+/// Maps each spent token's id to its expiry time and the public key that it was used for.
 #[derive(Debug, Default)]
 pub(super) struct Used(BTreeMap<[u8; 16], (u64, Vec<u8>)>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
-    /// By the first one, or by the same one again, whose answer may have been lost.
+    /// The first use, or a retry with the same key in case the response was lost.
     Granted,
     Used,
-    /// Nothing more can be remembered.
+    /// There is no room to record another token.
     Full,
 }
 
 impl Used {
-    /// A token that expires then is used for a key.
+    /// Tries to spend token `id`, which is valid until `expires`, on the public key `key`.
     pub(super) fn take(&mut self, now: u64, id: [u8; 16], expires: u64, key: &[u8]) -> Use {
         self.0.retain(|_, (expires, _)| *expires > now);
         match self.0.get(&id) {

@@ -1,4 +1,4 @@
-//! TLS of enrolment: the service shows a certificate of its authority, the joiner has none.
+//! TLS for enrolment. Only the server presents a certificate, because the client has none yet.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,8 +17,8 @@ use crate::identity::peer_name::service_name;
 use crate::identity::tls::{key_error, provider};
 use crate::identity::trust::{Trust, usual_signatures};
 
-/// The configuration of the service. It shows its authorities after its own certificate, because joiners know
-/// nothing but a fingerprint.
+/// Builds the server configuration. The chain includes the authority certificates, because clients
+/// only know a fingerprint.
 pub(super) fn server(
     certificate: Arc<dyn ResolvesServerCert>,
 ) -> Result<Arc<QuicServerConfig>, IdentityError> {
@@ -34,7 +34,7 @@ pub(super) fn server(
     Ok(Arc::new(config))
 }
 
-/// The configuration of a joiner.
+/// Builds the client configuration.
 pub(super) fn client(verifier: Arc<Expected>) -> Result<Arc<QuicClientConfig>, IdentityError> {
     let mut config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
@@ -49,16 +49,17 @@ pub(super) fn client(verifier: Arc<Expected>) -> Result<Arc<QuicClientConfig>, I
     Ok(Arc::new(config))
 }
 
-/// The reason to distrust the server.
+/// The reason why the server was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Impostor {
-    /// It shows no certificate of the token's authority.
+    /// The chain does not include the token's authority.
     Authority,
-    /// It is the authority's, and not of the token's cluster, or not the service, or not valid now.
+    /// The chain includes the authority, but the certificate is not a currently valid one for the
+    /// cluster's enrolment service.
     Certificate(String),
 }
 
-/// Accepts the service of the authority and the cluster that a token names, and nobody else.
+/// A verifier that only accepts the enrolment service of the token's authority and cluster.
 #[derive(Debug)]
 pub(super) struct Expected {
     authority: [u8; 32],
@@ -75,12 +76,12 @@ impl Expected {
         })
     }
 
-    /// Why the last one was not accepted.
+    /// Returns the reason why the server was rejected, if it was.
     pub(super) fn impostor(&self) -> Option<&Impostor> {
         self.found.get()
     }
 
-    /// Whether a certificate is that of the authority.
+    /// Returns `true` if `der` is a certificate for the expected authority's key.
     pub(super) fn is_authority(&self, der: &CertificateDer<'_>) -> bool {
         is_of_key(der, &self.authority)
     }
@@ -114,7 +115,7 @@ impl ServerCertVerifier for Expected {
     ) -> Result<ServerCertVerified, rustls::Error> {
         self.check(end_entity, intermediates, now)
             .map_err(|impostor| {
-                // The first one is told; each attempt has a verifier of its own.
+                // Keep the first failure. Each connection attempt has its own verifier.
                 let _ = self.found.set(impostor);
                 CertificateError::ApplicationVerificationFailure.into()
             })

@@ -1,4 +1,4 @@
-//! The certificate authority of a cluster: makes its own certificate, and issues those of the nodes.
+//! A cluster's certificate authority (CA), which is self-signed and issues node certificates.
 
 use std::fmt;
 use std::path::Path;
@@ -18,22 +18,23 @@ use crate::identity::pem;
 use crate::identity::period::{Period, day, seconds};
 use crate::{AuthorityError, IssuedCertificate};
 
-/// An authority is valid for ten years.
+/// Lifetime of an authority certificate: ten years.
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3652 * DAY);
-/// A node's certificate is valid for a year, unless asked otherwise.
+/// Default lifetime of a node certificate: one year.
 const NODE_VALIDITY: Duration = Duration::from_secs(365 * DAY);
-/// The certificate of an enrolment service, whose key does not leave its process.
+/// Lifetime of an enrolment service's certificate, whose key never leaves the process.
 const SERVICE_VALIDITY: Duration = NODE_VALIDITY;
-/// Certificates begin an hour ago, for nodes whose clocks are slow.
+/// How far certificates are backdated, to tolerate nodes with slow clocks.
 pub(crate) const BACKDATE: Duration = Duration::from_secs(60 * 60);
 const DAY: u64 = 24 * 60 * 60;
 const OLDER_FORM: &str = "it is in a form that is older than PKCS#8; `openssl pkey -in FILE -out CONVERTED` converts it, \
                           into a file that nobody else may read";
-/// How the subject of an authority begins; the cluster follows.
+/// Prefix of an authority's subject name. The cluster name follows it.
 const SUBJECT: &str = "dd authority of cluster ";
 
-/// The certificate authority of one cluster: issues to each node the certificate that binds its
-/// name. Whoever has its key can be any node, so keep it off the nodes.
+/// A cluster's certificate authority, which issues the certificates that identify nodes.
+///
+/// Anyone with the authority's key can impersonate any node, so do not store it on the nodes.
 ///
 /// ```
 /// use dd_identity::{Authority, Identity};
@@ -46,16 +47,17 @@ const SUBJECT: &str = "dd authority of cluster ";
 /// ```
 pub struct Authority {
     cluster: ClusterId,
-    /// All certificates below.
+    /// `certificate` followed by `others`, as PEM.
     certificate_pem: String,
     certificate: CertificateDer<'static>,
-    /// Authorities that nodes are to trust besides, while one takes the place of another.
+    /// Additional authorities that nodes should trust during a CA rotation.
     others: Vec<CertificateDer<'static>>,
     period: Period,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// Certificate, with the authorities after it, and key of an enrolment service, and the last second of both.
+/// An enrolment service's certificate chain (including the authorities), its key, and its expiry in
+/// Unix seconds.
 pub(crate) struct ServiceCertificate {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
@@ -63,22 +65,24 @@ pub(crate) struct ServiceCertificate {
 }
 
 impl Authority {
-    /// Makes an authority with a new key, valid for ten years.
+    /// Creates an authority with a new key, valid for ten years.
     ///
     /// # Errors
     ///
-    /// [`AuthorityError::Generate`] if the system gives no random bytes.
+    /// Returns [`AuthorityError::Generate`] if the system's random number generator fails.
     pub fn new(cluster: &ClusterId) -> Result<Self, AuthorityError> {
         Self::with_key(cluster, KeyPair::generate()?, SystemTime::now())
     }
 
-    /// The same authority with a new certificate, valid for ten years from now. What was issued stays valid, and nodes
-    /// that have the one certificate accept those that have the other. So give the new one to all nodes before the old
-    /// one ends: see [`Identity::valid_until`](crate::Identity::valid_until).
+    /// Returns an authority with the same key and a new certificate, valid for ten years from now.
+    ///
+    /// Issued certificates stay valid, and nodes with the old and new authority certificates accept
+    /// each other. Distribute the new certificate to all nodes before the old one expires; see
+    /// [`Identity::valid_until`](crate::Identity::valid_until).
     ///
     /// # Errors
     ///
-    /// [`AuthorityError::Generate`] if the system gives no random bytes.
+    /// Returns [`AuthorityError::Generate`] if the system's random number generator fails.
     pub fn renewed(&self) -> Result<Self, AuthorityError> {
         let now = SystemTime::now();
         let key = PrivatePkcs8KeyDer::from(self.issuer.key().serialize_der());
@@ -88,7 +92,7 @@ impl Authority {
         Ok(renewed.beside(others))
     }
 
-    /// Makes a certificate for the key of an authority, valid for ten years.
+    /// Creates an authority for `key`, valid for ten years from `now`.
     pub(crate) fn with_key(
         cluster: &ClusterId,
         key: KeyPair,
@@ -103,7 +107,8 @@ impl Authority {
         Self::self_signed(cluster, params, key)
     }
 
-    /// Makes the authority that a key and a fixed validity lead to: the same bytes on every node.
+    /// Creates an authority with a fixed validity period, so that every node derives an identical
+    /// certificate from `key`.
     pub(crate) fn from_fixed_key(
         cluster: &ClusterId,
         key: KeyPair,
@@ -127,7 +132,7 @@ impl Authority {
         })
     }
 
-    /// The same, for nodes that are to trust these authorities too.
+    /// Sets the additional authorities that nodes should trust.
     fn beside(self, others: Vec<CertificateDer<'static>>) -> Self {
         let own = [&self.certificate];
         let all = own.into_iter().chain(&others);
@@ -139,12 +144,15 @@ impl Authority {
         }
     }
 
-    /// Reads what [`to_pem`](Self::to_pem) wrote. Of several certificates the one of the key is the authority's, and the
-    /// others are those of authorities that nodes are to trust besides, while one takes the place of another.
+    /// Loads an authority from the output of [`to_pem`](Self::to_pem).
+    ///
+    /// If `certificate` contains several certificates, the one that matches `key` is the
+    /// authority's own. The rest are additional authorities that nodes should trust during a CA
+    /// rotation.
     ///
     /// # Errors
     ///
-    /// [`AuthorityError`] if this is not such a pair.
+    /// Returns an [`AuthorityError`] if the inputs are not an authority certificate and its key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
         let wrong = AuthorityError::Certificate;
         let mut others = pem::certificates(certificate).map_err(wrong)?;
@@ -152,7 +160,7 @@ impl Authority {
         if !matches!(key, PrivateKeyDer::Pkcs8(_)) {
             return Err(AuthorityError::Key(OLDER_FORM.to_owned()));
         }
-        // The error of the library would say no more.
+        // rcgen's error adds no information.
         let key = KeyPair::try_from(&key)
             .map_err(|_| AuthorityError::Key("it is of an unknown kind".to_owned()))?;
         let public = key.subject_public_key_info();
@@ -165,8 +173,8 @@ impl Authority {
         let read = webpki::EndEntityCert::try_from(&der)
             .map_err(|e| wrong(format!("it can't be read ({e})")))?;
         let cluster = authority_cluster(&read)?;
-        // Issued certificates must name the issuer exactly as its own certificate does, so compare the subject that we
-        // would write with the one that is there.
+        // The issuer name in issued certificates must match the authority's subject exactly, so
+        // check that we would generate the same subject.
         let params = authority_params(&cluster);
         let again = params.self_signed(&key)?;
         let again = webpki::EndEntityCert::try_from(again.der())
@@ -185,11 +193,12 @@ impl Authority {
         Ok(authority.beside(others))
     }
 
-    /// From PEM files, as [`from_pem`](Self::from_pem).
+    /// Loads an authority from PEM files. See [`from_pem`](Self::from_pem).
     ///
     /// # Errors
     ///
-    /// [`AuthorityError::File`] if one can't be read, and those of [`from_pem`](Self::from_pem).
+    /// Returns [`AuthorityError::File`] if a file cannot be read, or any error from
+    /// [`from_pem`](Self::from_pem).
     pub fn from_files(
         certificate: impl AsRef<Path>,
         key: impl AsRef<Path>,
@@ -212,7 +221,8 @@ impl Authority {
         })
     }
 
-    /// The certificate, which every node needs, and the key, which must stay secret.
+    /// Returns the certificate and private key as PEM. Every node needs the certificate. The key
+    /// must be kept secret.
     pub fn to_pem(&self) -> (String, String) {
         (
             self.certificate_pem.clone(),
@@ -220,38 +230,41 @@ impl Authority {
         )
     }
 
-    /// The certificate alone, which every node needs to check its peers. Those of authorities that nodes are to trust
-    /// besides follow it.
+    /// Returns the PEM certificate that nodes need to verify their peers, followed by those of any
+    /// additional trusted authorities.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// The cluster that it is the authority of.
+    /// Returns the authority's cluster.
     pub fn cluster(&self) -> &ClusterId {
         &self.cluster
     }
 
-    /// Until when it is valid. See [`renewed`](Self::renewed).
+    /// Returns the time at which the authority expires. See [`renewed`](Self::renewed).
     pub fn valid_until(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(self.period.ends)
     }
 
-    /// Issues key and certificate to a node, valid for a year. Issue again before that; both work.
+    /// Issues a key and certificate for `node`, valid for one year.
+    ///
+    /// Issue a new one before it expires. Doing so does not invalidate the old one.
     ///
     /// # Errors
     ///
-    /// [`AuthorityError::Expired`] or [`NotValidYet`](AuthorityError::NotValidYet) if nobody would accept it, and
-    /// [`Generate`](AuthorityError::Generate) if the system gives no random bytes.
+    /// Returns [`AuthorityError::Expired`] or [`NotValidYet`](AuthorityError::NotValidYet) if the
+    /// authority is not currently valid, and [`Generate`](AuthorityError::Generate) if the system's
+    /// random number generator fails.
     pub fn issue(&self, node: &NodeId) -> Result<IssuedCertificate, AuthorityError> {
         self.issue_for(node, NODE_VALIDITY)
     }
 
-    /// Issues key and certificate to a node, valid from an hour ago for this long from now, at most
-    /// as long as the authority itself.
+    /// Issues a key and certificate for `node` that expires after `validity`, or with the authority
+    /// if that is sooner. The certificate is backdated by one hour.
     ///
     /// # Errors
     ///
-    /// As those of [`issue`](Self::issue).
+    /// Returns the same errors as [`issue`](Self::issue).
     pub fn issue_for(
         &self,
         node: &NodeId,
@@ -267,7 +280,8 @@ impl Authority {
         })
     }
 
-    /// Certifies a node's public key. Nothing but the key is the node's say.
+    /// Issues a certificate for a node's public key. The node controls no other part of the
+    /// certificate.
     pub(crate) fn certify(
         &self,
         node: &NodeId,
@@ -287,7 +301,7 @@ impl Authority {
         self.sign(params, key, validity, now)
     }
 
-    /// Whether anybody accepts what it issues now.
+    /// Checks that the authority is valid at `now`.
     fn check_date(&self, now: SystemTime) -> Result<(), AuthorityError> {
         let cluster = self.cluster.to_string();
         if seconds(now) < self.period.begins {
@@ -301,7 +315,8 @@ impl Authority {
         Ok(())
     }
 
-    /// Signs what is valid for this long, as long as the authority is valid itself.
+    /// Signs a certificate for `key` that expires after `validity`, or with the authority if
+    /// sooner.
     fn sign(
         &self,
         mut params: CertificateParams,
@@ -314,19 +329,19 @@ impl Authority {
         Ok(params.signed_by(key, &self.issuer)?)
     }
 
-    /// The last second of what is valid for this long, since 1970.
+    /// Returns the expiry, in Unix seconds, of a certificate issued at `now` for `validity`.
     fn end_of(&self, validity: Duration, now: SystemTime) -> u64 {
         let validity = validity.min(AUTHORITY_VALIDITY).as_secs();
         (seconds(now) + validity).min(self.period.ends)
     }
 
-    /// Makes a token with which a node gets a certificate from an [`Enrolment`](crate::Enrolment) service that
-    /// has this authority.
+    /// Creates a token that a node can exchange for a certificate at this authority's
+    /// [`Enrolment`](crate::Enrolment) service.
     ///
     /// # Errors
     ///
-    /// [`TokenError`] if it was to be valid for too long, or for names that are none, or if the authority itself is not
-    /// valid now.
+    /// Returns a [`TokenError`] if the requested lifetime is too long, the names are invalid, or
+    /// the authority is not currently valid.
     pub fn token(&self, options: TokenOptions) -> Result<JoinToken, TokenError> {
         let dated = self.check_date(SystemTime::now());
         dated.map_err(|error| TokenError::Authority(error.to_string()))?;
@@ -340,7 +355,7 @@ impl Authority {
         TokenKey::new(&private, &self.cluster)
     }
 
-    /// Makes the certificate of an enrolment service.
+    /// Issues a key and certificate for an enrolment service.
     pub(crate) fn service_certificate(
         &self,
         now: SystemTime,
@@ -358,7 +373,7 @@ impl Authority {
         })
     }
 
-    /// The certificate.
+    /// Returns the authority's own certificate as DER.
     pub(crate) fn certificate_der(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
@@ -372,8 +387,8 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// Subject, names and uses of a cluster's authority. Its name as DNS name, `<cluster>.dd`, says to
-/// [`Authority::from_pem`] which cluster it is for.
+/// Returns the certificate parameters for the authority of `cluster`. [`Authority::from_pem`]
+/// recovers the cluster from the DNS name `<cluster>.dd`.
 fn authority_params(cluster: &ClusterId) -> CertificateParams {
     let mut params = CertificateParams::default();
     if let Ok(name) = format!("{cluster}.dd").try_into() {
@@ -402,7 +417,7 @@ fn authority_cluster(read: &webpki::EndEntityCert<'_>) -> Result<ClusterId, Auth
     }
 }
 
-/// Name and uses of what is issued.
+/// Returns the parameters common to all leaf certificates.
 fn leaf_params(name: String, subject: String) -> Result<CertificateParams, AuthorityError> {
     let mut params = CertificateParams::new(vec![name])?;
     params.distinguished_name = rcgen::DistinguishedName::new();
@@ -470,11 +485,11 @@ mod tests {
             matches!(error, AuthorityError::NotValidYet { .. }),
             "{error}"
         );
-        // Its key is still good.
+        // An expired authority can still be renewed.
         let renewed = over.renewed().unwrap();
         assert!(renewed.valid_until() > now + year * 9);
         renewed.issue(&node).unwrap();
-        // Half a year is left.
+        // This authority expires in six months.
         let ends = made(now - year * 19 / 2).unwrap();
         let issued = ends.issue(&node).unwrap();
         assert_eq!(issued.valid_until(), ends.valid_until());

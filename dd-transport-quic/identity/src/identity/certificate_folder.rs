@@ -1,4 +1,4 @@
-//! A folder with the authority of a cluster and the certificates that it issued.
+//! A directory that holds a cluster's authority and the certificates it has issued.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -12,13 +12,14 @@ use crate::identity::new_file::{NewFile, Readers, make_folder};
 use crate::identity::pem;
 use crate::{Authority, AuthorityError};
 
-/// How the files of the authority are called, and so no node is.
+/// File stem of the authority's files. Nodes cannot use this name.
 const AUTHORITY: &str = "ca";
 
-/// The files of a cluster's certificates, as `cargo xtask certs` and `dd-node certs` write them: the authority in
-/// `ca.pem` and `ca.key`, and each node's certificate and key in files of its name.
+/// A directory of cluster certificates, as written by `cargo xtask certs` and `dd-node certs`.
 ///
-/// Keys are readable by their owner alone, and kept out of git. No file is ever there in half.
+/// The authority is stored in `ca.pem` and `ca.key`, and each node in `<node>.pem` and
+/// `<node>.key`. Keys are readable only by their owner and are ignored by git. Each file is written
+/// atomically.
 ///
 /// ```
 /// use dd_identity::{CertificateFolder, Identity};
@@ -39,59 +40,59 @@ pub struct CertificateFolder {
     renew_authority: bool,
 }
 
-/// Why nothing was issued into a folder.
+/// An error issuing certificates into a directory.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateFolderError {
-    /// A node is called as the authority's files are.
+    /// A node name collides with the authority's file names.
     #[error(
         "a node can't be called {AUTHORITY}: its files would take the place of the authority's, ca.pem and ca.key; \
          choose another name"
     )]
     Reserved,
-    /// A node's file is there.
+    /// A node's certificate or key file already exists.
     #[error(
         "{path} is there already, and nothing was written: name only new nodes, or have it replaced (`--replace`, \
          `CertificateFolder::replace`)"
     )]
     Exists {
-        /// The file.
+        /// The path of the existing file.
         path: String,
     },
-    /// The authority's certificate is there, and its key is not.
+    /// The authority's certificate exists, but its key is missing.
     #[error(
         "{certificate} is there and its key is not: put that back as {key} to issue more, or choose another folder for \
          another authority (`--out`)"
     )]
     NoKey {
-        /// The file that there is.
+        /// The path of the certificate.
         certificate: String,
-        /// The file that there is not.
+        /// The path of the missing key.
         key: String,
     },
-    /// The authority is of another cluster.
+    /// The directory holds the authority of a different cluster.
     #[error("{path} holds the authority of the cluster {cluster}: choose another folder (`--out`)")]
     OtherCluster {
-        /// The folder.
+        /// The path of the directory.
         path: String,
-        /// The cluster.
+        /// The existing authority's cluster.
         cluster: ClusterId,
     },
-    /// The authority can't be used.
+    /// The authority is unusable.
     #[error(transparent)]
     Authority(#[from] AuthorityError),
     /// A file could not be read or written.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl CertificateFolder {
-    /// The folder at a path. It is made when something is written.
+    /// Creates a handle for the directory at `path`. The directory is created on first write.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self {
             path: path.into(),
@@ -100,13 +101,15 @@ impl CertificateFolder {
         }
     }
 
-    /// Lets certificates and keys of nodes that are there be replaced. Those of the authority never are.
+    /// Sets whether existing node certificates and keys may be overwritten. This never applies to
+    /// the authority's files.
     #[must_use]
     pub fn replace(self, replace: bool) -> Self {
         Self { replace, ..self }
     }
 
-    /// Gives the authority that is there a new certificate for its key first: see [`Authority::renewed`].
+    /// Sets whether to renew the existing authority's certificate before issuing. See
+    /// [`Authority::renewed`].
     #[must_use]
     pub fn renew_authority(self, renew_authority: bool) -> Self {
         Self {
@@ -115,12 +118,13 @@ impl CertificateFolder {
         }
     }
 
-    /// Issues a certificate to each node, by the authority that is there, or by a new one if there is none. Returns the
-    /// authority.
+    /// Issues a certificate to each of `nodes` and returns the authority. Creates the authority if
+    /// the directory has none.
     ///
     /// # Errors
     ///
-    /// [`CertificateFolderError`]. Nothing was written then, unless the disk failed midway.
+    /// Returns a [`CertificateFolderError`] on failure. Nothing has been written in that case,
+    /// unless an I/O error occurred partway through.
     pub fn issue(
         &self,
         cluster: &ClusterId,
@@ -148,7 +152,7 @@ impl CertificateFolder {
         if is_new {
             let (certificate, key) = authority.to_pem();
             let (at_certificate, at_key) = self.authority_files();
-            // The key first: a certificate can be made for it again.
+            // Write the key first, because the certificate can be regenerated from it.
             if !at_key.exists() {
                 self.write(&[(&at_key, Readers::Owner, &key)], false)?;
             }
@@ -170,7 +174,7 @@ impl CertificateFolder {
         Ok(authority)
     }
 
-    /// The authority, and whether its certificate is to be written.
+    /// Loads or creates the authority, and returns whether its certificate needs to be written.
     fn authority(&self, cluster: &ClusterId) -> Result<(Authority, bool), CertificateFolderError> {
         let (certificate, key) = self.authority_files();
         match (certificate.exists(), key.exists()) {
@@ -179,7 +183,7 @@ impl CertificateFolder {
                 certificate: certificate.display().to_string(),
                 key: key.display().to_string(),
             }),
-            // The disk may have failed in between.
+            // An earlier run may have failed between writing the key and the certificate.
             (false, true) => {
                 let text = pem::read(&key).map_err(|source| failed(&key, source))?;
                 let der = pem::private_key(&text).map_err(AuthorityError::Key)?;
@@ -204,7 +208,7 @@ impl CertificateFolder {
         }
     }
 
-    /// Writes files that belong together: all are on the disk before the first has its name.
+    /// Writes a group of related files, and fsyncs all of them before renaming any into place.
     fn write(
         &self,
         files: &[(&Path, Readers, &str)],
@@ -248,7 +252,7 @@ mod tests {
         names.iter().map(|name| name.parse().unwrap()).collect()
     }
 
-    /// All files of a folder, with their texts.
+    /// Returns the name and contents of each file in `path`.
     fn files(path: &Path) -> BTreeMap<String, String> {
         let files = fs::read_dir(path).unwrap().map(|file| {
             let file = file.unwrap();
@@ -270,7 +274,7 @@ mod tests {
         let path = place.path().join("certs");
         let folder = CertificateFolder::new(&path);
         let shop = "shop".parse().unwrap();
-        // Refused before there is even a folder.
+        // The name is rejected before the directory is created.
         let error = folder.issue(&shop, &ids(&["a", "ca"])).unwrap_err();
         assert!(error.to_string().contains("can't be called ca"), "{error}");
         assert!(!path.exists());
@@ -318,7 +322,7 @@ mod tests {
             );
         }
         assert_eq!(files(place.path()), before);
-        // The other way round a certificate is made for the key, under which all goes on.
+        // If only the certificate is missing, it is regenerated and existing nodes stay valid.
         fs::rename(&safe, place.path().join("ca.key")).unwrap();
         fs::remove_file(place.path().join("ca.pem")).unwrap();
         folder.issue(&shop, &ids(&["b"])).unwrap();

@@ -1,5 +1,5 @@
-//! The authority of development identities: derived from a secret, so that all nodes that have the
-//! secret have the same authority without passing files around.
+//! The authority for development identities. It is derived from a shared secret, so nodes agree on
+//! it without exchanging files.
 
 use dd_gossip::ClusterId;
 use rcgen::{KeyPair, PKCS_ED25519};
@@ -8,14 +8,14 @@ use rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::{Authority, AuthorityError, IdentityError};
 
-/// Separates this use of the secret from any other.
+/// HKDF salt for domain separation.
 const SALT: &[u8] = b"dd development authority 1";
-/// PKCS#8 of an Ed25519 key is this and the 32 bytes of the seed (RFC 8410).
+/// PKCS#8 prefix of an Ed25519 key. The 32-byte seed follows it (RFC 8410).
 const PKCS8_ED25519: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// The authority that a secret and a cluster lead to.
+/// Derives the authority for `cluster` from `secret`.
 pub(crate) fn dev_authority(cluster: &ClusterId, secret: &str) -> Result<Authority, IdentityError> {
     if secret.is_empty() {
         return Err(IdentityError::EmptySecret);

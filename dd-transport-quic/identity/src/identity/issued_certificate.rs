@@ -1,9 +1,9 @@
-//! The certificate and key that an authority gives to a node.
+//! A node certificate and key issued by an authority.
 
 use std::fmt;
 use std::time::SystemTime;
 
-/// The certificate of a node and its key, as PEM. Its `Debug` doesn't show the key.
+/// A node's certificate and private key, as PEM. The `Debug` output omits the key.
 ///
 /// ```
 /// # let authority = dd_identity::Authority::new(&"shop".parse().unwrap()).unwrap();
@@ -18,17 +18,17 @@ pub struct IssuedCertificate {
 }
 
 impl IssuedCertificate {
-    /// The certificate.
+    /// Returns the certificate as PEM.
     pub fn certificate_pem(&self) -> &str {
         &self.certificate_pem
     }
 
-    /// Until when it is valid, to the second.
+    /// Returns the time at which the certificate expires, with one-second precision.
     pub fn valid_until(&self) -> SystemTime {
         self.valid_until
     }
 
-    /// The key; write it to a file that only the node's user can read.
+    /// Returns the private key as PEM. Store it in a file that only the node's user can read.
     pub fn key_pem(&self) -> &str {
         &self.key_pem
     }

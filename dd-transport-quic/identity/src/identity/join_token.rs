@@ -1,4 +1,4 @@
-//! Tokens: short-lived permissions to get a certificate.
+//! Join tokens: short-lived credentials that can be exchanged for a certificate.
 
 use std::fmt;
 use std::path::Path;
@@ -16,44 +16,44 @@ use rustls::pki_types::CertificateDer;
 use crate::Identity;
 use crate::identity::pem;
 
-/// How long a token is valid unless asked otherwise: 10 minutes.
+/// Default lifetime of a token: 10 minutes.
 pub const DEFAULT_TOKEN_VALIDITY: Duration = Duration::from_secs(10 * 60);
-/// How long a token can be valid: a day.
+/// Maximum lifetime of a token: one day.
 pub const MAX_TOKEN_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The beginning of each token, so that people and scanners for secrets know it.
+/// Prefix that makes tokens recognisable to users and secret scanners.
 const MARK: &str = "ddjoin_";
 const VERSION: u8 = 1;
-/// Longest text of a token: far more than the longest names take.
+/// Maximum length of an encoded token in bytes, with ample room for the longest names.
 pub(crate) const MAX_TOKEN: usize = 512;
-/// The length of the random end of a name that is made up.
+/// Length of the random suffix of a generated node name.
 const RANDOM_NAME: usize = 8;
-/// Longest name of a node.
+/// Maximum length of a node name.
 const MAX_NAME: usize = dd_gossip::MAX_NAME;
 const SALT: &[u8] = b"dd enrolment token 1";
 const FINGERPRINT: usize = 32;
 const ID: usize = 16;
 const MAC: usize = 32;
 
-/// Whether a text looks like a token, so that nobody repeats it where something else belongs.
+/// Returns `true` if `text` looks like a token. Used to avoid echoing a misplaced token in errors.
 pub(crate) fn is_token(text: &str) -> bool {
     text.contains(MARK)
 }
 
-/// Which names a token is good for.
+/// The node names that a token allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TokenNames {
-    /// This one, and once.
+    /// Exactly this name. The token is single-use.
     Exact(NodeId),
-    /// All that begin so, any number of times while the token is valid.
+    /// Any name with this prefix. The token can be reused until it expires.
     Prefix(String),
-    /// All, any number of times while the token is valid.
+    /// Any name. The token can be reused until it expires.
     Any,
 }
 
 impl TokenNames {
-    /// Whether the token is good for a node.
+    /// Returns `true` if `node` is an allowed name.
     pub fn allow(&self, node: &NodeId) -> bool {
         match self {
             Self::Exact(name) => name == node,
@@ -74,7 +74,7 @@ impl TokenNames {
         Ok(())
     }
 
-    /// The name of a node that does not care, or a random one.
+    /// Chooses a name for a node that did not request one: the exact name, or else a random one.
     pub(crate) fn pick(&self) -> Result<NodeId, TokenError> {
         let prefix = match self {
             Self::Exact(name) => return Ok(name.clone()),
@@ -88,7 +88,7 @@ impl TokenNames {
     }
 }
 
-/// The names as they are written for people: `b`, `pod-*` or `*`.
+/// Formats the names as a pattern: `b`, `pod-*` or `*`.
 impl fmt::Display for TokenNames {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -113,17 +113,17 @@ impl FromStr for TokenNames {
     }
 }
 
-/// The options of a token.
+/// Options for creating a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenOptions {
-    /// For which names.
+    /// The node names that the token allows.
     pub names: TokenNames,
-    /// For how long from now, a day at most ([`MAX_TOKEN_VALIDITY`]).
+    /// The token's lifetime, up to one day ([`MAX_TOKEN_VALIDITY`]).
     pub valid_for: Duration,
 }
 
 impl TokenOptions {
-    /// For these names, and 10 minutes ([`DEFAULT_TOKEN_VALIDITY`]).
+    /// Creates options for `names` with a lifetime of 10 minutes ([`DEFAULT_TOKEN_VALIDITY`]).
     pub fn new(names: TokenNames) -> Self {
         Self {
             names,
@@ -131,54 +131,56 @@ impl TokenOptions {
         }
     }
 
-    /// Valid for this long from now.
+    /// Sets the token's lifetime.
     #[must_use]
     pub fn valid_for(self, valid_for: Duration) -> Self {
         Self { valid_for, ..self }
     }
 }
 
-/// Why there is no token.
+/// An error creating or parsing a token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TokenError {
-    /// It was to be valid for too long.
+    /// The requested lifetime is too long.
     #[error(
         "a token is valid for at most {MAX_TOKEN_VALIDITY:?}; ask for less, and make another one later"
     )]
     TooLong,
-    /// Its prefix can't begin a name.
+    /// The prefix cannot start a valid node name.
     #[error(
         "no node's name can begin with {0:?} and go on: names have a to z, 0 to 9 and '-' inside, and leave \
          room for 8 characters more"
     )]
     Prefix(String),
-    /// Its name is none.
+    /// The node name is invalid.
     #[error(transparent)]
     Name(dd_gossip::NameError),
-    /// A text is no token.
+    /// The string is not a valid token.
     #[error("this is no token: {0}; copy all of it, or have a new one made")]
     Malformed(&'static str),
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("the system gives no random numbers")]
     Random,
-    /// The authority is not valid now.
+    /// The authority has expired or is not valid yet.
     #[error("{0}")]
     Authority(String),
-    /// A file with a token could not be read.
+    /// A token file could not be read.
     #[error("the token in {path} can't be read: {reason}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// The mistake.
+        /// Why it could not be read.
         reason: String,
     },
 }
 
-/// A permission to get a certificate, made by [`Authority::token`](crate::Authority::token). Whoever has it can
-/// become a node of the cluster while it is valid: hand it over as a secret.
+/// A credential for obtaining a certificate, created by
+/// [`Authority::token`](crate::Authority::token).
 ///
-/// [`as_str`](Self::as_str) is the text to pass on, which [`str::parse`] reads. `Debug` does not show it.
+/// Treat it as a secret: anyone who has it can join the cluster until it expires. Serialise it with
+/// [`as_str`](Self::as_str) and read it back with [`str::parse`]. The `Debug` output omits the
+/// secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     text: String,
@@ -187,13 +189,13 @@ pub struct JoinToken {
     pub(crate) claims: Claims,
 }
 
-/// The claims of a token.
+/// The authenticated contents of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Claims {
     pub(crate) cluster: ClusterId,
-    /// The fingerprint of the authority's public key.
+    /// Fingerprint of the authority's public key.
     pub(crate) authority: [u8; FINGERPRINT],
-    /// Seconds since 1970.
+    /// Expiry time, in Unix seconds.
     pub(crate) expires: u64,
     pub(crate) names: TokenNames,
     pub(crate) id: [u8; ID],
@@ -210,7 +212,7 @@ impl Claims {
         out.put_slice(&self.authority);
         out.put_u64(self.expires);
         out.put_slice(&self.id);
-        // Names have at most 63 bytes.
+        // Names are at most 63 bytes long, so the casts cannot truncate.
         out.put_u8(self.cluster.as_str().len() as u8);
         out.put_slice(self.cluster.as_str().as_bytes());
         out.put_u8(kind);
@@ -265,11 +267,11 @@ fn text<'b>(bytes: &mut &'b [u8]) -> Result<&'b str, TokenError> {
 }
 
 impl JoinToken {
-    /// Reads a token from a file.
+    /// Reads a token from the file at `path`.
     ///
     /// # Errors
     ///
-    /// [`TokenError::File`] if it can't be read, or has none.
+    /// Returns [`TokenError::File`] if the file cannot be read or does not contain a valid token.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TokenError> {
         let path = path.as_ref();
         let wrong = |reason: String| TokenError::File {
@@ -281,28 +283,29 @@ impl JoinToken {
             .map_err(|error: TokenError| wrong(error.to_string()))
     }
 
-    /// The text to pass on.
+    /// Returns the encoded token, to pass to a joining node.
     pub fn as_str(&self) -> &str {
         &self.text
     }
 
-    /// The cluster that it is for.
+    /// Returns the cluster that the token is for.
     pub fn cluster(&self) -> &ClusterId {
         &self.claims.cluster
     }
 
-    /// The names that it is good for.
+    /// Returns the node names that the token allows.
     pub fn names(&self) -> &TokenNames {
         &self.claims.names
     }
 
-    /// Whether an identity is of the token's cluster, and trusts its authority.
+    /// Returns `true` if `identity` belongs to the token's cluster and trusts the token's
+    /// authority.
     pub(crate) fn is_of(&self, identity: &Identity) -> bool {
         let is_authority = |der| is_of_key(der, &self.claims.authority);
         identity.cluster() == self.cluster() && identity.trust().certificates().any(is_authority)
     }
 
-    /// Until when.
+    /// Returns the time at which the token expires.
     pub fn valid_until(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(self.claims.expires.min(u64::from(u32::MAX)))
     }
@@ -346,11 +349,11 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// The key with which an authority makes and checks tokens.
+/// The HMAC key that an authority uses to sign and verify tokens.
 pub(crate) struct TokenKey(hmac::Key);
 
 impl TokenKey {
-    /// From the authority's private key.
+    /// Derives the key from the authority's private key.
     pub(crate) fn new(private: &[u8], cluster: &ClusterId) -> Result<Self, TokenError> {
         let stretched = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(private);
         let info = [cluster.as_str().as_bytes()];
@@ -387,13 +390,14 @@ impl TokenKey {
         })
     }
 
-    /// Whether this key made it, and nothing in it was changed.
+    /// Returns `true` if `token` was signed with this key and has not been modified.
     pub(crate) fn made(&self, token: &JoinToken) -> bool {
         hmac::verify(&self.0, &token.signed, &token.mac).is_ok()
     }
 }
 
-/// The fingerprint of an authority: of its public key, so that it stays when its certificate is renewed.
+/// Computes an authority's fingerprint. Only the public key is hashed, so the fingerprint survives
+/// certificate renewal.
 pub(crate) fn fingerprint(subject_public_key_info: &[u8]) -> [u8; FINGERPRINT] {
     let digest = digest::digest(&digest::SHA256, subject_public_key_info);
     let mut out = [0; FINGERPRINT];
@@ -401,13 +405,13 @@ pub(crate) fn fingerprint(subject_public_key_info: &[u8]) -> [u8; FINGERPRINT] {
     out
 }
 
-/// Whether a certificate is that of the authority with this fingerprint.
+/// Returns `true` if the public key in `der` has the fingerprint `authority`.
 pub(crate) fn is_of_key(der: &CertificateDer<'_>, authority: &[u8; FINGERPRINT]) -> bool {
     let read = webpki::EndEntityCert::try_from(der);
     read.is_ok_and(|read| fingerprint(read.subject_public_key_info().as_ref()) == *authority)
 }
 
-/// Seconds since 1970; a clock before that counts as 1970.
+/// Returns the current Unix time in seconds, or 0 if the clock is before 1970.
 pub(crate) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.unwrap_or_default().as_secs()

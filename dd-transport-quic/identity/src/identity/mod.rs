@@ -1,4 +1,4 @@
-//! The identity of a node: its key, its certificate and the authorities that it trusts.
+//! A node's identity: its key, its certificate and the authorities that it trusts.
 
 pub(crate) mod authority;
 pub(crate) mod certificate_folder;
@@ -27,11 +27,14 @@ use crate::identity::peer_name::PeerName;
 use crate::identity::period::Period;
 use crate::identity::trust::Trust;
 
-/// How long before its end a certificate is to be replaced, at most: enough for anybody, and no warning for months.
+/// Maximum time before expiry at which renewal becomes due. This leaves enough time to act without
+/// causing months of warnings.
 const MAX_NOTICE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
-/// A node's certificate and key, and the authority that it trusts. Its `Debug` shows no key. The certificate runs out:
-/// see [`valid_until`](Self::valid_until).
+/// A node's certificate and private key, and the authorities that it trusts.
+///
+/// The certificate expires; see [`valid_until`](Self::valid_until). The `Debug` output omits the
+/// key.
 ///
 /// ```
 /// use dd_identity::Identity;
@@ -53,15 +56,19 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// From PEM texts: the certificates of the authorities to trust (several while one is being
-    /// replaced), the node's own certificate with any intermediate ones, and its key. Node and
-    /// cluster are read from the certificate's DNS name `<node>.<cluster>.dd`. Line breaks may have become spaces or a
-    /// literal `\n`, as in an environment variable.
+    /// Creates an identity from PEM strings.
+    ///
+    /// * `authority` holds the trusted CA certificates. There may be several during a CA rotation.
+    /// * `certificate` holds the node's certificate, followed by any intermediates.
+    /// * `key` holds the node's private key.
+    ///
+    /// The node and cluster are taken from the certificate's DNS name, `<node>.<cluster>.dd`. Line
+    /// breaks may be replaced by spaces or a literal `\n`, as happens in environment variables.
     ///
     /// # Errors
     ///
-    /// [`IdentityError`] if a text is not usable PEM, the key is not that of the certificate, or
-    /// the certificate isn't valid now under one of the authorities.
+    /// Returns an [`IdentityError`] if an input is not valid PEM, the key does not match the
+    /// certificate, or the certificate is not currently valid under any of the authorities.
     pub fn from_pem(authority: &str, certificate: &str, key: &str) -> Result<Self, IdentityError> {
         let wrong = |what| move |reason| IdentityError::Pem { what, reason };
         Self::from_der(
@@ -71,7 +78,7 @@ impl Identity {
         )
     }
 
-    /// From what PEM texts hold.
+    /// Creates and validates an identity from DER certificates and a key.
     pub(crate) fn from_der(
         authorities: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,
@@ -104,12 +111,12 @@ impl Identity {
         Ok(identity)
     }
 
-    /// From PEM files, as [`from_pem`](Self::from_pem).
+    /// Loads an identity from PEM files. See [`from_pem`](Self::from_pem).
     ///
     /// # Errors
     ///
-    /// [`IdentityError::File`] if one can't be read, and those of [`from_pem`](Self::from_pem), with the file that is
-    /// meant.
+    /// Returns [`IdentityError::File`] if a file cannot be read, or any error from
+    /// [`from_pem`](Self::from_pem) with the offending path added.
     pub fn from_files(
         authority: impl AsRef<Path>,
         certificate: impl AsRef<Path>,
@@ -127,19 +134,28 @@ impl Identity {
         identity.map_err(|error| error.in_files(authority, certificate, key))
     }
 
-    /// A development identity: nodes that were given the same cluster and secret trust each other,
-    /// with no files. It works between processes of one machine only, unless
-    /// [`allow_dev_beyond_loopback`](Self::allow_dev_beyond_loopback) is called.
+    /// Creates a development identity. Nodes with the same `cluster` and `secret` trust each other
+    /// without any certificate files.
     ///
-    /// It protects this much: processes without the secret can't join, read or write; everything on the wire is
-    /// encrypted. What it doesn't: **every** holder of the secret can be any node, since each has the authority's key;
-    /// no node can be shut out without a new secret for all; and someone who can dial a node can try guesses of a weak
-    /// secret at leisure on their own computer, because the certificate that the node shows is signed with a key
-    /// derived from it. In production use certificates of an [`Authority`](crate::Authority).
+    /// The identity only works over loopback, unless you call
+    /// [`allow_dev_beyond_loopback`](Self::allow_dev_beyond_loopback).
+    ///
+    /// # Security
+    ///
+    /// All traffic is encrypted, and processes without the secret cannot join, read or write.
+    /// However:
+    ///
+    /// * **Every** holder of the secret has the authority's key and can impersonate any node.
+    /// * Excluding a node requires changing the secret on all nodes.
+    /// * Anyone who can connect to a node can brute-force a weak secret offline, because the node's
+    ///   certificate is signed with a key derived from it.
+    ///
+    /// In production, use certificates from an [`Authority`](crate::Authority).
     ///
     /// # Errors
     ///
-    /// [`IdentityError::EmptySecret`], or the system gives no random bytes.
+    /// Returns [`IdentityError::EmptySecret`] if `secret` is empty. Also fails if the system's
+    /// random number generator does.
     pub fn dev(cluster: &ClusterId, node: &NodeId, secret: &str) -> Result<Self, IdentityError> {
         let authority = dev_authority(cluster, secret)?;
         let issued = authority.issue(node)?;
@@ -151,8 +167,10 @@ impl Identity {
         Ok(Self { dev: true, ..own })
     }
 
-    /// Lets a development identity listen and dial beyond this machine. Do so only on a network
-    /// where whoever can send a packet may be trusted; see [`dev`](Self::dev) for what is missing.
+    /// Allows a development identity to listen on and dial non-loopback addresses.
+    ///
+    /// Only use this on a network where every host is trusted. See [`dev`](Self::dev) for the
+    /// risks.
     #[must_use]
     pub fn allow_dev_beyond_loopback(self) -> Self {
         Self {
@@ -161,39 +179,41 @@ impl Identity {
         }
     }
 
-    /// The node.
+    /// Returns the node name.
     pub fn node(&self) -> &NodeId {
         &self.name.node
     }
 
-    /// The cluster.
+    /// Returns the cluster name.
     pub fn cluster(&self) -> &ClusterId {
         &self.name.cluster
     }
 
-    /// Until when the certificate is valid, and all that vouches for it: intermediate ones, and the authority. Connections
-    /// that stand then go on; peers refuse new ones, until
-    /// `Renewal::renew` of the transport has put another certificate in its place.
+    /// Returns the earliest expiry of the certificate, its intermediates and its authority.
+    ///
+    /// After that time, existing connections stay open, but peers reject new ones until the
+    /// certificate is replaced with the transport's `Renewal::renew`.
     pub fn valid_until(&self) -> SystemTime {
         self.valid_until
     }
 
-    /// From when on the node is to get another certificate: a third of the certificate's life is left then, and 30 days at
-    /// most.
+    /// Returns the time at which renewal becomes due: a third of the certificate's lifetime before
+    /// expiry, but no more than 30 days before.
     pub fn renew_from(&self) -> SystemTime {
         self.renew_from
     }
 
-    /// Key, own certificate and authorities, for a private file. Only of one that was enrolled: it has a key in PKCS#8 and
-    /// no intermediate certificates.
+    /// Encodes the key, certificate and authorities as PEM, for storage in a private file.
+    ///
+    /// Only works for enrolled identities, which have a PKCS#8 key and no intermediates.
     pub(crate) fn to_text(&self) -> String {
         let key = pem::encode(pem::KEY, self.key.secret_der());
         let certificates = self.chain.iter().chain(self.trust.certificates());
         certificates.fold(key, |text, der| text + &pem::encode(pem::CERTIFICATE, der))
     }
 
-    /// Returns true if it may only be used on this machine: it is a development identity, and nobody
-    /// [allowed more](Self::allow_dev_beyond_loopback).
+    /// Returns `true` if this is a development identity whose loopback restriction has not been
+    /// [lifted](Self::allow_dev_beyond_loopback).
     pub fn loopback_only(&self) -> bool {
         self.dev && !self.beyond_loopback
     }
@@ -206,13 +226,13 @@ impl Identity {
         self.key.clone_key()
     }
 
-    /// The authorities that the node trusts.
+    /// Returns the authorities that this node trusts.
     pub fn trust(&self) -> &Trust {
         &self.trust
     }
 }
 
-/// For how long a certificate is valid from the day on which it was issued.
+/// Returns the lifetime of `certificate`, excluding the backdated part.
 fn life(certificate: &CertificateDer<'_>) -> Duration {
     let period = Period::of(certificate).map(|period| period.ends - period.begins);
     Duration::from_secs(period.unwrap_or_default()).saturating_sub(BACKDATE)
@@ -304,7 +324,7 @@ mod tests {
         let issued = shop
             .issue_for(&"a".parse().unwrap(), std::time::Duration::ZERO)
             .unwrap();
-        // Ends this very second, so it is expired unless the clock stands within that second.
+        // The certificate expires this second, so it is only accepted if the clock has not ticked.
         let identity = Identity::from_pem(
             shop.certificate_pem(),
             issued.certificate_pem(),

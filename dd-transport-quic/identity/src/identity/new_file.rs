@@ -1,4 +1,4 @@
-//! Files that are there as a whole or not at all, and private ones that nobody but their owner ever reads.
+//! Atomic file creation. Private files are never readable by other users, even while being written.
 
 use std::fs;
 use std::io::{self, Write};
@@ -6,25 +6,25 @@ use std::path::Path;
 
 use tempfile::NamedTempFile;
 
-/// Keeps all that is new in a folder out of git.
+/// A `.gitignore` rule that ignores the whole directory.
 const IGNORE_ALL: &str = "*\n";
-/// Keeps keys out of git, in a folder that holds other files too.
+/// A `.gitignore` rule that ignores only keys, for directories that also hold other files.
 const IGNORE_KEYS: &str = "*.key\n";
 
-/// The readers of a file.
+/// Read permissions for a new file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readers {
-    /// Its owner alone.
+    /// Only the owner.
     Owner,
-    /// All whom the process lets read its new files.
+    /// Everyone that the process's umask allows.
     All,
 }
 
-/// A file that is written and has no name yet. It is gone if it gets none.
+/// A temporary file that is deleted on drop unless it has been renamed into place.
 pub(crate) struct NewFile(NamedTempFile);
 
 impl NewFile {
-    /// In the folder in which it will stand.
+    /// Creates a temporary file in `folder`, which must be the destination directory.
     pub(crate) fn new(folder: &Path, readers: Readers) -> io::Result<Self> {
         let mut builder = tempfile::Builder::new();
         builder.prefix(".new-");
@@ -41,14 +41,15 @@ impl NewFile {
         Ok(Self(builder.tempfile_in(folder)?))
     }
 
-    /// Writes the text, down to the disk.
+    /// Writes `text` and fsyncs the file.
     pub(crate) fn write(mut self, text: &str) -> io::Result<Self> {
         self.0.write_all(text.as_bytes())?;
         self.0.as_file().sync_all()?;
         Ok(self)
     }
 
-    /// Gives it its name. A file that has it is replaced only if that is allowed, with its permissions.
+    /// Renames the file to `path`. An existing file, including its permissions, is only replaced if
+    /// `replace` is set.
     pub(crate) fn name(self, path: &Path, replace: bool) -> io::Result<()> {
         let named = if replace {
             self.0.persist(path)
@@ -59,7 +60,7 @@ impl NewFile {
     }
 }
 
-/// Makes a folder for keys, and keeps them out of git, wherever the folder is.
+/// Creates a directory for keys, and makes sure that its `.gitignore` covers them.
 pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let rules = path.join(".gitignore");
@@ -74,7 +75,7 @@ pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
     {
         return Ok(());
     }
-    // A folder of a project has more files than ours, which are to be seen.
+    // In a project directory, ignore only the keys so that git still sees the other files.
     let rule = if present.is_empty() && !path.join(".git").exists() {
         IGNORE_ALL
     } else {
@@ -111,7 +112,7 @@ mod tests {
                 .write("secret")
                 .unwrap()
         };
-        // Not without a word, and nothing is left of the attempt.
+        // Without `replace`, the rename fails and the temporary file is removed.
         let error = private().name(&path, false).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).unwrap(), "old and longer");
@@ -133,7 +134,7 @@ mod tests {
             if repository {
                 fs::create_dir(path.join(".git")).unwrap();
             }
-            // Again and again.
+            // A second call must not add the rule again.
             make_folder(&path).unwrap();
             make_folder(&path).unwrap();
             fs::read_to_string(path.join(".gitignore")).unwrap()

@@ -1,35 +1,37 @@
-//! The name in a certificate: which node of which cluster.
+//! The DNS name that identifies a node and its cluster in a certificate.
 
 use dd_gossip::{ClusterId, NodeId};
 use rustls::pki_types::CertificateDer;
 
-/// Ending of every name; keeps them apart from names of the real DNS.
+/// Suffix that keeps node names distinct from real DNS names.
 const SUFFIX: &str = ".dd";
 
-/// A node of a cluster, as certificates name it: `<node>.<cluster>.dd`.
+/// A node and its cluster, encoded in certificates as `<node>.<cluster>.dd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerName {
-    /// The node.
+    /// The node name.
     pub node: NodeId,
-    /// Its cluster.
+    /// The cluster name.
     pub cluster: ClusterId,
 }
 
 impl PeerName {
-    /// The DNS name, which is also what a dialler asks for (SNI).
+    /// Returns the DNS name, which is also the server name (SNI) used to dial the node.
     pub fn dns(&self) -> String {
         format!("{}.{}{SUFFIX}", self.node, self.cluster)
     }
 
-    /// The name that a dialler asks for if it does not know which node it will meet.
+    /// Returns the server name to use when any node of `cluster` may answer.
     pub fn any(cluster: &ClusterId) -> String {
         format!("{cluster}{SUFFIX}")
     }
 
-    /// The one name of this form in a certificate. Other DNS names may stand beside it, a second
-    /// of this form or a malformed one may not: it would be unclear who that is.
+    /// Extracts the peer name from a certificate.
     ///
-    /// The certificate was verified already, or is our own.
+    /// Unrelated DNS names are ignored. A second or malformed `.dd` name is an error, because the
+    /// identity would be ambiguous.
+    ///
+    /// This does not verify the certificate, which must be our own or already verified.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Self, String> {
         let certificate =
             webpki::EndEntityCert::try_from(der).map_err(|e| format!("it can't be read ({e})"))?;
@@ -55,8 +57,8 @@ impl PeerName {
     }
 }
 
-/// The name in the service's certificate. It does not end as those of nodes do, so that no node can pass
-/// for the service, nor the service for a node.
+/// Returns the DNS name of the enrolment service. Its suffix differs from that of node names, so a
+/// node and the service cannot impersonate each other.
 pub(crate) fn service_name(cluster: &ClusterId) -> String {
     format!("{cluster}.dd-join")
 }

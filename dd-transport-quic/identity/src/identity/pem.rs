@@ -1,7 +1,8 @@
-//! Texts of PEM files and tokens, as files, editors, shells and environment variables leave them.
+//! Lenient parsing of PEM and token files.
 //!
-//! Line breaks may have become spaces or a literal `\n`, there may be a byte-order mark, UTF-16, indentation, or text
-//! around the blocks: all that is read. No error here repeats anything of a text, since that may be a key.
+//! Editors, shells and environment variables often mangle these. We accept line breaks replaced by
+//! spaces or a literal `\n`, byte-order marks, UTF-16, indentation, and text around the blocks.
+//! Errors never quote the contents, which may be a private key.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,16 +13,16 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Longest file that is read: far more than a key and all certificates take.
+/// Maximum file size in bytes, far more than a key and its certificates need.
 const MAX_FILE: u64 = 1024 * 1024;
-/// Most certificates that are read from one text: an authority and the next one, or a short chain.
+/// Maximum number of certificates per input. Enough for a CA rotation or a short chain.
 const MAX_CERTIFICATES: usize = 16;
-/// Longest label of a block, as in `ENCRYPTED PRIVATE KEY`.
+/// Maximum length of a block label, such as `ENCRYPTED PRIVATE KEY`.
 const MAX_LABEL: usize = 40;
 
-/// The label of a block with a key in PKCS#8; older forms have a word before it.
+/// Label of a PKCS#8 key block. Older key formats prefix it with another word.
 pub(crate) const KEY: &str = "PRIVATE KEY";
-/// The label of a block with a certificate.
+/// Label of a certificate block.
 pub(crate) const CERTIFICATE: &str = "CERTIFICATE";
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
@@ -34,7 +35,7 @@ const ENCRYPTED: &str = "it is encrypted with a passphrase; `openssl pkey -in FI
                          that nobody else may read";
 const OPENSSH: &str = "it is a key for SSH; give the one that was issued with the certificate";
 
-/// Reads the text of a file.
+/// Reads and decodes the text file at `path`.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(MAX_FILE + 1);
@@ -46,13 +47,13 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     decode(&bytes).ok_or_else(|| wrong(NO_TEXT))
 }
 
-/// A text in UTF-8 or UTF-16, without its byte-order mark.
+/// Decodes UTF-8 or UTF-16, and strips any byte-order mark and surrounding whitespace.
 fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |of: fn([u8; 2]) -> u16| {
         let pairs = bytes.chunks_exact(2).map(|pair| of([pair[0], pair[1]]));
         String::from_utf16(&pairs.collect::<Vec<_>>()).ok()
     };
-    // Without a mark the zeros tell it, since all that is read here is ASCII.
+    // The content is ASCII, so zero bytes identify UTF-16 even without a byte-order mark.
     let text = match bytes {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes),
@@ -61,12 +62,12 @@ fn decode(bytes: &[u8]) -> Option<String> {
     Some(trim(&text).to_owned())
 }
 
-/// A text without a byte-order mark, and without blanks and blank lines around it.
+/// Strips byte-order marks and whitespace from both ends of `text`.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c == BYTE_ORDER_MARK || c.is_whitespace())
 }
 
-/// The certificates in a text, one at least.
+/// Parses all certificates in `text`. Fails if there are none.
 pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let blocks = blocks(text)?;
     let found: Vec<_> = blocks.iter().filter(|b| b.label == CERTIFICATE).collect();
@@ -86,7 +87,7 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
     found.into_iter().map(Block::read).collect()
 }
 
-/// The private key in a text.
+/// Parses the first private key in `text`.
 pub(crate) fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
     let blocks = blocks(text)?;
     let Some(key) = blocks.iter().find(|block| block.label.ends_with(KEY)) else {
@@ -119,7 +120,7 @@ fn no_block(text: &str, what: &str) -> String {
     }
 }
 
-/// DER as PEM.
+/// Encodes `der` as a PEM block with the given `label`.
 pub(crate) fn encode(label: &str, der: &[u8]) -> String {
     Block {
         label,
@@ -129,17 +130,17 @@ pub(crate) fn encode(label: &str, der: &[u8]) -> String {
     .text()
 }
 
-/// The text between two lines of dashes. It may be a key, so it has no `Debug`.
+/// A PEM block. Does not implement `Debug`, because it may contain a key.
 struct Block<'t> {
     label: &'t str,
-    /// Base64, without any blanks.
+    /// The base64 content, with whitespace removed.
     body: String,
-    /// In the way that is older than PKCS#8.
+    /// Whether the block uses legacy (pre-PKCS#8) encryption.
     encrypted: bool,
 }
 
 impl Block<'_> {
-    /// The block as it should look.
+    /// Formats the block as canonical PEM.
     fn text(&self) -> String {
         let Self { label, body, .. } = self;
         let mut text = format!("{BEGIN}{label}{DASHES}\n");
@@ -153,7 +154,7 @@ impl Block<'_> {
     }
 
     fn read<T: PemObject>(&self) -> Result<T, String> {
-        // The error would say what stands there.
+        // Discard the parser's error, which could quote the contents.
         T::from_pem_slice(self.text().as_bytes())
             .map_err(|_| "what stands in it is damaged; copy the whole file again".to_owned())
     }
@@ -172,7 +173,7 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
         let (body, ended) = begun.split_once(END).ok_or_else(cut)?;
         let ended = ended.strip_prefix(label).ok_or_else(cut)?;
         rest = ended.strip_prefix(DASHES).ok_or_else(cut)?;
-        // No character of base64 is lost: it has no backslash.
+        // This is safe because base64 never contains a backslash.
         let body = body.replace("\\r", " ").replace("\\n", " ");
         blocks.push(Block {
             label,
@@ -197,7 +198,7 @@ mod tests {
         )
     }
 
-    /// Ways in which a PEM text arrives.
+    /// Returns variants of `text`, mangled in the ways that we accept.
     fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         let utf16 = |of: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             let text = format!("{mark}{text}");

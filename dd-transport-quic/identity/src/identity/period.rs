@@ -1,4 +1,4 @@
-//! From when until when a certificate is valid.
+//! Certificate validity periods.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -6,10 +6,10 @@ use rcgen::date_time_ymd;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{EndEntityCert, Error, KeyUsage};
 
-/// The year 10000, after which no certificate can be valid.
+/// The start of the year 10000 in Unix seconds, by which every certificate has expired.
 const AFTER_ALL: u64 = 253_402_300_800;
 
-/// The first and the last second, since 1970.
+/// An inclusive validity period, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) begins: u64,
@@ -17,8 +17,10 @@ pub(crate) struct Period {
 }
 
 impl Period {
-    /// That of any certificate. The verifier is asked, which looks at the dates first and says how far off they are:
-    /// so there is no second reader of certificates.
+    /// Returns the validity period of `certificate`.
+    ///
+    /// webpki checks dates first and includes them in its errors. Verifying at extreme times
+    /// therefore reveals both dates without a second X.509 parser.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         let read = EndEntityCert::try_from(certificate)
             .map_err(|error| format!("it can't be read ({error})"))?;
@@ -43,13 +45,13 @@ impl Period {
     }
 }
 
-/// Seconds since 1970; a clock before that counts as 1970.
+/// Converts `time` to Unix seconds, or 0 if it is before 1970.
 pub(crate) fn seconds(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH);
     since.unwrap_or_default().as_secs()
 }
 
-/// A day, as `2036-12-17`.
+/// Formats Unix seconds as a date, such as `2036-12-17`.
 pub(crate) fn day(seconds: u64) -> String {
     let since = Duration::from_secs(seconds.min(AFTER_ALL - 1));
     (date_time_ymd(1970, 1, 1) + since).date().to_string()

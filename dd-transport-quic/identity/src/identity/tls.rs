@@ -1,4 +1,4 @@
-//! TLS settings: version 1.3 only, certificates on both sides, no session resumption.
+//! TLS configuration: TLS 1.3 only, mutual authentication, no session resumption.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,15 +14,15 @@ use crate::identity::period::{Period, seconds};
 use crate::identity::trust::{Dialled, Dialling};
 use crate::{Identity, IdentityError};
 
-/// The protocol and its version, which both sides must agree on (ALPN).
+/// The ALPN identifier, which includes the protocol version. Both sides must agree on it.
 pub(crate) const ALPN: &[u8] = b"dd/1";
 
-/// The configuration for dialling a node by its name.
+/// Builds the client configuration for dialling a specific node.
 pub fn client(identity: &Identity) -> Result<Arc<QuicClientConfig>, IdentityError> {
     dialling(identity, None)
 }
 
-/// The configuration for dialling whichever node of the cluster is at an address.
+/// Builds the client configuration for dialling a seed, where any node of the cluster may answer.
 pub fn seed_client(identity: &Identity) -> Result<Arc<QuicClientConfig>, IdentityError> {
     dialling(identity, Some(identity.cluster().clone()))
 }
@@ -40,14 +40,14 @@ fn dialling(
         .with_client_auth_cert(identity.chain().to_vec(), identity.key())
         .map_err(key_error)?;
     config.alpn_protocols = vec![ALPN.to_vec()];
-    // A resumed session would not show its certificate again.
+    // A resumed session would skip presenting the certificate.
     config.resumption = Resumption::disabled();
     let config = QuicClientConfig::try_from(config)
         .map_err(|_| IdentityError::Key("no cipher suite for QUIC".to_owned()))?;
     Ok(Arc::new(config))
 }
 
-/// The configuration for accepting.
+/// Builds the server configuration for accepting peers.
 pub fn server(identity: &Identity) -> Result<Arc<QuicServerConfig>, IdentityError> {
     let verifier = Dialling::new(identity.trust().clone()).map_err(no_authority)?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
@@ -63,8 +63,8 @@ pub fn server(identity: &Identity) -> Result<Arc<QuicServerConfig>, IdentityErro
     Ok(Arc::new(config))
 }
 
-/// Checks what peers will check: the key is that of the certificate, and the certificate is valid
-/// now under a trusted authority. Better said at the start than by each peer.
+/// Checks that the key matches the certificate, and that the certificate is valid at `now` under a
+/// trusted authority. Failing at startup is better than being rejected by every peer.
 pub(crate) fn check_identity(identity: &Identity, now: SystemTime) -> Result<(), IdentityError> {
     server(identity)?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds(now)));
@@ -74,8 +74,10 @@ pub(crate) fn check_identity(identity: &Identity, now: SystemTime) -> Result<(),
         .map_err(|distrust| IdentityError::Untrusted(distrust.to_string()))
 }
 
-/// Until when peers accept an identity that is valid now: to the end of the certificate, of an intermediate one or of
-/// the authority, whichever is first. Of several ways to an authority the one that lasts counts.
+/// Returns the time until which peers accept `identity`, which must be valid at `now`.
+///
+/// This is the earliest expiry of the certificate, its intermediates and the authority. If there
+/// are several paths to an authority, the longest-lived one counts.
 pub(crate) fn valid_until(identity: &Identity, now: SystemTime) -> SystemTime {
     let chain = identity
         .chain()
@@ -98,7 +100,8 @@ fn no_authority(error: rustls::Error) -> IdentityError {
     IdentityError::Untrusted(format!("no trusted authority ({error})"))
 }
 
-/// Always named, never the process's default, which another crate may have set or made ambiguous.
+/// Returns the ring provider. We avoid the process-wide default, which another crate may have set
+/// or made ambiguous.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -117,7 +120,7 @@ pub(crate) fn certificate_words(error: &rustls::Error) -> String {
         C::NotValidYet | C::NotValidYetContext { .. } => {
             "it is not valid yet; check this machine's clock".to_owned()
         }
-        // The latter of another authority of the same name.
+        // `BadSignature` occurs when the issuer is a different authority with the same name.
         C::UnknownIssuer | C::BadSignature => {
             "it was not issued by the authority that was given; issue one with that authority, \
                              or give the authority that issued it"

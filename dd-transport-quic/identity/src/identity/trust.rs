@@ -1,5 +1,6 @@
-//! The authorities that a node trusts, each while it is valid. TLS by itself trusts an authority for ever: the
-//! verifiers of rustls and webpki don't look at its dates.
+//! Certificate verification that also checks the validity periods of the trusted authorities.
+//!
+//! rustls and webpki ignore the dates of trust anchors, so they would accept an expired authority.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,30 +19,30 @@ use crate::identity::peer_name::PeerName;
 use crate::identity::period::{Period, day};
 use crate::identity::tls::{certificate_words, provider};
 
-/// For authorities of a kind so old that their dates can't be read.
+/// Fallback for authority certificates in a format so old that their dates cannot be read.
 const ALWAYS: Period = Period {
     begins: 0,
     ends: u64::MAX,
 };
 
-/// Certificates of authorities, with their dates.
+/// A set of trusted authorities and their validity periods.
 #[derive(Clone, Debug)]
 pub struct Trust {
     authorities: Arc<[(CertificateDer<'static>, Period)]>,
     all: Arc<RootCertStore>,
 }
 
-/// An authority that is not valid now.
+/// Error for an authority that has expired or is not valid yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OutOfDate {
     now: UnixTime,
     period: Period,
 }
 
-/// Why a certificate is not trusted.
+/// The reason why a certificate was rejected.
 #[derive(Clone, Debug)]
 pub(crate) enum Distrust {
-    /// It would be, were the authority that issued it valid now.
+    /// The issuing authority has expired or is not valid yet.
     Authority(OutOfDate),
     Certificate(rustls::Error),
 }
@@ -74,7 +75,8 @@ impl Trust {
         self.authorities.iter().map(|(_, period)| *period)
     }
 
-    /// Verifies with the authorities that are valid now, and finds out whether it is up to the others.
+    /// Runs `verify` against all authorities, and then against only those valid at `now`, to tell a
+    /// bad certificate from an out-of-date authority.
     fn check<T>(
         &self,
         now: UnixTime,
@@ -84,7 +86,7 @@ impl Trust {
         let over = self.periods().find(|period| !is_valid(period));
         let out_of_date = over.map(|period| Distrust::Authority(OutOfDate { now, period }));
         let verified = match verify(&self.all) {
-            // A new certificate would not help either.
+            // No authority is valid, so report that: a new certificate would not help.
             Err(error) if is_out_of_date(&error) && !self.periods().any(|p| is_valid(&p)) => {
                 return Err(out_of_date.unwrap_or(Distrust::Certificate(error)));
             }
@@ -95,7 +97,7 @@ impl Trust {
         };
         let mut valid = RootCertStore::empty();
         for (authority, _) in self.authorities.iter().filter(|(_, p)| is_valid(p)) {
-            // It was taken before.
+            // This certificate was already accepted by `new`.
             valid
                 .add(authority.clone())
                 .map_err(Distrust::Certificate)?;
@@ -106,7 +108,7 @@ impl Trust {
         verify(&Arc::new(valid)).map_err(|_| out_of_date)
     }
 
-    /// Checks the certificate of a node, as that of whoever dials.
+    /// Verifies a node's `chain` as a TLS client certificate.
     pub(crate) fn check_node(
         &self,
         chain: &[CertificateDer<'_>],
@@ -119,7 +121,7 @@ impl Trust {
         })
     }
 
-    /// Returns true if one of the authorities has issued a certificate, which may have ended since.
+    /// Returns `true` if a trusted authority issued `chain`, even if it has expired since.
     pub fn has_issued(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((own, intermediates)) = chain.split_first() else {
             return false;
@@ -134,7 +136,7 @@ impl Trust {
             .is_ok()
     }
 
-    /// Checks who was dialled, for a name.
+    /// Verifies a server certificate for `name`.
     pub(crate) fn check_server(
         &self,
         own: &CertificateDer<'_>,
@@ -199,7 +201,7 @@ impl fmt::Display for Distrust {
     }
 }
 
-/// In the words of TLS, which has none for authorities.
+/// TLS has no error for an out-of-date authority, so this uses the ones for certificates.
 impl From<Distrust> for rustls::Error {
     fn from(distrust: Distrust) -> Self {
         let OutOfDate { now, period } = match distrust {
@@ -222,7 +224,8 @@ impl From<Distrust> for rustls::Error {
     }
 }
 
-/// The methods of verifiers that check signatures, as those of rustls do: they differ in whom they trust.
+/// Implements the standard rustls signature checks. Our verifiers only differ in which certificates
+/// they trust.
 macro_rules! usual_signatures {
     () => {
         fn verify_tls12_signature(
@@ -253,7 +256,7 @@ macro_rules! usual_signatures {
 }
 pub(crate) use usual_signatures;
 
-/// Accepts nodes that dial.
+/// Verifies the client certificates of incoming connections.
 #[derive(Debug)]
 pub(crate) struct Dialling {
     trust: Trust,
@@ -285,24 +288,25 @@ impl ClientCertVerifier for Dialling {
     usual_signatures!();
 }
 
-/// Accepts nodes that are dialled.
+/// Verifies the server certificates of outgoing connections.
 #[derive(Debug)]
 pub(crate) struct Dialled {
     trust: Trust,
-    /// Any node of this cluster is accepted, checked as ever for the name that it bears; else the one that was asked for.
+    /// If set, accepts any node of this cluster, verified against the name in its certificate.
+    /// Otherwise the certificate must match the requested server name.
     any: Option<ClusterId>,
 }
 
 impl Dialled {
     pub(crate) fn new(trust: Trust, any: Option<ClusterId>) -> Result<Self, rustls::Error> {
-        // It refuses an empty list.
+        // Fail early if there are no authorities.
         servers(&trust.all)?;
         Ok(Self { trust, any })
     }
 }
 
-/// The name in a certificate, if it is that of a node of the cluster; else an error that says which cluster was
-/// expected, and whom the certificate names.
+/// Returns the name in `certificate` if it is a node of `cluster`. Otherwise returns an error with
+/// the expected cluster and the presented name.
 fn node_of(
     cluster: &ClusterId,
     certificate: &CertificateDer<'_>,

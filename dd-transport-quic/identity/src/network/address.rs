@@ -1,4 +1,4 @@
-//! Addresses of peers: `host:port`, where a host is an IP address or a DNS name.
+//! Peer addresses of the form `host:port`, where the host is an IP address or a DNS name.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,17 +7,18 @@ use quinn::Connection;
 
 use crate::network::lookup::lookup;
 
-/// Longest DNS name.
+/// Maximum length of a DNS name.
 const MAX_HOST: usize = 253;
-/// Addresses of a node's name that are tried in one attempt.
+/// Maximum number of resolved addresses to try per attempt when dialling a node.
 pub const MAX_ADDRESSES: usize = 4;
-/// Addresses of a seed's name, each maybe of another node, that are tried in one attempt.
+/// Maximum number of resolved addresses to try per attempt when dialling a seed. Each may belong to
+/// a different node.
 pub const MAX_SEED_ADDRESSES: usize = 16;
 const BEYOND_LOOPBACK: &str = "a development identity must not dial beyond this machine: use \
     127.0.0.1 or ::1, use certificates of an Authority, or, if whoever can reach the address may be \
     trusted, call Identity::allow_dev_beyond_loopback";
 
-/// A host and a port that look usable; a name is looked up at each attempt.
+/// A syntactically valid host and port. DNS names are resolved again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     host: String,
@@ -26,7 +27,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Reads `host:port`; IPv6 addresses stand in brackets.
+    /// Parses `host:port`. IPv6 addresses must be in brackets.
     pub fn parse(address: &str, loopback_only: bool) -> Result<Self, AddressError> {
         let wrong = |reason: &str| {
             let address = address.chars().take(MAX_HOST + 8).collect();
@@ -80,7 +81,8 @@ impl Address {
         })
     }
 
-    /// The addresses to try now, in order, that a socket bound to `local` can reach; so many at most.
+    /// Resolves the host and returns up to `most` addresses that a socket bound to `local` can
+    /// reach, in the order to try them.
     pub async fn resolve(&self, local: SocketAddr, most: usize) -> Result<Vec<SocketAddr>, String> {
         let mut usable = lookup(&self.host, self.port)
             .await
@@ -123,18 +125,19 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Whether packets from a socket that is bound to `local` can go there. One that is bound to all addresses of IPv6 has
-/// those of IPv4 too.
+/// Returns `true` if a socket bound to `local` supports the address family of `target`. A socket
+/// bound to `[::]` is dual-stack.
 fn reaches(local: SocketAddr, target: SocketAddr) -> bool {
     local.is_ipv4() == target.is_ipv4() || (local.is_ipv6() && local.ip().is_unspecified())
 }
 
-/// An address as people write it: a socket of IPv6 has those of IPv4 in a form of its own, `::ffff:10.0.0.7`.
+/// Converts an IPv4-mapped address such as `::ffff:10.0.0.7`, as reported by IPv6 sockets, to plain
+/// IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Where the peer of a connection is.
+/// Returns the peer's address in canonical form.
 pub fn remote(connection: &Connection) -> SocketAddr {
     canonical(connection.remote_address())
 }

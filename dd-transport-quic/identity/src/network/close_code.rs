@@ -1,50 +1,53 @@
-//! The codes with which connections are closed, so that the other side knows why.
+//! Application error codes that tell the peer why a connection was closed.
 
 use quinn::{Connection, ConnectionError, VarInt};
 
-/// Longest reason sent or shown, in bytes: it fits into one packet.
+/// Maximum length in bytes of a close reason that we send or display, so that it fits in one
+/// packet.
 pub(super) const MAX_REASON: usize = 400;
 
-/// Why a connection was closed. 0 is what quinn sends when nobody held the connection any more.
+/// The reason for closing a connection. Code 0 is unused, because quinn sends it when a connection
+/// is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseCode {
-    /// The side shuts down and has sent everything, or answers to that.
+    /// The sender is shutting down and has sent everything, or is acknowledging the peer's
+    /// shutdown.
     Bye = 1,
-    /// The peer is not who it should be.
+    /// The peer's identity was rejected.
     Refused = 2,
-    /// Another connection of the pair stands.
+    /// The two nodes are already connected.
     Duplicate = 3,
-    /// A newer connection of the pair has taken over.
+    /// A newer connection between the two nodes replaced this one.
     Replaced = 4,
-    /// The peer sent what the protocol doesn't allow.
+    /// The peer violated the protocol.
     Violation = 5,
-    /// A limit is reached.
+    /// A limit has been reached.
     Busy = 6,
-    /// The transport was dropped.
+    /// The transport was dropped without a graceful close.
     Dropped = 7,
-    /// The greeting took too long.
+    /// The handshake timed out.
     Slow = 8,
-    /// Another process runs under the peer's name.
+    /// Another process is running under the peer's name.
     Namesake = 9,
 }
 
 impl CloseCode {
-    /// Closes a connection with this code.
+    /// Closes `connection` with this code and `reason`, which is truncated if necessary.
     pub fn close(self, connection: &Connection, reason: &str) {
         connection.close(self.into(), clip(reason).as_bytes());
     }
 
-    /// Whether a peer closed with this code.
+    /// Returns `true` if `code` is the wire value of this close code.
     pub fn is(self, code: VarInt) -> bool {
         code == self.into()
     }
 
-    /// Whether a connection ended because the peer closed it with this code.
+    /// Returns `true` if `error` means that the peer closed the connection with this code.
     pub fn has_closed(self, error: &ConnectionError) -> bool {
         matches!(error, ConnectionError::ApplicationClosed(close) if self.is(close.error_code))
     }
 
-    /// Whether a new connection is likely to end in the same way.
+    /// Returns `true` if a new connection would probably fail in the same way.
     pub fn is_fault(self) -> bool {
         !matches!(
             self,
@@ -52,7 +55,7 @@ impl CloseCode {
         )
     }
 
-    /// Whether the peer ended a connection for what would end the next one too.
+    /// Returns `true` if the peer closed the connection for a reason that is likely to recur.
     pub fn is_fault_of(error: &ConnectionError) -> bool {
         let faults = [
             Self::Refused,
@@ -71,7 +74,7 @@ impl From<CloseCode> for VarInt {
     }
 }
 
-/// The beginning of a text, cut at a character.
+/// Truncates `text` to at most `MAX_REASON` bytes, at a character boundary.
 fn clip(text: &str) -> &str {
     let mut end = text.len().min(MAX_REASON);
     while !text.is_char_boundary(end) {

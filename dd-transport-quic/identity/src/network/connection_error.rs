@@ -1,14 +1,14 @@
-//! Reasons of quinn and TLS for a lost or refused connection, in words and with the remedy.
+//! Turns quinn and TLS errors into readable messages that suggest a remedy.
 
 use crdt_core::printable;
 use quinn::{ConnectionError, TransportErrorCode};
 
 use crate::network::close_code::{CloseCode, MAX_REASON};
 
-/// Where TLS alerts begin among QUIC's error codes (RFC 9001, 4.8).
+/// The QUIC error codes that carry TLS alerts (RFC 9001, section 4.8).
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
-/// Why a connection ended, for a person.
+/// Returns a human-readable explanation of why a connection ended.
 pub fn connection_error(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
@@ -66,12 +66,12 @@ pub fn connection_error(error: &ConnectionError) -> String {
     }
 }
 
-/// Whether nobody is there, or nobody who takes connections any more.
+/// Returns `true` if `error` means that the peer is unreachable or no longer accepts connections.
 pub fn is_away(error: &ConnectionError) -> bool {
     match error {
         ConnectionError::TimedOut | ConnectionError::Reset => true,
         ConnectionError::ConnectionClosed(close) => {
-            // The latter: a process that ends at its start.
+            // `APPLICATION_ERROR` comes from a process that exits during startup.
             let codes = [
                 TransportErrorCode::CONNECTION_REFUSED,
                 TransportErrorCode::APPLICATION_ERROR,
@@ -87,7 +87,7 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
     TLS_ALERTS.contains(&code).then_some((code & 0xff) as u8)
 }
 
-/// The meaning of the peer's TLS alert for this node.
+/// Explains a TLS alert that the peer sent to us.
 fn refused_by_peer(alert: u8) -> String {
     match alert {
         48 => "our certificate is not signed by an authority that the peer trusts; give both the \
@@ -119,7 +119,7 @@ fn refused_by_peer(alert: u8) -> String {
     }
 }
 
-/// Why our own TLS refused a peer.
+/// Explains a TLS alert that we sent to the peer.
 fn refused_here(alert: u8) -> String {
     match alert {
         48 => {
@@ -152,7 +152,7 @@ fn refused_here(alert: u8) -> String {
     }
 }
 
-/// A text that a peer sent, short and fit for a log.
+/// Truncates and escapes text from a peer so that it is safe to log.
 fn peer_text(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_REASON)]);
     printable(&text).into_owned()

@@ -1,7 +1,8 @@
-//! Looks up the addresses of a name.
+//! DNS resolution.
 //!
-//! The system's resolver can't be interrupted, and may take longer than anybody waits. So each look-up has a thread of
-//! its own: the end of a runtime waits for its blocking threads, and a process would hang for as long as DNS does.
+//! The system resolver cannot be cancelled and may outlast any timeout, so each lookup runs on its
+//! own thread. A runtime waits for its blocking pool at shutdown, so using that pool would hang the
+//! process for as long as DNS hangs.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -9,12 +10,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::oneshot;
 
-/// Look-ups that run at one time, at most: those that nobody waits for any more go on until the resolver gives up.
+/// Maximum number of concurrent lookups. Abandoned lookups count until the resolver gives up.
 const MAX_LOOKUPS: usize = 64;
 
 static RUNNING: AtomicUsize = AtomicUsize::new(0);
 
-/// One of the look-ups that run.
+/// A permit for one running lookup.
 struct Slot;
 
 impl Slot {
@@ -32,7 +33,7 @@ impl Drop for Slot {
     }
 }
 
-/// The addresses of a host, which may be an IP address. Dropping the future ends the waiting, not the look-up.
+/// Resolves `host`, which may be an IP address. Dropping the future does not cancel the lookup.
 pub(super) async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Ok(ip) = host.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, port)]);
@@ -51,7 +52,7 @@ async fn run<T: Send + 'static>(
         .spawn(move || {
             let result = question();
             drop(slot);
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = answer.send(result);
         })?;
     let gone = |_| Err(io::Error::other("the look-up broke off"));
@@ -76,7 +77,7 @@ mod tests {
         let waited = runtime
             .block_on(async { tokio::time::timeout(Duration::from_millis(1), hanging).await });
         assert!(waited.is_err());
-        // This would wait for a blocking task, which ends only after it.
+        // This would deadlock if the lookup ran on the runtime's blocking pool.
         drop(runtime);
         release.send(()).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Addresses, sockets and the reasons for which connections end: the same for enrolment and for the transport.
+//! Addresses, sockets and close reasons, shared by enrolment and the transport.
 
 mod address;
 mod close_code;

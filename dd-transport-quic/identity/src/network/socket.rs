@@ -1,11 +1,11 @@
-//! UDP sockets, for addresses of both kinds.
+//! UDP sockets for IPv4 and IPv6.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// Binds a socket. One at `[::]` is reached by IPv4 too, and reaches it.
+/// Binds a UDP socket to `address`. A socket bound to `[::]` is dual-stack.
 pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
@@ -14,7 +14,8 @@ pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Whether a socket at `[::]` takes IPv4 is a setting of the system, on Linux `net.ipv6.bindv6only`, unless the socket says so.
+/// Enables IPv4 on a socket for `[::]`. Otherwise a system setting decides (`net.ipv6.bindv6only`
+/// on Linux).
 fn take_both(socket: &Socket, address: SocketAddr) {
     if address.is_ipv6()
         && address.ip().is_unspecified()
@@ -32,7 +33,7 @@ mod tests {
     fn a_socket_at_all_addresses_takes_ipv4_too() {
         let only_v6 = |address: &str| {
             let socket = Socket::new(Domain::IPV6, Type::DGRAM, None).unwrap();
-            // As where the system says so.
+            // Simulate a system that defaults to IPv6 only.
             socket.set_only_v6(true).unwrap();
             take_both(&socket, address.parse().unwrap());
             socket.only_v6().unwrap()
