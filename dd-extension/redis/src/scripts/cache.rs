@@ -1,4 +1,4 @@
-//! The scripts that a node knows, by the SHA-1 of their text.
+//! The node's script cache, keyed by the SHA-1 of the source.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,14 +7,15 @@ use parking_lot::Mutex;
 
 use crate::error_reply::ErrorReply;
 
-/// Bytes of a script, at most.
+/// Maximum size of a script, in bytes.
 pub const MAX_SCRIPT: usize = 1024 * 1024;
-/// Scripts that a node knows, at most. Of more it forgets one that was not used lately; its clients send it again.
+/// Maximum number of cached scripts per node. At the limit, a script that has not been used
+/// recently is evicted, and clients have to send it again.
 pub const MAX_SCRIPTS: usize = 10_000;
-/// Bytes of these together, at most.
+/// Maximum total size of the cached scripts, in bytes.
 pub const MAX_SCRIPTS_BYTES: usize = 64 * 1024 * 1024;
 
-/// The SHA-1 of a text.
+/// A SHA-1 digest.
 pub(super) type Digest = [u8; 20];
 
 pub(super) fn digest(text: &[u8]) -> Digest {
@@ -28,7 +29,7 @@ pub(super) fn hex(digest: &Digest) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The digest that a client names, in capitals or not.
+/// Parses a hexadecimal digest, ignoring case.
 pub(super) fn named(text: &[u8]) -> Option<Digest> {
     let ((pairs, []), 40) = (text.as_chunks::<2>(), text.len()) else {
         return None;
@@ -41,15 +42,16 @@ pub(super) fn named(text: &[u8]) -> Option<Digest> {
     Some(digest)
 }
 
-/// A script.
+/// A script's source and the flags from its shebang line.
 #[derive(Debug)]
 pub(crate) struct Script {
     pub(crate) digest: Digest,
-    /// Its text, but for a first line about it.
+    /// The source, without the shebang.
     pub(crate) code: Vec<u8>,
-    /// That line says that it does not write.
+    /// Whether the shebang has the `no-writes` flag.
     pub(crate) reads_only: bool,
-    /// Whether that line lets it run where no memory is left. `None` without such a line: then single commands are refused.
+    /// Whether the shebang allows the script to run when the server is out of memory. `None` if
+    /// there is no shebang, in which case individual commands are rejected instead.
     pub(crate) ignores_memory: Option<bool>,
 }
 
@@ -70,7 +72,7 @@ impl Script {
         }
         let end = text.iter().position(|byte| *byte == b'\n');
         let end = end.ok_or(ErrorReply::of("ERR Invalid script shebang"))?;
-        // The lines behind it keep their numbers.
+        // Keep the newline, so that line numbers do not change.
         script.code.drain(..end);
         let line = String::from_utf8_lossy(&text[..end]);
         script.ignores_memory = Some(false);
@@ -92,7 +94,7 @@ impl Script {
                         script.ignores_memory = Some(true);
                     }
                     "allow-oom" => script.ignores_memory = Some(true),
-                    // These are about replicas and clusters of Redis.
+                    // These flags only apply to Redis replicas and Redis Cluster.
                     "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                     flag => {
                         let text = format!("ERR Unexpected flag in script shebang: {flag}");
@@ -109,14 +111,14 @@ impl Script {
     }
 }
 
-/// The scripts that a node knows.
+/// A bounded script cache with second-chance eviction.
 #[derive(Debug, Default)]
 pub(super) struct Cache(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
     scripts: HashMap<Digest, (Arc<Script>, bool)>,
-    /// In the order in which they are looked at when one has to go.
+    /// The order in which scripts are considered for eviction.
     order: VecDeque<Digest>,
     bytes: usize,
 }
@@ -152,7 +154,7 @@ impl Cache {
 }
 
 impl Known {
-    /// Forgets the first that was not used since it was looked at last.
+    /// Evicts the first script that has not been used since it was last considered.
     fn forget_one(&mut self) {
         while let Some(digest) = self.order.pop_front() {
             match self.scripts.get_mut(&digest) {

@@ -1,4 +1,4 @@
-//! `redis.call`: commands of scripts.
+//! Implements `redis.call` and `redis.pcall`, which run commands from a script.
 
 use mlua::{Lua, Table, Value};
 use smallvec::SmallVec;
@@ -10,13 +10,13 @@ use crate::error_reply::ErrorReply;
 use crate::reply::{Protocol, Reply};
 use crate::requests::Words;
 
-/// Bytes of the words of most commands.
+/// Initial size of the argument buffer in bytes, which is enough for most commands.
 const USUAL: usize = 128;
 
-/// The commands of one run of a script.
+/// Runs the commands of one script invocation, reusing its buffers.
 pub(super) struct Calls<'c> {
     call: &'c mut Call<'c>,
-    /// The words of a command, end to end.
+    /// The current command's arguments, concatenated.
     bytes: Vec<u8>,
     reply: Reply,
 }
@@ -30,7 +30,8 @@ impl<'c> Calls<'c> {
         }
     }
 
-    /// Does a command, and returns its reply. An error is raised, or returned if `catches`.
+    /// Runs the command in `words` and returns its reply as a Lua value. A command error is
+    /// returned as a table if `catches` is set, and raised otherwise.
     pub(super) fn call(
         &mut self,
         lua: &Lua,
@@ -46,7 +47,7 @@ impl<'c> Calls<'c> {
         for at in 1..=count {
             match words.raw_get(at)? {
                 Value::String(text) => self.bytes.extend_from_slice(&text.as_bytes()),
-                // A number has all its digits.
+                // 17 significant digits represent any double exactly.
                 other => match number_of(&other) {
                     Some(number) => self.bytes.extend(general(number, 17).into_bytes()),
                     None => break,
@@ -70,7 +71,8 @@ impl<'c> Calls<'c> {
         }
     }
 
-    /// Does the command whose words end at these places; `None` if they are no texts and numbers.
+    /// Runs the buffered command. `ends` holds the end offset of each argument, or is `None` if an
+    /// argument was neither a string nor a number.
     fn run(&mut self, ends: Option<&[usize]>) -> Result<(), ErrorReply> {
         let ends = ends.ok_or(ErrorReply::of(
             "ERR Lua redis lib command arguments must be strings or integers",

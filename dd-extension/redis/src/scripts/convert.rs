@@ -1,4 +1,4 @@
-//! Replies as values of Lua, and values of Lua as replies.
+//! Conversion between RESP replies and Lua values.
 
 use mlua::{IntoLua, Lua, Table, Value};
 
@@ -7,7 +7,7 @@ use crate::error_reply::ErrorReply;
 use crate::number::float;
 use crate::reply::{Protocol, Reply};
 
-/// Reads a reply from the front of some bytes.
+/// Parses one reply from the front of `rest` into a Lua value.
 pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Result<Value> {
     let damaged = || refused("ERR a reply can't be read");
     let end = memchr::memchr(b'\n', rest).ok_or_else(damaged)?;
@@ -17,7 +17,7 @@ pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Re
         return Err(damaged());
     };
     let number = || float(text).ok_or_else(damaged);
-    // Nothing is false, since RESP2 is older than the use of nil.
+    // RESP2 nulls become `false`, a convention that predates the use of `nil`.
     let nothing = match protocol {
         Protocol::Resp2 => Value::Boolean(false),
         Protocol::Resp3 => Value::Nil,
@@ -83,7 +83,8 @@ fn field(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
     Ok(Value::Table(table))
 }
 
-/// Writes what a script returned. `protocol` is that of its own calls.
+/// Writes a script's return value to `reply`. `protocol` is the RESP version that the script
+/// selected for its own calls.
 pub(super) fn write(
     value: &Value,
     protocol: Protocol,
@@ -93,7 +94,7 @@ pub(super) fn write(
     match value {
         Value::String(text) => reply.bytes_of(&text.as_bytes()),
         Value::Integer(number) => reply.number(*number),
-        // Beyond the greatest integer it is the least, as of C on most processors.
+        // Out-of-range values become `i64::MIN`, like a C cast on most processors.
         Value::Number(number) => reply.number(match number {
             number if (-9.3e18..9.2e18).contains(number) => *number as i64,
             _ => i64::MIN,
@@ -150,7 +151,7 @@ fn write_table(
             return Ok(());
         }
     }
-    // It ends before the first place without a value.
+    // The array ends at the first `nil`.
     let mut len = 0;
     while !table.raw_get::<Value>(len + 1)?.is_nil() {
         len += 1;

@@ -1,32 +1,33 @@
-//! Errors within scripts: where they happened, and their text.
+//! Script error messages and source locations, and argument checking for library functions.
 
 use mlua::{Error, Lua, MultiValue, Value};
 
-/// The name of the code around scripts, which is not shown as a place.
+/// Chunk name of the prelude, which is skipped when reporting error locations.
 pub(super) const PRELUDE: &str = "=redis";
 
-/// Values within values, at most, where they are written or read: each takes a part of the thread's stack.
+/// Maximum nesting depth when encoding or decoding values. Each level uses native stack space.
 pub(super) const MAX_DEPTH: usize = 200;
 
-/// The error at the end of memory, as Lua writes it.
+/// Lua's out-of-memory error message.
 pub(super) const NO_MEMORY: &str = "not enough memory";
 
-/// An error reply of the server: its text is a whole reply, where that of other errors is a sentence.
+/// An error whose message is a complete Redis error reply. Other errors hold only a description.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Refused(pub(super) String);
 
-/// An error that ends the script, unless that catches it.
+/// Creates an error that aborts the script with the reply `text`, unless the script catches it.
 pub(super) fn refused(text: impl Into<String>) -> Error {
     Error::external(Refused(text.into()))
 }
 
-/// An error of a function of a library, which names the line that called it.
+/// Creates a library function error, prefixed with the caller's location.
 pub(super) fn fault(lua: &Lua, text: impl AsRef<str>) -> Error {
     Error::runtime(caller(lua).unwrap_or_default() + text.as_ref())
 }
 
-/// The line that called a function of a library; `None` if that was no line, as in `pcall(f)`.
+/// Returns the location of the current library function's caller, or `None` if it has no source
+/// line, as in `pcall(f)`.
 fn caller(lua: &Lua) -> Option<String> {
     let place = lua.inspect_stack(1, |caller| {
         let source = caller.source().short_src?.into_owned();
@@ -35,9 +36,9 @@ fn caller(lua: &Lua) -> Option<String> {
     place.flatten()
 }
 
-/// The line of the script that is done right now, with the name of its code.
+/// Returns the chunk name and line number at which the script is currently executing.
 pub(super) fn line(lua: &Lua) -> Option<(String, usize)> {
-    /// Functions that are looked through: some of the libraries call others.
+    /// Limit on the stack levels to search. Some library functions call others.
     const DEEPEST: usize = 20;
     (1..DEEPEST)
         .map_while(|level| {
@@ -51,7 +52,7 @@ pub(super) fn line(lua: &Lua) -> Option<(String, usize)> {
         .next()
 }
 
-/// The error that a function returned, without what was added on its way.
+/// Unwraps mlua's callback errors and returns the original error.
 pub(super) fn cause(error: &Error) -> &Error {
     match error {
         Error::CallbackError { cause: inner, .. } => cause(inner),
@@ -67,10 +68,10 @@ pub(super) fn text(error: &Error) -> String {
     }
 }
 
-/// The arguments of a function of a library.
+/// The arguments passed to a library function.
 pub(super) struct Given<'a> {
     pub(super) lua: &'a Lua,
-    /// The name of the function.
+    /// The function's name, for error messages.
     pub(super) name: &'static str,
     pub(super) values: MultiValue,
 }
@@ -95,7 +96,7 @@ impl Given<'_> {
         self.values.get(at).filter(|value| !value.is_nil())
     }
 
-    /// A string, or a number as text.
+    /// Returns argument `at` as a string, converting it if it is a number.
     pub(super) fn string(&self, at: usize) -> mlua::Result<mlua::LuaString> {
         let value = self.get(at).cloned().unwrap_or(Value::Nil);
         let text = match value {
@@ -106,7 +107,7 @@ impl Given<'_> {
         text.ok_or_else(|| self.expected(at, "string"))
     }
 
-    /// A number, or text that is one.
+    /// Returns argument `at` as a number, converting it if it is a numeric string.
     pub(super) fn number(&self, at: usize) -> mlua::Result<f64> {
         let number = match self.get(at) {
             Some(text @ Value::String(_)) => self.lua.coerce_number(text.clone())?,
@@ -123,7 +124,7 @@ impl Given<'_> {
     }
 }
 
-/// The name of the type of a value, as `type` has it.
+/// Returns the type name that Lua's `type` function would report.
 pub(super) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",
@@ -132,7 +133,7 @@ pub(super) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// A number, which has two forms here and one in Lua.
+/// Returns `value` as a float if it is a number. mlua has two variants for Lua's one number type.
 pub(super) fn number_of(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),

@@ -1,4 +1,4 @@
-//! The library `cjson`: values as JSON, and back.
+//! The `cjson` library, which encodes and decodes JSON.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use super::watch::Watch;
 
 type Shared = Rc<Cell<Settings>>;
 
-/// The library with its settings, which stay until somebody sets them again.
+/// Creates the library table. Its functions share `settings`, which persist between calls.
 pub(super) fn library(lua: &Lua, watch: &Rc<Watch>, settings: &Shared) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("_NAME", "cjson")?;
@@ -62,7 +62,7 @@ pub(super) fn library(lua: &Lua, watch: &Rc<Watch>, settings: &Shared) -> mlua::
         ("encode_number_precision", |given, _, settings| {
             set(given, settings, 14, |all| &mut all.digits)
         }),
-        // Memory for texts is not kept here.
+        // Accepted for compatibility. We do not reuse the encode buffer.
         ("encode_keep_buffer", |given, _, _| {
             one(given.lua, flag(given, 0, true)?)
         }),
@@ -185,7 +185,8 @@ impl Writer<'_> {
         self.out.push(b'"');
     }
 
-    /// The number of places if a table is a list, which it is not if it is empty.
+    /// Returns the array length of `table`, or `None` if it should be encoded as an object. An
+    /// empty table is an object.
     fn places(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut count, mut greatest, mut is_list) = (0.0, 0.0_f64, true);
         table.for_each(|key: Value, _: Value| {

@@ -1,14 +1,15 @@
-//! JSON that is read.
+//! The JSON parser behind `cjson.decode`.
 
 use mlua::{IntoLua, Lua, Value};
 
 use super::fault::{MAX_DEPTH, fault};
 use super::watch::Watch;
 
-/// Settings, which scripts change by functions.
+/// `cjson` settings, which scripts can change through the library's functions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
-    /// Lists with more places than values: become objects instead of errors, from these numbers on.
+    /// Whether to encode excessively sparse arrays as objects instead of failing. The next two
+    /// fields are the thresholds.
     pub(super) sparse_becomes_object: bool,
     pub(super) sparse_ratio: f64,
     pub(super) sparse_safe: f64,
@@ -34,10 +35,10 @@ impl Default for Settings {
     }
 }
 
-/// Values between looks at the clock.
+/// Number of values to parse between time limit checks.
 const STEPS: usize = 1024;
 
-/// A piece of JSON, with the name that errors have for it.
+/// A JSON token.
 #[derive(Debug)]
 enum Token {
     Mark(u8),
@@ -74,7 +75,7 @@ struct Reader<'a> {
     settings: Settings,
     text: &'a [u8],
     at: usize,
-    /// The place where the last token began.
+    /// Offset of the most recent token, for error messages.
     began: usize,
     read: usize,
 }
@@ -177,7 +178,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A character by its number; a pair of numbers for one beyond the first 65 536.
+    /// Parses a `\u` escape, or a surrogate pair for a character above U+FFFF.
     fn code(&mut self) -> Option<char> {
         let digits = |from: usize| {
             let digits = self.text.get(from..from + 4)?;
@@ -270,7 +271,8 @@ impl Reader<'_> {
     }
 }
 
-/// A number at the beginning of a text, and its length. Some are numbers for C, and not in JSON: only if `takes_all`.
+/// Parses a number at the start of `text` and returns it with its length in bytes. If `takes_all`
+/// is set, also accepts forms that are valid in C but not in JSON.
 fn number(text: &[u8], takes_all: bool) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text, [b'-', ..]));
     let digits = |from: usize| {
@@ -317,7 +319,7 @@ fn number(text: &[u8], takes_all: bool) -> Option<(f64, usize)> {
     Some((number, end))
 }
 
-/// The first bytes, in small letters: enough for each word.
+/// Returns the first 8 bytes of `text` in lowercase, which is enough for any keyword.
 fn small(text: &[u8]) -> [u8; 8] {
     let mut small = [0; 8];
     for (to, from) in small.iter_mut().zip(text) {

@@ -1,4 +1,4 @@
-//! Scripts that take long: each runs on a thread of its own, and everybody who writes waits for it.
+//! Runs long scripts on a blocking thread. All other writers wait until the script finishes.
 
 use std::cell::Cell;
 use std::io;
@@ -8,7 +8,7 @@ use super::Scripts;
 use super::watch::Limits;
 
 thread_local! {
-    /// The limits of scripts on this thread, if they have that for themselves.
+    /// The limits of the long script on this thread, if there is one.
     static LIMITS: Cell<Option<Limits>> = const { Cell::new(None) };
 }
 
@@ -16,13 +16,13 @@ pub(super) fn limits() -> Option<Limits> {
     LIMITS.get()
 }
 
-/// Returns true if this thread runs a script that takes long.
+/// Returns `true` if the current thread is dedicated to a long script.
 pub(crate) fn may_take_long() -> bool {
     LIMITS.get().is_some()
 }
 
-/// A script that takes long, from when it waits for its thread. A kill counts from then on: the script is ended at its first
-/// step if it has not begun yet.
+/// Registers a long script from the moment it starts waiting for a thread. A script that is killed
+/// while waiting stops at its first step.
 struct Running {
     scripts: Arc<Scripts>,
     limits: Limits,
@@ -35,7 +35,8 @@ impl Drop for Running {
     }
 }
 
-/// Ends what runs if nobody waits for it any more: the server was stopped.
+/// Kills running scripts if the awaiting future is dropped, which means that the server has
+/// stopped.
 struct Awaited(Option<Arc<Scripts>>);
 
 impl Drop for Awaited {
@@ -46,7 +47,7 @@ impl Drop for Awaited {
     }
 }
 
-/// Does something that runs a script, on a thread of its own where that may take long.
+/// Calls `run` on a blocking thread, where scripts get the full time limit.
 pub(crate) async fn run_long<R: Send + 'static>(
     scripts: &Arc<Scripts>,
     run: impl FnOnce() -> R + Send + 'static,

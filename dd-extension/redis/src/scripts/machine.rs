@@ -1,4 +1,4 @@
-//! Lua, made once for each thread that runs scripts.
+//! The Lua VM. Each thread that runs scripts creates one and reuses it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -22,28 +22,28 @@ use crate::VERSION;
 use crate::error_reply::ErrorReply;
 use crate::reply::{Protocol, Reply};
 
-/// Beyond so many bytes behind a script, Lua is made anew for the next one.
+/// If the VM uses more than this many bytes after a script, it is dropped instead of being reused.
 const KEPT: usize = 8 * 1024 * 1024;
-/// Scripts that a thread has compiled, at most. Beyond it all are forgotten.
+/// Maximum number of compiled scripts cached per thread. At the limit, the cache is cleared.
 const MAX_COMPILED: usize = 500;
 
-/// The state that functions of scripts share.
+/// State shared by the Rust functions that scripts call.
 #[derive(Default)]
 struct State {
-    /// The form in which scripts want the replies of their own calls.
+    /// The RESP version that the script selected for the replies to its own calls.
     protocol: Cell<Protocol>,
     failure: RefCell<Option<Failure>>,
     json: Rc<Cell<Settings>>,
 }
 
-/// An error that a script did not catch.
+/// An error that the script did not catch.
 struct Failure {
     text: String,
-    /// The line, with the name of its code.
+    /// The chunk name and line number at which the error was raised.
     line: Option<(String, usize)>,
 }
 
-/// Lua with everything that scripts use.
+/// A Lua VM with the sandbox and libraries installed.
 pub(super) struct Machine {
     lua: Lua,
     run: Function,
@@ -56,14 +56,14 @@ thread_local! {
     static MACHINE: RefCell<Option<Machine>> = const { RefCell::new(None) };
 }
 
-/// Uses the machine of this thread.
+/// Calls `use_it` with this thread's VM, creating the VM if necessary.
 pub(super) fn with<R>(
     use_it: impl FnOnce(&mut Machine) -> Result<R, ErrorReply>,
 ) -> Result<R, ErrorReply> {
     let machine = MACHINE.take().map_or_else(Machine::new, Ok);
     let mut machine = machine.map_err(|error| broken(&error))?;
-    // Lua has a few thousand places for values of Rust, and panics without one. A script that has used them all is undone,
-    // and its Lua dropped.
+    // mlua has a few thousand slots for values referenced from Rust, and panics if they run out. In
+    // that case we roll back the script and drop the VM.
     let done = catch_unwind(AssertUnwindSafe(|| {
         let result = use_it(&mut machine);
         (result, machine)
@@ -116,7 +116,8 @@ impl Machine {
         let (globals, run): (Table, Function) = prelude.call(own)?;
         lua.set_globals(globals)?;
         lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
-        // Each collection looks at all that Lua itself has, and a script mostly leaves little beside that.
+        // Every GC cycle traverses all of the VM's own objects, while most scripts leave little
+        // garbage, so collect less often.
         let pause = GcIncParams::default().pause(400);
         lua.gc_set_mode(GcMode::Incremental(pause));
         Ok(Self {
@@ -128,7 +129,7 @@ impl Machine {
         })
     }
 
-    /// The function of a script.
+    /// Compiles `script`, or returns the cached function.
     pub(super) fn compile(&mut self, script: &Script) -> Result<Function, ErrorReply> {
         if let Some(function) = self.compiled.get(&script.digest) {
             return Ok(function.clone());
@@ -149,8 +150,10 @@ impl Machine {
         Ok(function)
     }
 
-    /// Runs a script within its limits, and writes what it returns. An error that it raises is a reply: what it wrote before
-    /// stays. One that is returned here undoes everything.
+    /// Runs `script` within `limits` and writes its result to `reply`.
+    ///
+    /// An error raised by the script becomes an error reply, and the script's earlier writes are
+    /// kept. If this function returns `Err`, all of its writes are rolled back.
     pub(super) fn run(
         &mut self,
         script: &Script,
@@ -171,7 +174,7 @@ impl Machine {
             (Some(end), ..) => return Err(end.error(script)),
             (None, Ok(None), _) => return Ok(()),
             (None, Ok(Some(_)), Some(failure)) => failure,
-            // Where memory ends, the function for errors is not called.
+            // Lua does not call the error handler when it runs out of memory.
             (None, Ok(Some(text)), None) => Failure::unplaced(&text),
             (None, Err(error), _) => Failure::unplaced(&fault::text(&error)),
         };
@@ -183,7 +186,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Runs a script to its end; or returns the error as Lua has it.
+    /// Runs `script` and writes its result to `reply`. Returns `Some` with Lua's error message if
+    /// the script raised an error.
     fn attempt(
         &self,
         script: Function,
@@ -199,7 +203,8 @@ impl Machine {
             }
             mlua::Result::Ok(list)
         };
-        // With a limit on memory each value is made in a protected call, which costs more than the value.
+        // Lift the memory limit during setup. With a limit, each value is created in a protected
+        // call, which costs more than the value itself.
         lua.set_memory_limit(0)?;
         let (keys, arguments) = (list(keys)?, list(arguments)?);
         let (is_done, value): (bool, Value) = lua.scope(move |scope| {
@@ -245,7 +250,7 @@ impl Failure {
         Ok(Self { text, line })
     }
 
-    /// The text with the script and the line that raised it.
+    /// Formats the error message with the script's digest and the error location.
     fn named(&self, script: &Script) -> String {
         let (text, script) = (&self.text, script.name());
         match &self.line {
@@ -271,7 +276,10 @@ impl End {
     }
 }
 
-/// An error as scripts have it when they catch it: as text, or `is_whole`, with an error reply as a table.
+/// Converts an error to the value that a script sees when it catches it. Error replies become `{err
+/// = ...}` tables if `is_whole` is set, and strings otherwise.
+///
+/// Fails if the script has been aborted, so that scripts cannot catch that.
 fn caught(lua: &Lua, watch: &Watch, error: Value, is_whole: bool) -> mlua::Result<Value> {
     if watch.end().is_some() {
         watch.check()?;
@@ -293,7 +301,8 @@ fn caught(lua: &Lua, watch: &Watch, error: Value, is_whole: bool) -> mlua::Resul
     })
 }
 
-/// The functions and numbers of `redis`, but for those that do commands or make replies.
+/// Creates the `redis` table, except for the functions that run commands or build replies. The
+/// prelude adds those.
 fn server(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let numbers = [
@@ -327,14 +336,14 @@ fn server(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
         Ok(hex(&digest))
     })?;
     table.raw_set("sha1hex", hash)?;
-    // All writes reach all nodes, whatever a script says.
+    // All writes are replicated to all nodes, regardless of what the script requests.
     table.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
     let set_repl = lua.create_function(|_, words: MultiValue| match words.len() {
         1 => Ok(()),
         _ => Err(refused("ERR redis.set_repl() requires two arguments.")),
     })?;
     table.raw_set("set_repl", set_repl)?;
-    // There is no debugger.
+    // These are stubs, because there is no debugger.
     table.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
     table.raw_set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)?;
     let state = Rc::clone(state);

@@ -1,8 +1,11 @@
-//! Scripts: Lua 5.1 that calls commands, as one transaction.
+//! Lua 5.1 scripting. Each script runs as one transaction.
 //!
-//! A script runs where the client is connected, with the lock of the replica, and other nodes see its writes together. One that
-//! has not ended after [`SHORT`] is undone and begun again on a thread of its own, for which everybody else waits without
-//! stopping a thread of the runtime; readers see what was there before.
+//! A script runs on the node that the client is connected to and holds the replica lock. Other
+//! nodes see its writes atomically.
+//!
+//! A script first runs on a runtime thread. If it has not finished after [`SHORT`], it is rolled
+//! back and restarted on a blocking thread. Other writers then wait without blocking the runtime,
+//! and readers see the state from before the script.
 
 mod cache;
 mod calls;
@@ -34,21 +37,21 @@ pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub(super) use self::long::{may_take_long, run_long};
 pub use self::watch::MAX_SCRIPT_MEMORY;
 
-/// How long a script runs, at most, unless the settings say otherwise. It is ended then, and what it wrote undone.
+/// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
-/// How long a script may hold up a thread of the runtime.
+/// Maximum time for which a script may block a runtime thread.
 const SHORT: Duration = Duration::from_millis(10);
 
-/// Does a command of a script.
+/// Callback that runs a command on behalf of a script.
 pub(super) type Call<'c> = dyn FnMut(&[&[u8]], &mut Reply) -> Result<(), ErrorReply> + 'c;
 
-/// The state of scripts that clients share.
+/// Scripting state shared by all clients.
 #[derive(Debug)]
 pub(super) struct Scripts {
     cache: Cache,
-    /// How often somebody killed what was running.
+    /// Incremented each time the running scripts are killed.
     kills: Arc<AtomicU64>,
-    /// Scripts that take long, right now.
+    /// Number of long scripts in progress.
     running: AtomicUsize,
     time: Duration,
 }
@@ -63,21 +66,22 @@ impl Scripts {
         }
     }
 
-    /// How long a client waits for a script of another one before it is told that the server is busy.
+    /// Returns how long a client waits for another client's script before it gets a busy error.
     pub(super) fn patience(&self) -> Duration {
         self.time / 2
     }
 
-    /// The limits of a script that begins now.
+    /// Returns the limits for a script that starts now and may run for `time`.
     fn limits(&self, time: Duration) -> Limits {
         let kills = self.kills.load(Ordering::Relaxed);
         Limits { time, kills }
     }
 
-    /// A script that takes long is there from now on. Returns its limits.
+    /// Registers a long script and returns its limits.
     fn begin_long(&self) -> Limits {
         let limits = self.limits(self.time);
-        // The limits are made before a kill can find the script, so that no kill is missed.
+        // Read the kill count before the script becomes visible to `kill`, so that no kill is
+        // missed.
         self.running.fetch_add(1, Ordering::Release);
         limits
     }
@@ -86,7 +90,7 @@ impl Scripts {
         self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Ends the scripts that take long. Returns whether there are any.
+    /// Aborts all long scripts. Returns `true` if there were any.
     pub(super) fn kill(&self) -> bool {
         let is_any = self.running.load(Ordering::Acquire) > 0;
         if is_any {
@@ -96,7 +100,7 @@ impl Scripts {
     }
 }
 
-/// The way in which a client names a script.
+/// Whether a client identifies a script by its source or by its digest.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ScriptName {
     Text,
@@ -104,7 +108,7 @@ pub(super) enum ScriptName {
 }
 
 impl Scripts {
-    /// The script that a client names. One that is new here is compiled, and kept.
+    /// Looks up a script by source or digest. Source that is not cached yet is compiled and cached.
     pub(super) fn find(&self, by: ScriptName, name: &[u8]) -> Result<Arc<Script>, ErrorReply> {
         match by {
             ScriptName::Text => match self.cache.get(&digest(name)) {
@@ -120,7 +124,7 @@ impl Scripts {
         }
     }
 
-    /// Compiles a script, and keeps it.
+    /// Compiles `text` and adds it to the cache.
     pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, ErrorReply> {
         let script = Arc::new(Script::new(text)?);
         machine::with(|machine| machine.compile(&script).map(drop))?;
@@ -128,17 +132,18 @@ impl Scripts {
         Ok(script)
     }
 
-    /// Returns true if the script with this digest is known.
+    /// Returns `true` if the script with the hexadecimal digest `name` is cached.
     pub(super) fn knows(&self, name: &[u8]) -> bool {
         named(name).is_some_and(|digest| self.cache.has(&digest))
     }
 
-    /// Forgets all scripts.
+    /// Clears the script cache.
     pub(super) fn forget(&self) {
         self.cache.clear();
     }
 
-    /// Runs a script with the names of its keys and its arguments. `call` does a command of it.
+    /// Runs `script` with `names` as its `KEYS` and `ARGV`. `call` runs the commands that it
+    /// issues.
     pub(super) fn run(
         &self,
         script: &Script,

@@ -1,4 +1,4 @@
-//! The library `cmsgpack`: values in the form of MessagePack.
+//! The `cmsgpack` library, which encodes and decodes MessagePack.
 
 use std::rc::Rc;
 
@@ -8,9 +8,9 @@ use super::fault::{Given, MAX_DEPTH, fault, number_of};
 use super::strings::{Function, check_len, library_of};
 use super::watch::Watch;
 
-/// Tables within tables that are written, at most: what is deeper is left out.
+/// Maximum table nesting depth when encoding. Deeper tables are encoded as nil.
 const MAX_TABLES: usize = 16;
-/// Values between looks at the clock.
+/// Number of values to decode between time limit checks.
 const STEPS: usize = 1024;
 
 pub(super) fn library(lua: &Lua, watch: &Rc<Watch>) -> mlua::Result<Table> {
@@ -44,7 +44,8 @@ fn pack(given: &Given<'_>, watch: &Watch) -> mlua::Result<MultiValue> {
     Ok(MultiValue::from_iter([text.into_lua(given.lua)?]))
 }
 
-/// Writes a kind and a length: in the kind itself if that is short, else behind one for one, two or four bytes.
+/// Writes a type marker and `len`. A length below `short.1` is packed into the marker `short.0`.
+/// Otherwise `kinds` gives the markers for 1-, 2- and 4-byte lengths.
 fn header(out: &mut Vec<u8>, len: usize, short: (u8, usize), kinds: [Option<u8>; 3]) {
     let bytes = (len as u32).to_be_bytes();
     if len < short.1 {
@@ -88,7 +89,7 @@ fn number(number: f64, out: &mut Vec<u8>) {
     out.extend_from_slice(&bytes[8 - len..]);
 }
 
-/// The length of a table whose keys are the numbers from 1 on, and that of any other.
+/// Returns whether `table` is an array (its keys are exactly `1..=n`), and its number of entries.
 fn measure(table: &Table) -> mlua::Result<(bool, usize)> {
     let (mut len, mut greatest, mut is_list) = (0, 0.0_f64, true);
     table.for_each(|key: Value, _: Value| {
@@ -133,7 +134,7 @@ fn write(value: &Value, watch: &Watch, depth: usize, out: &mut Vec<u8>) -> mlua:
     check_len(out.len())
 }
 
-/// Reads values from where it is on.
+/// A MessagePack decoder, positioned at offset `at`.
 struct Input<'a> {
     lua: &'a Lua,
     watch: &'a Watch,
@@ -150,7 +151,7 @@ impl Input<'_> {
         Ok(bytes)
     }
 
-    /// A number of so many bytes, in the highest bits.
+    /// Reads a big-endian number of `len` bytes into the high bits of the result.
     fn bits(&mut self, len: usize) -> mlua::Result<u64> {
         let mut bytes = [0; 8];
         bytes[..len].copy_from_slice(self.take(len)?);
@@ -228,7 +229,8 @@ impl Input<'_> {
     }
 }
 
-/// Reads all values; with a limit and an offset so many, and returns first where the next one begins.
+/// Decodes all values in the input. If `part` is `(limit, offset)`, decodes up to `limit` values
+/// from `offset`, and returns the next offset (-1 at the end) before the values.
 fn unpack(given: &Given<'_>, watch: &Watch, part: Option<(f64, f64)>) -> mlua::Result<MultiValue> {
     let (lua, data) = (given.lua, given.string(0)?);
     let data = data.as_bytes();

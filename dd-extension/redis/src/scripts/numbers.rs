@@ -1,4 +1,4 @@
-//! Numbers: as text, as bits, and drawn.
+//! Number formatting, the `bit` library and random numbers.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use super::fault::Given;
 
-/// A number with at most so many digits, as C writes it with `%g`.
+/// Formats `number` with at most `digits` significant digits, like C's `%g`.
 pub(super) fn general(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() {
@@ -20,7 +20,7 @@ pub(super) fn general(number: f64, digits: usize) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
     }
-    // Most numbers are short and whole.
+    // Fast path for small integers, which are the common case.
     if number.fract() == 0.0 && number != 0.0 && digits >= 14 && number.abs() < 1e14 {
         return (number as i64).to_string();
     }
@@ -40,7 +40,7 @@ pub(super) fn general(number: f64, digits: usize) -> String {
     }
 }
 
-/// The library `bit`: whole numbers of 32 bits.
+/// Creates the `bit` library, which operates on 32-bit integers.
 pub(super) fn bit(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     type Function = fn(u32, u32) -> u32;
@@ -102,14 +102,14 @@ pub(super) fn bit(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// The lowest 32 bits of a number, which is rounded to a whole one.
+/// Rounds argument `at` to an integer and returns its low 32 bits.
 fn bits(given: &Given<'_>, at: usize) -> mlua::Result<u32> {
-    /// Has the ones of a sum at its end.
+    /// 2^52 + 2^51. Adding this moves a number's integer part into the low bits of the mantissa.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
     Ok((given.number(at)? + SHIFT).to_bits() as u32)
 }
 
-/// The numbers that Redis draws: those of `drand48`.
+/// The `drand48` random number generator, which Redis also uses.
 struct Drawn(Cell<u64>);
 
 impl Drawn {
@@ -117,7 +117,7 @@ impl Drawn {
         self.0.set((seed as u64 & 0xffff_ffff) << 16 | 0x330e);
     }
 
-    /// A number from 0 on that is less than 1.
+    /// Returns the next number in the range `0.0..1.0`.
     fn draw(&self) -> f64 {
         let next = self.0.get().wrapping_mul(0x5_deec_e66d).wrapping_add(0xb) & 0xffff_ffff_ffff;
         self.0.set(next);
@@ -126,8 +126,10 @@ impl Drawn {
     }
 }
 
-/// `math.random` and `math.randomseed`. With a seed, the numbers are those that Redis draws with it. Without one they differ
-/// from node to node and from start to start: some scripts make names of them.
+/// Creates `math.random` and `math.randomseed`.
+///
+/// An explicit seed produces the same sequence as in Redis. The default seed differs between nodes
+/// and restarts, because some scripts generate names from random numbers.
 pub(super) fn random(lua: &Lua) -> mlua::Result<Table> {
     let drawn = Rc::new(Drawn(Cell::default()));
     drawn.seed(crate::random::below(1 << 32) as i64);

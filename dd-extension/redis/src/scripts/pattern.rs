@@ -1,35 +1,37 @@
-//! Patterns of Lua 5.1, in time and depth that have limits. Those of the C library have none: a short pattern may take
-//! for years, and a long one the whole stack of the thread.
+//! Lua 5.1 pattern matching with time and recursion limits.
+//!
+//! The C implementation has neither: a short pattern can run for years, and a long one can overflow
+//! the stack.
 
 use std::ops::Range;
 
-/// Parts in brackets, at most.
+/// Maximum number of captures in a pattern.
 const MAX_CAPTURES: usize = 32;
-/// Parts of a pattern that can be tried in several ways, at most.
+/// Maximum recursion depth when backtracking.
 const MAX_DEPTH: usize = 200;
-/// Steps between looks at the clock.
+/// Number of matching steps between time limit checks.
 const STEPS: usize = 1 << 14;
 
-/// Why there is no answer.
+/// An error during matching.
 #[derive(Debug)]
 pub(super) enum Wrong {
     Pattern(&'static str),
-    /// The script has to end.
+    /// The script was aborted.
     End(mlua::Error),
 }
 
 type Found<T> = Result<T, Wrong>;
 
-/// A part of the text that a part of the pattern in brackets stands for.
+/// The part of the text matched by a parenthesised group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     Part(Range<usize>),
-    /// That of `()`: a place.
+    /// A position capture, written `()`.
     Place(usize),
     Open(usize),
 }
 
-/// A search for a pattern.
+/// The state of matching one pattern against one string.
 pub(super) struct Search<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
@@ -40,7 +42,8 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// `look` fails if the search has to end.
+    /// Creates a matcher. `look` is called periodically, and aborts the search by returning an
+    /// error.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
@@ -56,14 +59,14 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The end of what the pattern fits to at a place of the text.
+    /// Matches the pattern at offset `at`, and returns the end offset of the match.
     pub(super) fn fits_at(&mut self, at: usize) -> Found<Option<usize>> {
         self.captures.clear();
         self.depth = 0;
         self.fits(at, 0)
     }
 
-    /// The text of a capture. Without brackets, the first is the whole match.
+    /// Returns capture `n`. If the pattern has no captures, capture 0 is the `whole` match.
     pub(super) fn capture(&self, n: usize, whole: Range<usize>) -> Found<Capture> {
         match self.captures.get(n) {
             Some(Capture::Open(_)) => Err(Wrong::Pattern("unfinished capture")),
@@ -73,7 +76,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Counts what is done, and looks at the clock now and then.
+    /// Records `bytes` steps of work, and checks the time limit if it is due.
     fn step(&mut self, bytes: usize) -> Found<()> {
         self.steps += bytes;
         if self.steps >= STEPS {
@@ -83,7 +86,8 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// Tries the pattern from a place of it on, where it may have to be tried in another way.
+    /// Matches the pattern from offset `from` against the text at `at`, as a new backtracking
+    /// level.
     fn fits(&mut self, at: usize, from: usize) -> Found<Option<usize>> {
         if self.depth == MAX_DEPTH {
             return Err(Wrong::Pattern("pattern too complex"));
@@ -211,7 +215,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The end of text between two bytes, with such text within.
+    /// Matches `%bxy`, and returns the end offset of the balanced text.
     fn balanced(&mut self, at: usize, from: usize) -> Found<Option<usize>> {
         let (Some(open), Some(close)) = (self.pattern.get(from), self.pattern.get(from + 1)) else {
             return Err(Wrong::Pattern("unbalanced pattern"));
@@ -234,7 +238,7 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// The end of the part of the pattern that stands for one byte.
+    /// Returns the end offset of the single-byte pattern item that starts at `from`.
     fn end_of_item(&self, from: usize) -> Found<usize> {
         match self.pattern[from] {
             b'%' if from + 1 == self.pattern.len() => {
@@ -244,7 +248,7 @@ impl<'a> Search<'a> {
             b'[' => {
                 let mut at = from + 1;
                 at += usize::from(self.pattern.get(at) == Some(&b'^'));
-                // The first byte may be a bracket.
+                // The first byte of a set may be a literal `]`.
                 loop {
                     at += match self.pattern.get(at) {
                         Some(b'%') => 2,
@@ -273,7 +277,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns true if a byte is in the set that stands between two places of the pattern.
+    /// Returns `true` if `byte` is in the bracketed set at `from..end` in the pattern.
     fn is_in_set(&self, byte: u8, from: usize, end: usize) -> bool {
         let set = &self.pattern[from + 1..end - 1];
         let (is_in, mut set) = match set {
@@ -355,7 +359,7 @@ mod tests {
         let pattern = "a?".repeat(MAX_DEPTH - 1);
         assert!(!is_wrong(&text, &pattern));
         assert!(is_wrong(&text, &(pattern + "a?")));
-        // This one would take for years.
+        // This pattern would take years to match.
         let look = || Err(mlua::Error::runtime("enough"));
         let pattern = ".-".repeat(50) + "b";
         let mut search = Search::new(text.as_bytes(), pattern.as_bytes(), &look);

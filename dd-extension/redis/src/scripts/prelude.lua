@@ -1,5 +1,5 @@
--- The world of scripts: what they may use, closed against changes, so that no script leaves anything for the next one.
--- Called with the functions of the server in `own`. Returns the new globals, and the function that runs a script.
+-- The script sandbox. Its globals and libraries are read-only, so no state leaks between scripts.
+-- Takes the server's functions in `own`. Returns the new globals and a function that runs a script.
 
 local own = ...
 local create, error, next, pairs, rawget, rawset, resume = coroutine.create, error, next, pairs, rawget, rawset, coroutine.resume
@@ -7,10 +7,10 @@ local pcall, select, setmetatable, type, xpcall = pcall, select, setmetatable, t
 local byte, concat, count, sort = string.byte, table.concat, collectgarbage, table.sort
 local loadstring, ipairs, tostring = loadstring, ipairs, tostring
 
--- Coroutines that run within each other, at most: Lua counts the calls that take a part of the thread's stack for each of them
--- anew.
+-- Maximum nesting depth of coroutines. Lua's limit on native stack use is counted separately for
+-- each coroutine.
 local MAX_COROUTINES = 5
--- Longer lists are compared step by step, so that the clock is looked at meanwhile.
+-- Longer lists are sorted with a Lua comparator, so that the time limit is checked during the sort.
 local LONG = 1000
 
 local closed, doors = {}, {}
@@ -19,7 +19,7 @@ local function refuse()
   error("Attempt to modify a readonly table", 2)
 end
 
--- A table that shows another one, and that nobody can change.
+-- Returns a read-only proxy for `content`.
 local function close(content, shown)
   local door = setmetatable({}, { __index = content, __newindex = refuse, __metatable = shown or false })
   closed[door], doors[#doors + 1] = true, door
@@ -33,7 +33,7 @@ local function open(t)
   return t
 end
 
--- The end of a protected call. `own.caught` makes text of the server's errors, and lets none through that ends the script.
+-- Finishes a protected call. `own.caught` turns server errors into strings and re-raises aborts.
 local function settled(ok, ...)
   if ok then
     return true, ...
@@ -59,7 +59,7 @@ function base.pcall(...)
   return settled(pcall(...))
 end
 
--- The handler is called when the error has left its function: inside, nothing would look at the clock.
+-- Calls the handler after unwinding. Inside a real error handler, the time limit is not checked.
 function base.xpcall(f, handler)
   local function handled(ok, ...)
     if ok then
@@ -139,7 +139,7 @@ function tables.sort(t, before)
   end
   return sort(t, before)
 end
--- In C, `table.insert` writes to closed tables too. What it leaves there is removed behind a script that asked for it.
+-- The C `table.insert` bypasses read-only proxies, so we clean them after a script that accessed it.
 local inserts = false
 base.table = close(function(_, name)
   inserts = inserts or name == "insert"
@@ -172,8 +172,8 @@ for _, name in ipairs({ "bit", "cjson", "cmsgpack", "os", "struct" }) do
   base[name] = close(own[name])
 end
 
--- The function that does a command, while a script runs. It takes the words as a table: of many, each would take a place
--- among the few that Lua has for values of the server.
+-- Runs a command for the current script. Takes the arguments as a table, because passing them
+-- individually would use up the limited slots for values referenced from Rust.
 local command
 
 local redis = {}

@@ -1,4 +1,4 @@
-//! The functions for strings that search, and one that repeats: within limits.
+//! Replacements for Lua's string search functions and `string.rep` that respect the script limits.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use super::fault::{Given, NO_MEMORY, fault, type_name};
 use super::pattern::{Capture, Search, Wrong};
 use super::watch::{MAX_SCRIPT_MEMORY, Watch};
 
-/// Bytes with a meaning in patterns.
+/// Bytes that have a special meaning in patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
 pub(super) type Function = fn(&Given<'_>, &Rc<Watch>) -> mlua::Result<MultiValue>;
@@ -26,7 +26,7 @@ pub(super) fn library(lua: &Lua, watch: &Rc<Watch>) -> mlua::Result<Table> {
     library_of(lua, watch, functions)
 }
 
-/// The functions of a library, each with the watch over its script.
+/// Builds a library table from `functions`, passing each the script's watchdog.
 pub(super) fn library_of<const N: usize>(
     lua: &Lua,
     watch: &Rc<Watch>,
@@ -60,7 +60,7 @@ fn captured(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value> {
     }
 }
 
-/// All captures of a search; the whole if there are none.
+/// Returns all captures, or the whole match if the pattern has none.
 fn all(
     lua: &Lua,
     text: &[u8],
@@ -85,7 +85,7 @@ fn find(given: &Given<'_>, watch: &Rc<Watch>, finds: bool) -> mlua::Result<Multi
     } else {
         start - 1.0
     };
-    // A place beyond an end becomes that end.
+    // Clamp the start position to the bounds of the string.
     let start = (start as usize).min(text.len());
     let is_plain = matches!(given.get(3), Some(value) if *value != Value::Boolean(false));
     if finds && (is_plain || !pattern.iter().any(|byte| SPECIAL.contains(byte))) {
@@ -140,7 +140,7 @@ fn gmatch(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
     one(given.lua, next)
 }
 
-/// Adds what stands in the place of a part that was found.
+/// Appends the `gsub` replacement for the match `whole` to `out`.
 fn replace(
     given: &Given<'_>,
     watch: &Watch,
@@ -246,7 +246,7 @@ fn gsub(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
         .collect()
 }
 
-/// Fails for text that Lua would have no memory for.
+/// Fails if a string of `len` bytes would exceed the script memory limit.
 pub(super) fn check_len(len: usize) -> mlua::Result<()> {
     if len > MAX_SCRIPT_MEMORY {
         return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
@@ -256,7 +256,7 @@ pub(super) fn check_len(len: usize) -> mlua::Result<()> {
 
 fn repeat(given: &Given<'_>) -> mlua::Result<MultiValue> {
     let (text, times) = (given.string(0)?, given.number(1)?);
-    // Less than none is none.
+    // The cast turns a negative count into zero.
     let (text, times) = (text.as_bytes(), times as usize);
     check_len(text.len().saturating_mul(times))?;
     let times = if text.is_empty() { 0 } else { times };

@@ -1,13 +1,13 @@
-//! The library `struct`: numbers and strings in fixed places.
+//! The `struct` library, which packs and unpacks binary data.
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use super::fault::{Given, fault, number_of};
 use super::strings::check_len;
 
-/// Bytes of a whole number, at most.
+/// Maximum size of an integer field, in bytes.
 const MAX_INTEGER: usize = 32;
-/// Bytes that numbers are aligned to, if a format only says that they are.
+/// Alignment in bytes for a `!` option without a number.
 const ALIGNED: usize = 8;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
@@ -23,7 +23,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-/// A part of a format.
+/// One field of a format string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Part {
     Integer {
@@ -32,9 +32,10 @@ enum Part {
     },
     Float,
     Double,
-    /// A string of so many bytes; of none: its own number, or the one that was read before.
+    /// A fixed-length string. Length 0 means the whole string when packing, and takes the length
+    /// from the previous value when unpacking.
     Chars(usize),
-    /// A string with a zero behind it.
+    /// A zero-terminated string.
     Text,
     Padding,
 }
@@ -51,7 +52,7 @@ impl Part {
     }
 }
 
-/// A format, read part by part.
+/// An incremental parser for format strings.
 struct Format<'a> {
     rest: &'a [u8],
     align: usize,
@@ -71,7 +72,7 @@ impl<'a> Format<'a> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit());
         let (digits, rest) = self.rest.split_at(digits.count());
         self.rest = rest;
-        // A length with so many digits is too large for any use.
+        // Saturate on overflow. Such a length is too large for any use.
         let number = || std::str::from_utf8(digits).ok()?.parse().ok();
         (!digits.is_empty()).then(|| number().unwrap_or(usize::MAX))
     }
@@ -122,7 +123,7 @@ impl<'a> Format<'a> {
         Ok(None)
     }
 
-    /// Bytes before a part, so that it is aligned.
+    /// Returns the number of padding bytes needed to align `part` at offset `at`.
     fn gap(&self, part: Part, at: usize) -> usize {
         let align = part.len().min(self.align);
         if matches!(part, Part::Chars(_)) || !align.is_power_of_two() {
@@ -139,7 +140,7 @@ impl<'a> Format<'a> {
     }
 }
 
-/// A number as two's complement of 64 bits.
+/// Converts `number` to a 64-bit two's complement integer.
 fn whole(number: f64) -> u64 {
     if number < 0.0 {
         (number as i64).cast_unsigned()

@@ -1,4 +1,4 @@
-//! The limits of a script.
+//! Script limits, and the watchdog that enforces the time limit and `SCRIPT KILL`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use mlua::{HookTriggers, Lua, VmState};
 
-/// Bytes that a script uses for its values, at most.
+/// Maximum memory that a script may use for its values, in bytes.
 pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
-/// How long the code around scripts may take when it is made.
+/// Time limit for running the prelude when a VM is created.
 const MAKING: Duration = Duration::from_secs(60);
-/// Steps of Lua between looks at the clock, at most.
+/// Maximum number of Lua instructions between time limit checks.
 const STEPS: u32 = 100;
-/// Steps that take so long together are looked at more closely: one may copy megabytes.
+/// Check more often if the time between checks exceeds this. One instruction can copy megabytes.
 const SLOW: Duration = Duration::from_millis(1);
-/// Steps that take no longer are looked at less closely again.
+/// Check less often again if the time between checks falls below this.
 const FAST: Duration = Duration::from_micros(50);
 
-/// Why a script had to end. Nothing of it was written.
+/// The reason why a script was aborted. All of its writes are rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Late,
@@ -27,28 +27,28 @@ pub(super) enum End {
     Memory,
 }
 
-/// When a script has to end.
+/// The conditions under which a script is aborted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// How long it may take.
+    /// Maximum running time.
     pub(super) time: Duration,
-    /// How often scripts had been killed when it came. Once there are more, it was killed too.
+    /// The kill count when the script was submitted. Any increase means that it has been killed.
     pub(super) kills: u64,
 }
 
-/// Looks at the clock while a script runs.
+/// A watchdog that aborts the running script when it times out or is killed.
 pub(super) struct Watch {
     until: Cell<Instant>,
     looked: Cell<Instant>,
     steps: Cell<u32>,
-    /// How often scripts were killed by now, and when this one came.
+    /// The shared kill counter, and its value when this script was submitted.
     kills: RefCell<(Arc<AtomicU64>, u64)>,
     end: Cell<Option<End>>,
-    /// Functions of scripts that others, of the server, call right now.
+    /// Current nesting depth of calls from Rust back into Lua.
     calls: Cell<usize>,
 }
 
-/// Those within each other, at most: each takes a part of the thread's stack.
+/// Maximum nesting depth of calls from Rust into Lua. Each level uses native stack space.
 const MAX_CALLS: usize = 20;
 
 impl Watch {
@@ -66,7 +66,7 @@ impl Watch {
         Ok(watch)
     }
 
-    /// A script begins.
+    /// Resets the watchdog for a new script.
     pub(super) fn begin(&self, limits: Limits, kills: &Arc<AtomicU64>) {
         let now = Instant::now();
         self.looked.set(now);
@@ -80,7 +80,8 @@ impl Watch {
         self.end.get()
     }
 
-    /// Fails if the script has to end. The error is the same from then on, whoever catches it.
+    /// Fails if the script has timed out or been killed. Once it has failed it keeps failing, so
+    /// catching the error does not help the script.
     pub(super) fn check(&self) -> mlua::Result<()> {
         if self.end.get().is_none() {
             let kills = self.kills.borrow();
@@ -95,7 +96,7 @@ impl Watch {
         Err(mlua::Error::runtime("the script has to end"))
     }
 
-    /// Calls a function of a script from one of the server.
+    /// Runs `call`, a callback from Rust into Lua, subject to the nesting limit.
     pub(super) fn call<R>(&self, call: impl FnOnce() -> mlua::Result<R>) -> mlua::Result<R> {
         let calls = self.calls.get();
         if calls == MAX_CALLS {
@@ -167,7 +168,7 @@ mod tests {
         kills.fetch_add(1, Ordering::Relaxed);
         assert!(lua.load("while true do end").exec().is_err());
         assert_eq!(watch.end(), Some(End::Killed));
-        // It was killed before its first step.
+        // A script that was killed before it started fails its first check.
         watch.begin(limits(0), &kills);
         assert!(watch.check().is_err());
         watch.begin(limits(1), &kills);
