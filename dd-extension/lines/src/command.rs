@@ -1,4 +1,4 @@
-//! The language of lines: the meaning of a line, and an answer to one without any.
+//! Parses a line into a [`Command`], or into an error that shows the correct usage.
 
 use std::fmt;
 
@@ -6,81 +6,83 @@ pub use crate::usage::USAGE;
 use crate::usage::usage_of;
 use crate::words::{QuoteError, Word, first_word, split, whole_text};
 
-/// One line.
+/// A parsed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Counts up or down: a key and how much.
+    /// Adds an amount, which may be negative, to a counter: key, amount.
     Add(String, i64),
-    /// Takes away what was counted.
+    /// Resets a counter.
     Reset(String),
-    /// Puts an element into a set.
+    /// Inserts an element into a set: key, element.
     Insert(String, String),
-    /// Takes an element out of a set.
+    /// Removes an element from a set: key, element.
     Remove(String, String),
-    /// Empties a set.
+    /// Removes all elements from a set.
     Clear(String),
-    /// Writes a register, of which the newest write wins.
+    /// Writes a last-write-wins register: key, value.
     Set(String, String),
-    /// Writes a register that keeps concurrent values.
+    /// Writes a multi-value register, which keeps concurrent values: key, value.
     Assign(String, String),
-    /// Writes a field of a map: key, field, value.
+    /// Writes a field of a last-write-wins map: key, field, value.
     Put(String, String, String),
-    /// Removes a field of such a map.
+    /// Removes a field from a last-write-wins map: key, field.
     Unput(String, String),
-    /// Counts in a map of counters: key, field, how much.
+    /// Adds an amount to a counter in a map of counters: key, field, amount.
     Count(String, String, i64),
-    /// Removes a counter of such a map.
+    /// Removes a counter from a map of counters: key, field.
     Uncount(String, String),
     /// Deletes a key.
     Delete(String),
-    /// Ends a key after so many seconds, or not any more.
+    /// Sets a key's TTL in seconds. `None` removes the TTL.
     Expire(String, Option<u32>),
-    /// Others that write, as one.
+    /// Applies several write commands atomically.
     Together(Vec<Command>),
-    /// Asks when a key ends.
+    /// Prints a key's remaining TTL.
     Deadline(String),
-    /// Ends keys that begin so when nobody wrote them for so many seconds, or not any more.
+    /// Sets the idle timeout, in seconds, for keys with a prefix. They expire if they are not
+    /// written for that long. `None` removes the timeout.
     ExpireIdle(String, Option<u32>),
-    /// A key of this node: a prefix, and what stands behind the node's name.
+    /// Prints the name of a key owned by this node: prefix, and the suffix after the node name.
     Own(String, String),
-    /// Asks what stands under a key.
+    /// Prints the value at a key.
     Get(String),
-    /// Asks for the changes of a key.
+    /// Subscribes to changes of a key.
     Watch(String),
-    /// Stops that.
+    /// Unsubscribes from changes of a key.
     Unwatch(String),
-    /// Lists the keys that begin so.
+    /// Lists the keys with a prefix.
     Keys(String),
-    /// Asks how the node is doing.
+    /// Prints the node's status.
     Status,
-    /// Lists the members.
+    /// Lists the cluster's members.
     Members,
     /// Leaves the cluster.
     Leave,
-    /// Reads the certificate anew.
+    /// Reloads the certificate.
     Renew,
-    /// Removes a member.
+    /// Removes a member from the cluster.
     RemoveMember(String),
-    /// Waits for the first catch-up.
+    /// Waits for the initial catch-up to finish.
     Ready,
-    /// Waits until a majority has what was written here.
+    /// Waits until a majority of nodes has this node's writes.
     Confirm,
-    /// Waits until what a majority has is here.
+    /// Waits until this node has every write that a majority has.
     Refresh,
-    /// Waits until everything here is on disk.
+    /// Waits until this node's state is on disk.
     Persist,
-    /// Copies everything into a folder.
+    /// Writes a full backup to a directory.
     Backup(String),
     /// Lists the commands.
     Help,
     /// Stops the node.
     Quit,
-    /// Another line, so many times, with `{i}` replaced by 0, 1, 2, …
+    /// Runs a line a given number of times, replacing `{i}` with 0, 1, 2, …
     Repeat(u64, String),
 }
 
 impl Command {
-    /// The key that it writes. Only such commands can stand beside others that take effect as one.
+    /// Returns the key that this command writes, if it writes a single key. Only such commands are
+    /// allowed in [`Command::Together`].
     pub fn writes(&self) -> Option<&str> {
         match self {
             Self::Add(key, _)
@@ -121,11 +123,11 @@ impl Command {
     }
 }
 
-/// One of the lines that [`Command::Repeat`] stands for.
+/// Parses iteration `i` of the `line` in a [`Command::Repeat`].
 ///
 /// # Errors
 ///
-/// [`Unclear`], also if it is nothing that can be repeated.
+/// Returns [`Unclear`] if the line is invalid, blank, a comment or another `repeat`.
 pub fn repeated(line: &str, i: u64) -> Result<Command, Unclear> {
     let line = line.replace("{i}", &i.to_string());
     match parse(&line)? {
@@ -137,17 +139,17 @@ pub fn repeated(line: &str, i: u64) -> Result<Command, Unclear> {
     }
 }
 
-/// Separates lines that take effect as one.
+/// Separates the commands of a `together` line.
 const BESIDE: &str = " ; ";
-/// Stands for no end of a key.
+/// The keyword that disables expiry, accepted in place of a number of seconds.
 const NEVER: &str = "never";
 
-/// A line that means nothing.
+/// The error for a line that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unclear {
-    /// The reason.
+    /// Describes the problem with the line.
     pub problem: String,
-    /// A line as it should look.
+    /// An example of correct usage.
     pub usage: &'static str,
 }
 
@@ -159,11 +161,11 @@ impl fmt::Display for Unclear {
     }
 }
 
-/// The meaning of a line; `None` for an empty one or a comment.
+/// Parses a line. Returns `None` for a blank line or a comment.
 ///
 /// # Errors
 ///
-/// [`Unclear`] if it has none.
+/// Returns [`Unclear`] if the command is unknown or its arguments are invalid.
 pub fn parse(line: &str) -> Result<Option<Command>, Unclear> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
@@ -261,7 +263,8 @@ impl<'l> Words<'l> {
         Ok(self.next(what)?.text)
     }
 
-    /// The beginning of keys, with or without a `*` for the rest of them.
+    /// Parses a key prefix. A trailing `*` is optional, and is stripped unless the prefix is
+    /// quoted.
     fn prefix(&mut self) -> Result<String, Unclear> {
         let Word { text, is_quoted } = self.next("a prefix")?;
         let prefix = text.strip_suffix('*').unwrap_or(&text);
@@ -299,7 +302,7 @@ impl<'l> Words<'l> {
         })
     }
 
-    /// Lines that write, two at least.
+    /// Parses the rest of the line as two or more write commands.
     fn lines(&mut self) -> Result<Vec<Command>, Unclear> {
         let text = self.all("a line that writes")?;
         let mut commands = Vec::new();
@@ -322,7 +325,7 @@ impl<'l> Words<'l> {
         Ok(commands)
     }
 
-    /// Everything that is left, as it is.
+    /// Takes the rest of the line verbatim.
     fn all(&mut self, what: &str) -> Result<&'l str, Unclear> {
         if self.rest.is_empty() {
             return Err(self.problem(&format!("{what} is missing")));
@@ -330,7 +333,7 @@ impl<'l> Words<'l> {
         Ok(std::mem::take(&mut self.rest))
     }
 
-    /// The same as a text, which may stand in quotes.
+    /// Takes the rest of the line, and unquotes it if it is quoted as a whole.
     fn text(&mut self, what: &str) -> Result<String, Unclear> {
         let all = self.all(what)?;
         let text = whole_text(all).map_err(|error| self.quotes(&error))?;

@@ -1,9 +1,9 @@
-//! The lines that nodes are driven by, for all programs that take them: the node program, the prompt with several
-//! nodes, and files of operations.
+//! The line-based command language for controlling nodes. It is shared by the `dd-node` binary, the
+//! interactive multi-node prompt and operation files.
 //!
-//! * [`text`]: lines of UTF-8 and UTF-16, however they were saved.
-//! * [`words`]: quotes, both ways.
-//! * [`command`]: the meaning of a line.
+//! * [`text`] reads lines of UTF-8 or UTF-16.
+//! * [`words`] quotes and unquotes arguments.
+//! * [`command`] parses a line into a command.
 
 pub mod command;
 pub mod text;

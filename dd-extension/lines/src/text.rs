@@ -1,62 +1,63 @@
-//! Lines of text as people and programs save them.
+//! Reads lines of text in the encodings that editors and shells commonly produce.
 //!
-//! UTF-8 and, where a byte-order mark says so, UTF-16, with any of the usual ends of lines. Other encodings are not
-//! guessed: the line is an error that says what to do, and the next one is read.
+//! Supports UTF-8, and UTF-16 with a byte-order mark, with LF or CRLF line endings. Other encodings
+//! are not guessed. An undecodable line yields an error that suggests a fix, and reading continues
+//! with the next line.
 
 use std::io::{self, BufRead, ErrorKind, Read};
 
-/// Bytes of a line at most: the longest payload of a register, and a command and a key before it.
+/// Maximum line length in bytes: the largest register payload, plus room for a command and a key.
 pub const MAX_LINE: usize = 64 * 1024 * 1024 + 64 * 1024;
 
-/// Characters that an error shows of a line.
+/// Maximum number of characters of a line to quote in an error.
 const SHOWN: usize = 40;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-/// A line that can't be read.
+/// The error for a line that cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LineError {
-    /// It has bytes that are no UTF-8.
+    /// The line is not valid UTF-8.
     #[error(
         "line {line} is not UTF-8: the byte 0x{byte:02x} stands behind {before:?}; save or send the text as UTF-8"
     )]
     NotUtf8 {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// The text before the first such byte, or the end of it.
+        /// The text before the first invalid byte. If it is long, only its end is kept.
         before: String,
-        /// The byte.
+        /// The first invalid byte.
         byte: u8,
     },
-    /// It is UTF-16 that is cut off or damaged, or that no byte-order mark announces.
+    /// The line is UTF-16 that is truncated, corrupt or missing a byte-order mark.
     #[error("line {line} is UTF-16 that can't be read; save or send the text as UTF-8")]
     Utf16 {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// It has a carriage return in it, as where lines end with that alone.
+    /// The line contains a carriage return, for example because the file has CR line endings.
     #[error(
         "line {line} has a carriage return in it: end lines with a line feed, and write \\r in double quotes for one that is meant"
     )]
     Return {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
     },
-    /// It is too long.
+    /// The line exceeds the length limit.
     #[error("line {line} has more than {limit} bytes")]
     TooLong {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// How many it may have.
+        /// The maximum line length in bytes.
         limit: usize,
     },
-    /// The reader failed. No line comes after it.
+    /// The underlying reader failed. This ends the iteration.
     #[error("reading line {line}: {source}")]
     Io {
-        /// Its number, from 1.
+        /// The line number, starting at 1.
         line: usize,
-        /// Why.
+        /// The I/O error.
         source: io::Error,
     },
 }
@@ -67,25 +68,27 @@ enum Encoding {
     Utf16(fn([u8; 2]) -> u16),
 }
 
-/// The lines of a reader, without their ends. One that can't be read is an error, and the next one is read all the same.
+/// An iterator over the lines of a reader, without their line endings.
+///
+/// Iteration continues after any error except [`LineError::Io`].
 #[derive(Debug)]
 pub struct TextLines<R> {
     reader: R,
-    /// Not known before the first byte.
+    /// `None` until the first byte has been read.
     encoding: Option<Encoding>,
-    /// How many lines there were.
+    /// The number of lines read so far.
     line: usize,
     limit: usize,
     failed: bool,
 }
 
 impl<R: BufRead> TextLines<R> {
-    /// Lines of at most [`MAX_LINE`] bytes.
+    /// Reads lines of up to [`MAX_LINE`] bytes from `reader`.
     pub fn new(reader: R) -> Self {
         Self::with_limit(reader, MAX_LINE)
     }
 
-    /// Lines of at most so many bytes.
+    /// Reads lines of up to `limit` bytes from `reader`.
     pub fn with_limit(reader: R, limit: usize) -> Self {
         Self {
             reader,
@@ -96,7 +99,7 @@ impl<R: BufRead> TextLines<R> {
         }
     }
 
-    /// The next line with its end, as UTF-8, or nothing at the end.
+    /// Reads and decodes the next line, including its line ending. Returns `None` at EOF.
     fn line(&mut self) -> Result<Option<String>, LineError> {
         let line = self.line;
         let failed = |source| LineError::Io { line, source };
@@ -150,7 +153,7 @@ impl<R: BufRead> Iterator for TextLines<R> {
         if line.contains('\r') {
             return Some(Err(LineError::Return { line: self.line }));
         }
-        // Also in the midst of files that were put together.
+        // Check every line, because concatenated files can have byte-order marks in the middle.
         if line.starts_with(BYTE_ORDER_MARK) {
             line.remove(0);
         }
@@ -158,18 +161,18 @@ impl<R: BufRead> Iterator for TextLines<R> {
     }
 }
 
-/// All lines of a reader, with `\n` between them.
+/// Reads all lines from `reader` and joins them with `\n`.
 ///
 /// # Errors
 ///
-/// [`LineError`] of the first line that can't be read.
+/// Returns the [`LineError`] for the first line that cannot be read.
 pub fn read_text(reader: impl BufRead) -> Result<String, LineError> {
     let lines = TextLines::new(reader).collect::<Result<Vec<_>, _>>()?;
     Ok(lines.join("\n"))
 }
 
-/// The encoding, by the byte-order mark of UTF-16, neither of whose bytes stands in UTF-8. `read` gets what was read and
-/// is no mark.
+/// Detects the encoding from a UTF-16 byte-order mark, whose two bytes never occur in UTF-8. Any
+/// consumed bytes that turn out not to be a mark are left in `read`.
 fn detect(reader: &mut impl BufRead, read: &mut Vec<u8>) -> io::Result<Encoding> {
     let first = loop {
         match reader.fill_buf() {
@@ -191,7 +194,8 @@ fn detect(reader: &mut impl BufRead, read: &mut Vec<u8>) -> io::Result<Encoding>
     Ok(encoding)
 }
 
-/// Reads a line with its end. Returns whether it has more than `limit` bytes: then it is passed over.
+/// Reads a line, including its line ending, into `line`. If it is longer than `limit` bytes, skips
+/// it and returns `true`.
 fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
     let most = limit as u64 + 1;
     reader.take(most).read_until(b'\n', line)?;
@@ -205,7 +209,7 @@ fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>, limit: usize) -> io:
     Ok(true)
 }
 
-/// The same in UTF-16.
+/// Like `read_line`, but for UTF-16.
 fn read_wide_line(
     reader: &mut impl BufRead,
     line: &mut Vec<u8>,
@@ -217,7 +221,7 @@ fn read_wide_line(
     loop {
         let before = line.len();
         reader.take(most).read_until(b'\n', line)?;
-        // The byte may be either half of a unit.
+        // The `\n` byte may be either half of a code unit, so complete the unit.
         if line.len() % 2 == 1 {
             reader.take(1).read_to_end(line)?;
         }
@@ -245,7 +249,7 @@ fn utf8(bytes: Vec<u8>, line: usize) -> Result<String, LineError> {
             byte: error.as_bytes()[valid],
         }
     })?;
-    // Every other byte of English text in UTF-16 is a zero.
+    // Detect UTF-16 without a byte-order mark: in English text, every other byte is zero.
     let zeros = text.bytes().filter(|byte| *byte == 0).count();
     if zeros > 0 && zeros * 3 > text.len() {
         return Err(LineError::Utf16 { line });

@@ -1,6 +1,6 @@
-//! The usage of each line: its form, and what it does.
+//! Help text for the commands.
 
-/// Names of commands, each with a line as it should look, and what that does.
+/// The name, an example line and a description of each command.
 pub const USAGE: [(&str, &str, &str); 33] = [
     (
         "add",
@@ -145,7 +145,7 @@ pub const USAGE: [(&str, &str, &str); 33] = [
     ),
 ];
 
-/// A line with this command, as it should look.
+/// Returns the example line for the command `name`, or `help` if there is none.
 pub(crate) fn usage_of(name: &str) -> &'static str {
     USAGE
         .iter()

@@ -1,46 +1,47 @@
-//! Words and quotes of a line.
+//! Splits lines into words, and handles quoting.
 //!
-//! A word, or the text at the end of a line, may stand in quotes, and is taken without them: in single ones as it is,
-//! in double ones as a string of JSON, with `\"`, `\\` and `\n` in it. A quote anywhere else is text.
+//! A word, or the text at the end of a line, may be enclosed in quotes, which are removed.
+//! Single-quoted text is taken literally. Double-quoted text is parsed as a JSON string, with
+//! escapes such as `\"`, `\\` and `\n`. A quote in any other position is an ordinary character.
 
 use std::borrow::Cow;
 
 use crdt_core::printable;
 
-/// Quotes that can't be understood.
+/// The error for invalid quoting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum QuoteError {
-    /// A word begins with a quote, and none ends it.
+    /// A word has an opening double quote but no closing quote.
     #[error("no quote ends {0}; a word that begins with one is written so: \"\\\"word\"")]
     Open(String),
-    /// Something follows the quote at its end.
+    /// A closing quote is followed by something other than whitespace.
     #[error("{0:?} stands right behind a quote that ends a word: put a blank between them")]
     Behind(String),
-    /// A text in double quotes is no string of JSON.
+    /// Double-quoted text is not a valid JSON string.
     #[error(
         "{0} can't be read: in double quotes \\ is written as \\\\, and a tab as \\t; or take single quotes"
     )]
     Escape(String),
 }
 
-/// Characters that an error shows.
+/// Maximum number of characters of the input to quote in an error.
 const SHOWN: usize = 40;
 
-/// A word of a line.
+/// One word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word {
-    /// Without quotes.
+    /// The word without its quotes.
     pub text: String,
-    /// Whether it stood in quotes, so that nothing in it has a meaning.
+    /// Whether the word was quoted, in which case no character in it has a special meaning.
     pub is_quoted: bool,
 }
 
-/// Splits off the first word: it, or nothing if there is none, and what follows.
+/// Splits `text` into its first word and the remainder. Returns `None` if `text` is blank.
 ///
 /// # Errors
 ///
-/// [`QuoteError`].
+/// Returns a [`QuoteError`] if the first word is quoted incorrectly.
 pub fn first_word(text: &str) -> Result<Option<(Word, &str)>, QuoteError> {
     let text = text.trim_start();
     if let Some((quoted, rest)) = quoted(text)? {
@@ -60,11 +61,11 @@ pub fn first_word(text: &str) -> Result<Option<(Word, &str)>, QuoteError> {
     Ok((end > 0).then(|| (Word { text, is_quoted }, rest.trim_start())))
 }
 
-/// The text at the end of a line: without its quotes if it stands in them as a whole, else as it is.
+/// Parses the text at the end of a line. Trims `text`, and unquotes it if it is quoted as a whole.
 ///
 /// # Errors
 ///
-/// [`QuoteError`].
+/// Returns [`QuoteError::Escape`] if `text` starts with an invalid double-quoted string.
 pub fn whole_text(text: &str) -> Result<Cow<'_, str>, QuoteError> {
     let text = text.trim();
     Ok(match quoted(text)? {
@@ -73,10 +74,10 @@ pub fn whole_text(text: &str) -> Result<Cow<'_, str>, QuoteError> {
     })
 }
 
-/// The text in quotes at the beginning, and the rest behind them.
+/// If `text` starts with a quoted string, returns its contents and the text after it.
 fn quoted(text: &str) -> Result<Option<(Cow<'_, str>, &str)>, QuoteError> {
     if let Some(inner) = text.strip_prefix('\'') {
-        // An apostrophe is more common than a quote that was forgotten.
+        // Treat an unmatched single quote as an apostrophe, which is more likely than a typo.
         let end = inner.split_once('\'');
         let end = end.filter(|(_, rest)| rest.is_empty() || rest.starts_with(char::is_whitespace));
         return Ok(end.map(|(quoted, rest)| (Cow::Borrowed(quoted), rest)));
@@ -99,7 +100,7 @@ fn shown(text: &str) -> String {
     }
 }
 
-/// Splits at a separator that does not stand in quotes.
+/// Splits `text` at every `separator` that is outside quotes.
 pub fn split<'t>(text: &'t str, separator: &str) -> Vec<&'t str> {
     let (mut parts, mut begin, mut at) = (Vec::new(), 0, 0);
     let mut is_word = true;
@@ -126,25 +127,25 @@ pub fn split<'t>(text: &'t str, separator: &str) -> Vec<&'t str> {
     parts
 }
 
-/// A word as it can be typed: a key, or the name of a field.
+/// Quotes `word`, such as a key or a field name, if it would not otherwise parse as one word.
 pub fn as_word(word: &str) -> Cow<'_, str> {
     let is_plain =
         !word.starts_with('"') && !word.contains(char::is_whitespace) && reads_back(word);
     in_quotes_unless(is_plain, word)
 }
 
-/// A text as it can be typed at the end of a line.
+/// Quotes `text` if it would not otherwise parse unchanged at the end of a line.
 pub fn as_text(text: &str) -> Cow<'_, str> {
     in_quotes_unless(reads_back(text), text)
 }
 
-/// A text as it can be typed, and told from others with `, ` between them.
+/// Like [`as_text`], but also keeps `text` unambiguous in a list separated by `, `.
 pub fn as_item(text: &str) -> Cow<'_, str> {
     let is_plain = !text.starts_with('"') && !text.contains(", ") && reads_back(text);
     in_quotes_unless(is_plain, text)
 }
 
-/// The name of a field as it can be typed, and told from others and from its value, behind a `=`.
+/// Like [`as_word`], but also keeps `name` unambiguous in a list of `name=value` pairs.
 pub fn as_field(name: &str) -> Cow<'_, str> {
     if name.contains(['=', ',']) {
         in_quotes_unless(false, name)
@@ -153,7 +154,7 @@ pub fn as_field(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Whether a text without quotes is that text when it is typed.
+/// Returns whether `text` is printable and parses back unchanged without quotes.
 fn reads_back(text: &str) -> bool {
     !text.is_empty()
         && matches!(printable(text), Cow::Borrowed(_))
@@ -185,7 +186,7 @@ mod tests {
             (r#""a \"b\" \\ c\n"  d"#, "a \"b\" \\ c\n", "d"),
             (r"'C:\new dir' x", r"C:\new dir", "x"),
             (r#""""#, "", ""),
-            // Quotes that are text.
+            // These quotes are ordinary characters.
             (r#"5"-nail x"#, r#"5"-nail"#, "x"),
             ("'tis x", "'tis", "x"),
             ("'a'b c", "'a'b", "c"),
