@@ -1,8 +1,9 @@
-//! Changes of keys as server-sent events, for web pages and other programs.
+//! The change feed: streams key changes as server-sent events to web pages and other programs.
 //!
-//! The id of an event is the context up to which the client was told. Any node of the cluster goes on from there, so a client
-//! that was away is told just the keys that changed since. If removals were forgotten that it has not seen, it is told to
-//! forget all, and then everything that there is.
+//! An event ID encodes the causal context that the client is up to date with. Any node in the
+//! cluster can resume from it, so a reconnecting client receives only the keys that have changed
+//! since. If the client has missed deletes whose tombstones are already collected, it receives a
+//! `reset` event followed by the full state.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -23,29 +24,32 @@ use dd_store::by_bytes::{AcceptedSecret, KeyChanges};
 use dd_store::show::Limit;
 use dd_store::{Store, Token};
 
-/// Clients at a time.
+/// Maximum number of concurrent change feed clients.
 pub const MAX_FEEDS: usize = 16 * 1024;
-/// Events that wait for a client that is slow. It is told later then, and once of a key that changed often.
+/// Maximum number of chunks queued for a slow client. Once the queue is full, further changes are
+/// delayed and coalesced into one event per key.
 const WAITING: usize = 4;
-/// Bytes of events that are sent together, and more only for a value that is larger.
+/// Events are buffered until they exceed this many bytes. A large value can overshoot it.
 const CHUNK: usize = 64 * 1024;
-/// How long changes are gathered, so that many writes cost a client one event for each key.
+/// How long to batch changes, so that a burst of writes produces one event per key.
 const GATHERED: Duration = Duration::from_millis(20);
-/// After so long without a change a client is told the present id, by which it also hears that the node is there.
+/// How long a feed may be idle before the current event ID is sent, which also serves as a
+/// heartbeat.
 const SILENCE: Duration = Duration::from_secs(15);
-/// How long a node may need for events that a client has from another one. Then they are taken for lost.
+/// How long to wait for writes that a resuming client saw on another node, before assuming that
+/// they are lost.
 const CATCHES_UP: Duration = Duration::from_secs(3);
-/// How often it is looked whether they are here.
+/// How often to check whether those writes have arrived.
 const LOOK: Duration = Duration::from_millis(100);
-/// Keys that are looked up at a time.
+/// Number of keys to list at a time when sending the full state.
 const PAGE: usize = 1000;
-/// The part of a value that an event has.
+/// Values in events are truncated to this size.
 const SHOWN: Limit = Limit {
     items: 100_000,
     text: 1024 * 1024,
 };
 
-/// The events for one client. They end when this is dropped.
+/// The response body that streams events to one client. Dropping it stops the feed.
 pub(super) struct Feed {
     chunks: Receiver<Bytes>,
     _place: OwnedSemaphorePermit,
@@ -65,8 +69,10 @@ impl Body for Feed {
 }
 
 impl Feed {
-    /// Tells of keys with a prefix. `last`: the id of the last event that the client had. `accepted`: the client is told as long as that
-    /// is valid.
+    /// Starts a feed of the keys under `prefix`.
+    ///
+    /// `last` is the ID of the last event that the client received, if it is resuming. If
+    /// `accepted` is set, the feed ends when that token is revoked.
     pub(super) fn begin(
         store: &Store,
         prefix: String,
@@ -101,17 +107,18 @@ struct Teller {
     prefix: Name,
     changes: KeyChanges,
     sender: Sender<Bytes>,
-    /// Events that were not sent yet.
+    /// Formatted events that have not been sent yet.
     text: String,
 }
 
-/// The client is gone, or the store was stopped.
+/// The feed has ended because the client disconnected or the store was stopped.
 struct Over;
 
 impl Teller {
     async fn run(mut self, mut told: Option<Context>) {
         let store = self.store.by_bytes();
-        // The events that the client has beyond this node are on their way here, or gone for good, as after a return to a backup.
+        // The client may have seen writes that this node lacks. They are either still replicating,
+        // or lost for good, for example after a restore. If they don't arrive, reset the client.
         if let Some(last) = &told
             && timeout(CATCHES_UP, self.has(last)).await.is_err()
         {
@@ -126,12 +133,12 @@ impl Teller {
                 Changed::Keys(keys) => Some(keys),
                 Changed::All => None,
             };
-            // Changes that come later may be told twice.
+            // Changes made after this point may be sent twice.
             let context = store.context();
             let changed = told.filter(|_| keys.is_some());
             let changed = changed.and_then(|told| store.changed_since(&told, &self.prefix));
             let done = match changed {
-                // Keys that end by their deadline change without an event.
+                // Expiry produces no replicated event, so `changed` doesn't include expired keys.
                 Some(changed) => {
                     let ended = std::mem::take(&mut ended).into_iter();
                     let keys = keys.into_iter().flatten().map(|(key, _)| key);
@@ -152,7 +159,7 @@ impl Teller {
         }
     }
 
-    /// Waits until this node has all of these events.
+    /// Waits until this node has seen every event in `last`.
     async fn has(&self, last: &Context) {
         while !last.is_subset(&self.store.by_bytes().context()) {
             sleep(LOOK).await;
@@ -161,7 +168,7 @@ impl Teller {
 
     async fn tell(&mut self, keys: impl Iterator<Item = Name>) -> Result<(), Over> {
         let keys: BTreeSet<Name> = keys.collect();
-        // The store has keys of its own, which nobody reads.
+        // Skip the store's internal keys.
         for key in keys.iter().filter(|key| !is_reserved(key)) {
             self.tell_key(key).await?;
         }
@@ -190,7 +197,7 @@ impl Teller {
             return Err(Over);
         }
         let value = values(&store.view(), key, SHOWN);
-        // JSON has no line breaks outside of strings, and none unescaped within.
+        // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
         let _ = write!(self.text, "data: {value}\n\n");
         if self.text.len() > CHUNK {
             self.send().await?;
@@ -198,7 +205,8 @@ impl Teller {
         Ok(())
     }
 
-    /// An id without data is no event for the client, and yet the one that it comes back with.
+    /// Sends an event ID without data. The client dispatches no event for it, but resumes from it
+    /// after reconnecting.
     async fn tell_id(&mut self, told: &Context) -> Result<(), Over> {
         let _ = write!(self.text, "id: {}\n\n", Token::from(told.clone()));
         self.send().await

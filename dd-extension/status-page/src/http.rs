@@ -1,4 +1,4 @@
-//! The server: small requests, few connections, and no trust in either.
+//! The HTTP server. Clients are untrusted, so request sizes and connection counts are bounded.
 
 use std::convert::Infallible;
 use std::io;
@@ -26,27 +26,31 @@ use super::routes::{self, Answer, Paths, Problem};
 use dd_store::Store;
 use dd_store::by_bytes::{Secrets, is_reserved, listen};
 
-/// Bytes that a request may have, its headers with it: many times what a browser sends.
+/// Maximum request size in bytes, including headers. Many times larger than a browser's request.
 pub const MAX_REQUEST: usize = 16 * 1024;
-/// Requests that are answered at a time; more wait until one is.
+/// Maximum number of requests handled concurrently. Further requests wait.
 pub const MAX_CONNECTIONS: usize = 32;
-/// Connections at a time that have sent no request yet, as browsers open them in advance.
+/// Maximum number of open connections, excluding change feeds. This leaves room for the idle
+/// connections that browsers open in advance.
 const MAX_SILENT: usize = 1024;
-/// Headers of a request.
+/// Maximum number of headers per request.
 const MAX_HEADERS: usize = 64;
-/// How long a connection may take from its beginning to its end. Each carries one request.
+/// Maximum lifetime of a connection, except for change feeds. Each connection serves one request.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Fewest bytes of a token for `/changes`.
+/// Minimum length of a `/changes` token, in bytes.
 pub const MIN_TOKEN: usize = 16;
-/// Between attempts to accept when the system has nothing left for a connection.
+/// Delay before retrying a failed `accept`, which usually means that system resources are
+/// exhausted.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Nothing comes from elsewhere or goes there, and nobody shows the page in a frame of theirs.
+/// The content security policy. It blocks all cross-origin traffic, and forbids framing the page.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
 
-/// A status page that is served, or its metrics alone. It ends when this is dropped.
+/// A running HTTP server for the status page, the metrics or the change feed.
+///
+/// Dropping it stops the server.
 #[derive(Debug)]
 pub struct StatusPage {
     local: SocketAddr,
@@ -55,22 +59,23 @@ pub struct StatusPage {
 }
 
 impl StatusPage {
-    /// Serves the page at this TCP address; port 0 takes a free one. Must be called inside of a tokio
-    /// runtime.
+    /// Serves the status page on the TCP `address`. Port 0 picks a free port.
+    ///
+    /// Must be called from within a tokio runtime.
     ///
     /// # Errors
     ///
-    /// The address can't be bound.
+    /// Fails if `address` cannot be bound.
     pub async fn serve(store: Store, address: SocketAddr) -> io::Result<Self> {
         Self::serve_on(store, listen(address)?)
     }
 
-    /// As [`serve`](Self::serve), on a socket that listens already: a program that opens its ports first knows that they are
-    /// free before it joins a cluster.
+    /// Like [`serve`](Self::serve), but uses an existing `listener`. This lets an application bind
+    /// its ports, and detect conflicts, before it joins a cluster.
     ///
     /// # Errors
     ///
-    /// The socket has no address.
+    /// Fails if the listener's local address cannot be determined.
     pub fn serve_on(store: Store, listener: TcpListener) -> io::Result<Self> {
         let page = Self::serve_paths(store, listener, Paths::All, None)?;
         if !is_loopback(page.local.ip()) {
@@ -83,32 +88,37 @@ impl StatusPage {
         Ok(page)
     }
 
-    /// Serves `/metrics`, `/healthz` and `/readyz` alone. They have names of nodes and figures, and neither keys nor values: so a
-    /// Prometheus and probes on other machines may reach this address.
+    /// Serves only `/metrics`, `/healthz` and `/readyz`.
+    ///
+    /// These endpoints expose node names and statistics but no keys or values, so the address can
+    /// be opened to Prometheus and probes on other machines.
     ///
     /// # Errors
     ///
-    /// The address can't be bound.
+    /// Fails if `address` cannot be bound.
     pub async fn serve_metrics(store: Store, address: SocketAddr) -> io::Result<Self> {
         Self::serve_metrics_on(store, listen(address)?)
     }
 
-    /// As [`serve_metrics`](Self::serve_metrics), on a socket that listens already.
+    /// Like [`serve_metrics`](Self::serve_metrics), but uses an existing `listener`.
     ///
     /// # Errors
     ///
-    /// The socket has no address.
+    /// Fails if the listener's local address cannot be determined.
     pub fn serve_metrics_on(store: Store, listener: TcpListener) -> io::Result<Self> {
         Self::serve_paths(store, listener, Paths::Metrics, None)
     }
 
-    /// Serves `/changes` alone, to whoever has the token: `/changes?prefix=cart/&token=…`, or with the header
-    /// `Authorization: Bearer …`. Web pages from elsewhere may read it too, so that they show live what the store has. Who can read the traffic has the token: put something with TLS
-    /// before it, or keep to a network of your own.
+    /// Serves `/changes` to clients that present `token`, either in the query
+    /// (`/changes?prefix=cart/&token=…`) or in an `Authorization: Bearer …` header. The only other
+    /// endpoints are `/healthz` and `/readyz`, which need no token.
+    ///
+    /// Cross-origin requests are allowed, so that any web page with the token can show live data.
+    /// The token is sent in plain text, so use a TLS proxy or a private network.
     ///
     /// # Errors
     ///
-    /// The address can't be bound, or the token has less than 16 bytes.
+    /// Fails if `address` cannot be bound, or if `token` is shorter than 16 bytes.
     pub async fn serve_changes(
         store: Store,
         address: SocketAddr,
@@ -117,11 +127,13 @@ impl StatusPage {
         Self::serve_changes_on(store, listen(address)?, [token])
     }
 
-    /// As [`serve_changes`](Self::serve_changes), on a socket that listens already, and with any number of tokens.
+    /// Like [`serve_changes`](Self::serve_changes), but uses an existing `listener` and accepts any
+    /// of `tokens`.
     ///
     /// # Errors
     ///
-    /// The socket has no address, or a token has less than 16 bytes.
+    /// Fails if the listener's local address cannot be determined, or if a token is shorter than 16
+    /// bytes.
     pub fn serve_changes_on(
         store: Store,
         listener: TcpListener,
@@ -131,12 +143,14 @@ impl StatusPage {
         Self::serve_paths(store, listener, Paths::Changes, Some(tokens))
     }
 
-    /// Accepts these tokens for `/changes` from now on. With two at a time a token is replaced without a break. Connections of
-    /// clients that gave another one end.
+    /// Replaces the tokens accepted for `/changes`, and disconnects clients whose token is no
+    /// longer accepted.
+    ///
+    /// To rotate a token without downtime, accept both the old and the new one for a while.
     ///
     /// # Errors
     ///
-    /// A token has less than 16 bytes, or `/changes` needs none here.
+    /// Fails if a token is shorter than 16 bytes, or if this server does not use tokens.
     pub fn set_tokens(
         &self,
         tokens: impl IntoIterator<Item = impl Into<String>>,
@@ -158,7 +172,7 @@ impl StatusPage {
         let local = listener.local_addr()?;
         let server = Server {
             store,
-            // With a token it does not matter by which name somebody asks.
+            // Tokens already protect against DNS rebinding, so the `Host` check is unnecessary.
             loopback: is_loopback(local.ip()) && tokens.is_none(),
             paths,
             tokens: tokens.clone(),
@@ -173,7 +187,7 @@ impl StatusPage {
         })
     }
 
-    /// The address that it is served at, with the actual port.
+    /// Returns the address that the server listens on, including the actual port.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
@@ -189,18 +203,18 @@ struct Server {
     store: Store,
     loopback: bool,
     paths: Paths,
-    /// Requests for changes have to state one of them.
+    /// If set, `/changes` requests must present one of these tokens.
     tokens: Option<Arc<Secrets>>,
     feeds: Arc<Semaphore>,
-    /// The log says that there are too few files.
+    /// Whether the file descriptor shortage has been logged.
     warned: AtomicBool,
 }
 
-/// The slots that a connection takes. They go to others as soon as this one is told of changes.
+/// The permits that a connection holds. They are released if it becomes a change feed.
 struct Slots {
-    /// Among all connections.
+    /// Counts towards the limit on open connections.
     open: Option<OwnedSemaphorePermit>,
-    /// Among those that are answered.
+    /// Counts towards the limit on concurrent requests.
     answered: Option<OwnedSemaphorePermit>,
     lasts: Option<oneshot::Sender<()>>,
 }
@@ -208,14 +222,15 @@ struct Slots {
 async fn accept(listener: TcpListener, server: Arc<Server>) {
     let answered = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let open = Arc::new(Semaphore::new(MAX_SILENT));
-    // Connections end with the listener, because they are tasks of this set.
+    // Dropping this set aborts its tasks, so connections close together with the listener.
     let mut connections = tokio::task::JoinSet::new();
     while let Ok(slot) = Arc::clone(&open).acquire_owned().await {
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, _)) => {
                 let server = Arc::clone(&server);
-                // The last files of the process are for requests: a silent connection takes a slot there.
+                // The last file descriptors are reserved for actual requests. A connection that
+                // gets one counts as a request right away, so idle connections can't use them up.
                 let taken = match is_reserved(&stream) {
                     true => Arc::clone(&answered).acquire_owned().await.ok(),
                     false => None,
@@ -230,7 +245,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
                     };
                     let serve = serve(stream, server, slots, answered);
                     tokio::pin!(serve);
-                    // A connection that is too slow is dropped, unless it is told of changes.
+                    // Drop the connection at the timeout, unless it has become a change feed.
                     let is_over = timeout(PATIENCE, &mut serve).await.is_ok();
                     if !is_over && long.await.is_ok() {
                         serve.await;
@@ -287,7 +302,7 @@ async fn serve(stream: TcpStream, server: Arc<Server>, slots: Slots, answered: A
 }
 
 impl Server {
-    /// Refuses what is answered nowhere here.
+    /// Returns an error response if the request has an unsupported method or a forbidden `Host`.
     fn check(&self, request: &Request<Incoming>) -> Option<Answer> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return Some(Answer::line(
@@ -304,8 +319,10 @@ impl Server {
         None
     }
 
-    /// The changes that a request asks for. `is_reserved`: its connection has a file that clients leave to the process. Short
-    /// answers may have it for a moment.
+    /// Authenticates a `/changes` request and starts its feed.
+    ///
+    /// `is_reserved` means that the connection uses one of the file descriptors reserved for the
+    /// process. Short requests may borrow those, but a long-lived feed is rejected.
     fn feed(&self, request: &Request<Incoming>, is_reserved: bool) -> Result<Feed, Answer> {
         let query = request.uri().query().unwrap_or_default();
         let of_query = |name| parameter(query, name).map_err(Problem::from);
@@ -347,12 +364,12 @@ impl Server {
             HeaderValue::from_static("text/event-stream"),
         );
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        // nginx would gather events until it has some kilobytes.
+        // Otherwise nginx buffers several kilobytes of events before forwarding them.
         headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
         self.share(response)
     }
 
-    /// Lets web pages from elsewhere read an answer where a token decides.
+    /// Allows cross-origin access to `response` if this server is protected by tokens.
     fn share<B>(&self, mut response: Response<B>) -> Response<B> {
         if self.tokens.is_some() {
             let (name, all) = (
@@ -371,7 +388,8 @@ impl Server {
         let uri = request.uri();
         let query = uri.query().unwrap_or_default();
         let accept = request.headers().get(header::ACCEPT);
-        // Whether the store runs is to be known also while somebody keeps its replica for long. The rest takes its lock.
+        // `/healthz` must respond even while the replica is locked for a long time. The other
+        // endpoints take that lock, so they wait for a permit first.
         let _turn = match uri.path() {
             "/healthz" => None,
             _ => Some(self.store.by_bytes().write_permit().await),
@@ -380,14 +398,15 @@ impl Server {
     }
 }
 
-/// The token in the head of a request. Browsers can't add one there when they follow events.
+/// Returns the bearer token from the `Authorization` header. A browser's `EventSource` cannot set
+/// this header, so the token is also accepted in the query.
 fn bearer(request: &Request<Incoming>) -> Option<&str> {
     let value = request.headers().get(header::AUTHORIZATION)?;
     let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
-/// Refuses tokens that somebody could guess.
+/// Converts `tokens` to bytes, and fails if any is short enough to be guessed.
 fn checked(tokens: impl IntoIterator<Item = impl Into<String>>) -> io::Result<Vec<Vec<u8>>> {
     let tokens = tokens.into_iter().map(|token| token.into().into_bytes());
     let tokens: Vec<_> = tokens.collect();
@@ -398,13 +417,16 @@ fn checked(tokens: impl IntoIterator<Item = impl Into<String>>) -> io::Result<Ve
     Ok(tokens)
 }
 
-/// Also as an address of IPv6.
+/// Returns whether `address` is a loopback address, including in IPv4-mapped IPv6 form.
 fn is_loopback(address: IpAddr) -> bool {
     address.to_canonical().is_loopback()
 }
 
-/// Whether a request names this machine. A page from elsewhere can have a name of its own lead here,
-/// and would then be allowed to read what comes back. Browsers always give a name; some probes don't.
+/// Returns whether the `Host` header names the local machine.
+///
+/// This prevents DNS rebinding, where a foreign page points its own domain at the loopback address
+/// in order to read our responses. A missing header is allowed, because browsers always send one
+/// and some probes don't.
 fn is_local(host: Option<&HeaderValue>) -> bool {
     let Some(host) = host else {
         return true;
@@ -420,7 +442,7 @@ fn is_local(host: Option<&HeaderValue>) -> bool {
     name.eq_ignore_ascii_case("localhost") || address.parse().is_ok_and(is_loopback)
 }
 
-/// The answer to a browser that asks what a web page from elsewhere may send to `/changes`.
+/// Builds the response to a CORS preflight request for `/changes`.
 fn preflight() -> Response<Either<Full<Bytes>, Feed>> {
     let mut response = Response::new(Either::Left(Full::default()));
     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -1,20 +1,22 @@
-//! A page for people that shows how a store is doing, the JSON under it, and the same for Prometheus and for probes. The problems
-//! on it come from [`StoreStatus::problems`](dd_store::StoreStatus::problems).
+//! An HTTP server for monitoring a store: a status page, the JSON endpoints behind it, Prometheus
+//! metrics and health probes. The problems shown on the page come from
+//! [`StoreStatus::problems`](dd_store::StoreStatus::problems).
 //!
-//! | path | shows |
+//! | Path | Response |
 //! | --- | --- |
-//! | `/` | the page: one file that needs nothing else, and asks for the others every second |
-//! | `/status.json` | members, traffic, tombstones, refusals |
-//! | `/keys.json?prefix=…&after=…` | a page of keys with the beginning of their values |
-//! | `/value.json?key=…` | the values of one key |
-//! | `/changes?prefix=…` | changes of keys as server-sent events: `data` is as of `/value.json`, without values if the key is gone. After the event `reset` everything follows anew |
-//! | `/metrics` | the [metrics](dd_store::metrics) |
-//! | `/healthz` | 200 while the store runs, 503 when it was stopped |
-//! | `/readyz?max_age=…` | 200 when the store has caught up, 503 with the reason before; with `max_age` also 503 for a reader that has had no source for so many seconds |
+//! | `/` | The status page: a self-contained HTML file that polls the JSON endpoints every second |
+//! | `/status.json` | Members, traffic, tombstones and rejections |
+//! | `/keys.json?prefix=…&after=…` | A page of keys, with previews of their values |
+//! | `/value.json?key=…` | The values of one key |
+//! | `/changes?prefix=…` | Key changes as server-sent events. `data` has the same format as `/value.json`, with no values if the key is gone. A `reset` event is followed by the full state. |
+//! | `/metrics` | The [metrics](dd_store::metrics) |
+//! | `/healthz` | 200 while the store is running, 503 after it has stopped |
+//! | `/readyz?max_age=…` | 200 once the store has caught up, and 503 with the reason until then. With `max_age`, also 503 on a read replica that has had no source for more than that many seconds. |
 //!
-//! Anybody who reaches it sees everything in the store. So listen at a loopback address, or behind a proxy that asks for a
-//! password. [`StatusPage::serve_metrics`] serves the last three paths alone, for
-//! other machines, and [`StatusPage::serve_changes`] the changes, with a token.
+//! Anyone who can reach the server can read the whole store, so listen on a loopback address or
+//! behind an authenticating proxy. For access from other machines, [`StatusPage::serve_metrics`]
+//! serves only the last three paths, and [`StatusPage::serve_changes`] serves the change feed with
+//! token authentication.
 //!
 //! ```no_run
 //! use dd_extension::status_page::StatusPage;
@@ -26,7 +28,7 @@
 //! # }
 //! ```
 
-/// Logs as the macro of `tracing` of that level does.
+/// Calls the `tracing` macro for `$level` with this crate's log target.
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {
         tracing::$level!(target: dd_store::log_target!("dd_extension::status_page"), $($event)+)

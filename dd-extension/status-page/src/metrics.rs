@@ -1,4 +1,4 @@
-//! The metrics, in the format that a Prometheus server asks for.
+//! The `/metrics` endpoint, which responds in the format that the scraper requests.
 
 use hyper::header::HeaderValue;
 use prometheus_client::encoding::{prometheus_text, text};
@@ -9,7 +9,8 @@ use super::routes::{Answer, Problem};
 use dd_store::Store;
 use dd_store::metrics::StoreMetrics;
 
-/// The media type by which a server asks for OpenMetrics. Others get the older text format, which all read.
+/// The OpenMetrics media type. Scrapers that don't request it get the older Prometheus text format,
+/// which all of them support.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
 pub(super) fn metrics(store: &Store, accept: Option<&HeaderValue>) -> Result<Answer, Problem> {

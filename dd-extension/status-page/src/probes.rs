@@ -1,4 +1,4 @@
-//! Answers for probes: does the store run, and has it caught up?
+//! The liveness and readiness probes, `/healthz` and `/readyz`.
 
 use hyper::StatusCode;
 
@@ -6,7 +6,7 @@ use super::query::parameter;
 use super::routes::{Answer, Problem};
 use dd_store::{Store, StoreError};
 
-/// Whether the store runs.
+/// Returns an error if the store has been stopped.
 pub(super) fn check(store: &Store) -> Result<(), StoreError> {
     match store.by_bytes().is_stopped() {
         true => Err(StoreError::Stopped),
@@ -19,7 +19,8 @@ pub(super) fn healthy(store: &Store) -> Result<Answer, Problem> {
     Ok(Answer::line(StatusCode::OK, "the store runs"))
 }
 
-/// With `max_age` a reader without a source is ready for so many seconds.
+/// Handles `/readyz`. A read replica that has lost its source stays ready for `max_age` seconds, or
+/// indefinitely if the query has no `max_age`.
 pub(super) fn ready(store: &Store, query: &str) -> Result<Answer, Problem> {
     check(store)?;
     let most = parameter(query, "max_age")?;

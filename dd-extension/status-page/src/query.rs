@@ -1,8 +1,8 @@
-//! The query of a request: `name=value&…`, strictly.
+//! A strict parser for query strings of the form `name=value&…`.
 
 use percent_encoding::percent_decode;
 
-/// A mistake in a query.
+/// The error for a malformed query string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum QueryError {
     #[error("'%' is followed by two hexadecimal digits")]
@@ -13,7 +13,7 @@ pub(super) enum QueryError {
     Twice,
 }
 
-/// The value of a parameter, if it is there.
+/// Returns the decoded value of the parameter `name`, if present.
 pub(super) fn parameter(query: &str, name: &str) -> Result<Option<String>, QueryError> {
     let mut found = None;
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {

@@ -1,4 +1,4 @@
-//! The answers, by path.
+//! Routes requests by path, and implements the JSON endpoints.
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Shape, printable};
@@ -17,19 +17,19 @@ use dd_store::{Store, StoreError};
 
 const PAGE: &str = include_str!("page.html");
 
-/// Keys of one page.
+/// Number of keys per page of `/keys.json`.
 const KEYS: usize = 50;
-/// The part of a value that a list of keys shows.
+/// Size limit for the value previews in `/keys.json`.
 const GLANCE: Limit = Limit { items: 8, text: 80 };
-/// The part of a value that its own page shows.
+/// Size limit for a value in `/value.json`.
 const LOOK: Limit = Limit {
     items: 2000,
     text: 4096,
 };
-/// Places that are looked at for the size of a value.
+/// Maximum number of tree positions to visit when measuring a value's size.
 const MEASURED: usize = 10_000;
 
-/// An answer.
+/// An HTTP response with a complete body.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: StatusCode,
@@ -38,7 +38,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// A line for people.
+    /// Creates a plain text response with a single line.
     pub(super) fn line(status: StatusCode, line: &str) -> Self {
         Self {
             status,
@@ -63,7 +63,7 @@ impl Answer {
     }
 }
 
-/// Why there is no answer.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Problem {
     #[error("the query can't be read: {0}")]
@@ -114,17 +114,17 @@ impl Problem {
     }
 }
 
-/// The paths that an address serves.
+/// The set of endpoints that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paths {
     All,
-    /// Those that show neither keys nor values.
+    /// Only the metrics and probes, which expose no keys or values.
     Metrics,
-    /// The changes alone.
+    /// Only the change feed and the probes.
     Changes,
 }
 
-/// `accept`: the formats that the other side understands.
+/// Handles a request for `path`. `accept` is the request's `Accept` header.
 pub(super) fn answer(
     store: &Store,
     paths: Paths,
@@ -173,13 +173,13 @@ fn keys(store: &Store, query: &str) -> Result<Answer, Problem> {
 
 fn value(store: &Store, query: &str) -> Result<Answer, Problem> {
     let key = parameter(query, "key")?.ok_or(Problem::Missing("key"))?;
-    // Refuses keys that there can't be.
+    // Called only to reject invalid keys.
     store.shapes(&key)?;
     let view = store.by_bytes().view();
     Ok(Answer::json(&values(&view, &key_of_text(&key), LOOK)))
 }
 
-/// All that stands under a key.
+/// Returns a JSON description of all values at `key` and its expiry time.
 pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
     let found = view.values(wall()).key(key);
     let values = found.into_iter().flat_map(|found| {
@@ -193,7 +193,7 @@ pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
 
 fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     let shown = show(shape, tree, limit, false);
-    // Only these are other for people.
+    // Only these shapes have a separate human-readable form.
     let is_other = ["bytes", "counted_register", "redis_score"]
         .iter()
         .any(|part| shape.as_str().contains(part));
