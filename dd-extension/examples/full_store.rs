@@ -1,12 +1,12 @@
-//! Three stores in one process, over real QUIC on this machine: update, read, subscribe, delete,
-//! stop. Prints what happens, and checks it.
+//! Runs three stores in one process, connected over QUIC on the loopback interface. Demonstrates
+//! updates, reads, subscriptions, deletes and shutdown, and prints and checks each result.
 //!
 //! ```text
 //! cargo run -p dd-extension --example full_store
 //! ```
 //!
-//! A service has one store, in a `static`; three in one process are for show. For three processes
-//! see the node program: `cargo run -p dd-extension --features node --bin dd-node -- --help`.
+//! A real application has a single store, in a `static`. To run three separate processes, use the
+//! `dd-node` binary: `cargo run -p dd-extension --features node --bin dd-node -- --help`.
 
 use std::error::Error;
 use std::time::Duration;
@@ -15,19 +15,19 @@ use dd_extension::types::{OrSet, PnCounter};
 use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, Key, Keys};
 use dd_extension::{StoreConfig, StoreError, TryUpdateError};
 
-// Keys say what stands under them: a counter under "hits", a set of text under each "cart/...".
+// Keys are typed: "hits" holds a counter, and each "cart/..." key holds a set of strings.
 const HITS: Key<PnCounter> = Key::new("hits");
 const CARTS: Keys<OrSet<String>> = Keys::with_prefix("cart/");
 
-// In a service: `static DD: DistributedData = DistributedData::new();`, and `DD.get()` wherever the
-// store is needed.
+// An application declares one `static DD: DistributedData = DistributedData::new();` and calls
+// `DD.get()` wherever it needs the store.
 static A: DistributedData = DistributedData::new();
 static B: DistributedData = DistributedData::new();
 static C: DistributedData = DistributedData::new();
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // So that a machine without loopback is an error, and no wait for ever.
+    // Fail instead of hanging on a machine that has no loopback interface.
     tokio::time::timeout(Duration::from_secs(60), run()).await?
 }
 
@@ -37,22 +37,22 @@ fn it_runs() -> Result<(), Box<dyn Error>> {
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
-    // The first node begins the cluster; the others know one address and learn of everybody.
+    // The first node bootstraps the cluster. The others need one seed address to discover the rest.
     let first = join("a", None).await?;
     let second = join("b", Some(&first)).await?;
     let third = join("c", Some(&second)).await?;
     let a = A.start(&first, StoreConfig::local()).await?;
     let b = B.start(&second, StoreConfig::local()).await?;
     let c = C.start(&third, StoreConfig::local()).await?;
-    // Starting again gives the same store, and so does `get`.
+    // `get` returns the running store, as would a second call to `start`.
     assert_eq!(A.get()?.replica_id(), a.replica_id());
-    // Not needed for reads and writes; it only says that this node has caught up with another.
+    // Reads and writes work without this. It only waits until the node has caught up with a peer.
     b.ready().await?;
     c.ready().await?;
     println!("a, b and c are started and have met");
 
-    // An update is local and immediate, whatever becomes of the network. What the closure returns
-    // is returned.
+    // An update applies locally and immediately, regardless of the network. It returns the
+    // closure's result.
     let hits = a.update(&HITS, |hits| {
         hits.add(3);
         hits.value()
@@ -61,27 +61,27 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let cart = CARTS.key("ann");
     let fresh = a.update(&cart, |cart| cart.insert("apple"))?;
     println!("a puts an apple into {cart}, it was new: {fresh}");
-    // So is a read. Nothing is decoded but what is asked for.
+    // Reads are local too, and decode only the parts of the value that they access.
     assert!(a.read(&cart, |cart| cart.contains("apple"))?);
 
-    // A subscriber is told what is there first, then each change, wherever it was made. It may be
-    // there at once or come later.
+    // A subscription yields the current state first, then every change from any node. The cart may
+    // have replicated already, or may arrive later.
     let mut carts = b.subscribe_all(&CARTS)?;
     let (key, change) = carts.next().await.ok_or("b runs")?;
     let added: Vec<String> = change.added().collect();
     println!("b is told of {key}: added {added:?}");
     assert_eq!((key, added), (cart.clone(), vec!["apple".to_owned()]));
 
-    // Two nodes write at once; nobody waits, nothing is lost.
+    // Two nodes write concurrently. Neither waits, and both increments count.
     b.update(&HITS, |hits| hits.add(10))?;
     c.update(&HITS, |hits| hits.add(100))?;
     for (name, store) in [("a", &a), ("b", &b), ("c", &c)] {
-        // Writes of others come in soon, not at once.
+        // Writes from other nodes replicate asynchronously, so wait for them.
         let hits = store.wait_for(&HITS, |hits| hits.value() == 113).await?;
         println!("{name} counts {}", hits.view().value());
     }
 
-    // An update that gives up changes nothing, even if it wrote before.
+    // If the closure returns an error, its earlier writes are rolled back.
     let spent = c.try_update(&HITS, |hits| {
         hits.add(-1000);
         if hits.value() < 0 {
@@ -94,7 +94,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     println!("c tries to take 1000 and gives up");
     assert_eq!(c.read(&HITS, |hits| hits.value())?, 113);
 
-    // A delete is a change as well, and the key can be used again.
+    // Subscribers see deletes too. A deleted key can be reused.
     c.delete(&cart)?;
     let (key, change) = carts.next().await.ok_or("b runs")?;
     let removed: Vec<String> = change.removed().collect();
@@ -102,14 +102,14 @@ async fn run() -> Result<(), Box<dyn Error>> {
     assert!(change.is_gone());
     assert_eq!(b.keys("", None, 10)?, ["hits"]);
 
-    // A stop hands over what was written just before it.
+    // Stopping a store first hands its latest writes to its peers.
     c.update(&cart, |cart| cart.insert("pear"))?;
     C.stop().await?;
     println!("c puts in a pear and stops");
     let (_, change) = carts.next().await.ok_or("b runs")?;
     assert!(change.after().contains("pear"));
     println!("b is told of the pear");
-    // A call to a stopped store is an error that says what to do.
+    // Calls to a stopped store return an error that explains how to proceed.
     if let Err(error) = c.update(&HITS, |hits| hits.add(1)) {
         println!("c says: {error}");
         assert_eq!(error, StoreError::Stopped);
@@ -117,15 +117,16 @@ async fn run() -> Result<(), Box<dyn Error>> {
 
     B.stop().await?;
     A.stop().await?;
-    assert!(carts.next().await.is_none()); // a subscription ends with its store
+    assert!(carts.next().await.is_none()); // Stopping the store ends its subscriptions.
     println!("all stopped");
     Ok(())
 }
 
-/// Joins the cluster `example` as a node of this machine, or begins it.
+/// Starts a local node that joins the `example` cluster through `seed`, or bootstraps the cluster
+/// if there is no seed.
 async fn join(name: &str, seed: Option<&Cluster>) -> Result<Cluster, Box<dyn Error>> {
-    // For development on one machine: who has the secret may be any node. In production nodes have
-    // certificates: see `Authority` and `Identity::from_files`.
+    // For local development only: anyone who knows the secret can impersonate any node. Use
+    // certificates in production. See `Authority` and `Identity::from_files`.
     let identity = Identity::dev(&"example".parse()?, &name.parse()?, "a secret")?;
     let config = ClusterConfig::new("127.0.0.1:0".parse()?).identity(identity);
     Ok(match seed.and_then(Cluster::local_addr) {

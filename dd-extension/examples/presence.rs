@@ -1,6 +1,8 @@
-//! Presence, and a registry of services: data that goes with the node that wrote it. Three nodes in one process, over
-//! real QUIC on this machine; one of them ends without a word. A user who has two tabs open comes once, and leaves with the
-//! last one.
+//! Presence tracking and a service registry, built on owned keys, which disappear with the node
+//! that wrote them.
+//!
+//! Runs three nodes in one process over QUIC on the loopback interface, and crashes one of them. A
+//! user with two open tabs appears once, and leaves when the last tab closes.
 //!
 //! ```text
 //! cargo run -p dd-extension --example presence
@@ -15,15 +17,16 @@ use dd_extension::types::{LwwRegister, OrSet};
 use dd_extension::{Cluster, ClusterConfig, DistributedData, Identity, Key, Keys, OwnedKeys};
 use dd_extension::{Store, StoreConfig, StoreError, SwimTiming};
 
-/// A user, and the number of one of their connections to a node.
+/// A user name and the ID of one of that user's connections to a node.
 type Connection = (String, u64);
 
-/// The connections to a node, by room.
+/// A node's connections, keyed by room.
 const PRESENT: OwnedKeys<OrSet<Connection>> = Keys::owned("present/");
-/// Where a node serves something, by the name of the service.
+/// The addresses of a node's services, keyed by service name.
 const SERVICES: OwnedKeys<LwwRegister<String>> = Keys::owned("service/");
 
-/// A user is in a room for as long as this lives. In the task of a connection it also ends where that panics or is aborted.
+/// A guard that keeps a user in a room until it is dropped. Hold it in the connection's task, so
+/// that the user also leaves if the task panics or is aborted.
 struct Visit {
     store: Store,
     room: Key<OrSet<Connection>>,
@@ -51,7 +54,7 @@ impl Drop for Visit {
             room,
             connection,
         } = self;
-        // A store that was stopped has deleted the whole key.
+        // Ignore the error: a stopped store has already deleted the whole key.
         let _stopped = store.update(room, |present| present.remove(connection));
     }
 }
@@ -61,7 +64,7 @@ static B: DistributedData = DistributedData::new();
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // So that a machine without loopback is an error, and no wait for ever.
+    // Fail instead of hanging on a machine that has no loopback interface.
     tokio::time::timeout(Duration::from_secs(60), run()).await?
 }
 
@@ -75,7 +78,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     let a = A.start(&first, StoreConfig::local()).await?;
     let second = join("b", Some(&first)).await?;
     let b = B.start(&second, StoreConfig::local()).await?;
-    // This one is not in a static, to end with its variable, as with its process.
+    // This store is a local variable, so that we can drop it to simulate a crash.
     let (third, short_lived) = (join("c", Some(&first)).await?, DistributedData::new());
     let c = short_lived.start(&third, StoreConfig::local()).await?;
     for store in [&a, &b, &c] {
@@ -111,7 +114,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     println!("mail is served at: {mail:?}");
     assert_eq!(mail, ["a.example.org:25", "b.example.org:25"]);
 
-    // Nobody has to notice that: `b` deletes what it owns.
+    // A clean shutdown needs no failure detection, because `b` deletes its owned keys itself.
     println!("b stops");
     B.stop().await?;
     follow(&a, "lobby", &mut lobby, 0).await?;
@@ -119,7 +122,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Everybody in a room, on all nodes.
+/// Returns the users in `room` across all nodes.
 fn in_room(store: &Store, room: &str) -> Result<BTreeSet<String>, StoreError> {
     let mut users = BTreeSet::new();
     for (_, present) in store.read_all(&PRESENT.of_all(room))? {
@@ -128,7 +131,7 @@ fn in_room(store: &Store, room: &str) -> Result<BTreeSet<String>, StoreError> {
     Ok(users)
 }
 
-/// Says who comes and who leaves, until so many users are there.
+/// Prints users as they join and leave, until `room` has exactly `count` users.
 async fn follow(
     store: &Store,
     room: &str,
@@ -152,14 +155,15 @@ async fn follow(
     }
 }
 
-/// Where a service is, on all nodes.
+/// Returns the addresses of the service `name` across all nodes.
 fn served(store: &Store, name: &str) -> Result<Vec<String>, Box<dyn Error>> {
     let nodes = store.read_all(&SERVICES.of_all(name))?;
     let addresses = nodes.filter_map(|(_, service)| service.view().get().transpose());
     Ok(addresses.collect::<Result<_, _>>()?)
 }
 
-/// Begins the cluster or joins it, as a node of this machine that notices failures soon.
+/// Starts a local node with fast failure detection. Joins through `seed`, or bootstraps the cluster
+/// if there is no seed.
 async fn join(name: &str, seed: Option<&Cluster>) -> Result<Cluster, Box<dyn Error>> {
     let identity = Identity::dev(&"example".parse()?, &name.parse()?, "a secret")?;
     let timing = SwimTiming {

@@ -1,4 +1,5 @@
-//! A service that is tested without sockets: two of its nodes talk in memory, and their network is cut and mended.
+//! Tests a service without sockets. Two nodes communicate over an in-memory network, which the test
+//! partitions and then heals.
 //!
 //! ```text
 //! cargo test -p dd-extension --example tested_service
@@ -12,7 +13,7 @@ use dd_testkit::MemoryNetwork;
 
 const CARTS: Keys<OrSet<String>> = Keys::with_prefix("cart/");
 
-/// The work of the service. It knows the store alone, and not how its nodes talk.
+/// The application logic. It depends only on the store, not on the transport.
 struct Shop(Store);
 
 impl Shop {
@@ -30,7 +31,7 @@ fn carts_of_both_sides_are_merged() -> Result<(), Box<dyn Error>> {
     main()
 }
 
-/// Time stands still while something happens, and jumps on while nothing does.
+/// Runs with a paused clock, which skips ahead whenever all tasks are idle.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let network = MemoryNetwork::new();
@@ -40,12 +41,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let transport = Box::new(network.transport(own.clone()));
         let peers = vec![(other.clone(), other.to_string())];
         let cluster = Cluster::with_transport("shop".parse()?, own.clone(), peers, transport)?;
-        // A service has one, in a static.
+        // A real application has just one of these, in a `static`.
         let dd = DistributedData::new();
         let shop = Shop(dd.start(&cluster, StoreConfig::default()).await?);
         nodes.push((dd, shop));
     }
-    // Each waits for the other.
+    // Start both nodes before waiting, because each needs the other to become ready.
     for (_, shop) in &nodes {
         shop.0.ready().await?;
     }

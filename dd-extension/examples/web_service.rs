@@ -1,5 +1,5 @@
-//! A web service with axum: shopping carts that every node reads and writes, their changes as server-sent events, and an end
-//! that loses nothing.
+//! An axum web service with shopping carts that every node can read and write. It streams changes
+//! as server-sent events, and shuts down gracefully without losing writes.
 //!
 //! ```text
 //! cargo run -p dd-extension --example web_service
@@ -31,18 +31,18 @@ const CARTS: Keys<Cart> = Keys::with_prefix("cart/");
 
 static DD: DistributedData = DistributedData::new();
 
-/// The state of all handlers. A store is a handle: clones are the same one.
+/// State shared by all handlers. `Store` is a handle, so all clones refer to the same store.
 #[derive(Clone)]
 struct App {
     store: Store,
-    /// Ends the streams of events, for which the server would wait otherwise.
+    /// Ends the event streams on shutdown. Otherwise the server would wait for them forever.
     stopping: watch::Sender<bool>,
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let setting = |name, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
-    // For development on one machine; nodes in production have certificates.
+    // For local development only. Use certificates in production.
     let identity = Identity::dev(&"shop".parse()?, &setting("NODE", "a").parse()?, "a secret")?;
     let config =
         ClusterConfig::new(setting("LISTEN", "127.0.0.1:7400").parse()?).identity(identity);
@@ -51,18 +51,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(_) => Cluster::bootstrap(config).await?,
     };
     let store = DD.start(&cluster, StoreConfig::default()).await?;
-    // Requests are taken when everything that the others have is here.
+    // Catch up with the other nodes before accepting requests.
     store.ready().await?;
     let listener = TcpListener::bind(setting("HTTP", "127.0.0.1:8000")).await?;
     println!("http://{}/carts/ann", listener.local_addr()?);
     serve(listener, App::new(store), terminated()).await?;
-    // After the last request: hands over what was written and others lack. A node that comes back under another name, as in a
-    // `Deployment` of Kubernetes, calls `cluster.leave()` before.
+    // After the last request, hand unreplicated writes to the peers. A node that will restart under
+    // a different name, as in a Kubernetes `Deployment`, should call `cluster.leave()` first.
     DD.stop().await?;
     Ok(())
 }
 
-/// Serves until `stop`, and then until the requests that are under way have their answers.
+/// Serves requests until `stop` completes, then waits for in-flight requests to finish.
 async fn serve(
     listener: TcpListener,
     app: App,
@@ -77,7 +77,7 @@ async fn serve(
     server.with_graceful_shutdown(stop).await
 }
 
-/// SIGTERM, as from whoever runs containers, or Ctrl-C.
+/// Waits for Ctrl-C or for SIGTERM, which container runtimes send.
 async fn terminated() {
     #[cfg(unix)]
     {
@@ -89,7 +89,7 @@ async fn terminated() {
             }
         }
     }
-    // Without signals it serves until the process is ended.
+    // If no signal handler can be installed, serve until the process is killed.
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending::<()>().await;
     }
@@ -149,7 +149,7 @@ async fn remove(
     })
 }
 
-/// The items of the cart, and then each change, whichever node it was made on.
+/// Streams the cart's current items, followed by every change from any node.
 async fn changes(
     State(app): State<App>,
     Path(cart): Path<String>,
@@ -170,7 +170,7 @@ async fn status(State(app): State<App>) -> Result<Json<StoreStatus>, Problem> {
     Ok(Json(app.store.status()?))
 }
 
-/// A refusal of the store.
+/// Converts a store error into an HTTP response.
 struct Problem(StoreError);
 
 impl From<StoreError> for Problem {
@@ -183,7 +183,7 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = match &self.0 {
             StoreError::Stopped | StoreError::OutOfMemory { .. } => StatusCode::SERVICE_UNAVAILABLE,
-            // The key or the value is too long, say.
+            // For example, the key or the value is too long.
             StoreError::Update(_) => StatusCode::BAD_REQUEST,
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
@@ -203,7 +203,7 @@ mod tests {
 
     type Done = Result<(), Box<dyn Error>>;
 
-    /// One of two nodes, `a` and `b`, over a network in memory.
+    /// Starts node `a` or `b` of a two-node cluster on an in-memory network.
     async fn node(
         network: &MemoryNetwork,
         name: &str,
@@ -217,7 +217,7 @@ mod tests {
         Ok((dd, App::new(store)))
     }
 
-    /// Status and body of an answer.
+    /// Sends a request and returns the response's status code and body.
     async fn ask(app: &App, method: &str, path: &str) -> Result<(u16, String), Box<dyn Error>> {
         let request = Request::builder()
             .method(method)
@@ -229,7 +229,7 @@ mod tests {
         Ok((status, String::from_utf8(body.to_vec())?))
     }
 
-    // The clock stands still, and jumps where nobody has anything to do: nothing here takes time.
+    // The paused clock skips ahead whenever all tasks are idle, so the test never really waits.
     #[tokio::test(start_paused = true)]
     async fn what_one_node_is_told_another_tells_at_once() -> Done {
         let network = MemoryNetwork::new();
@@ -275,7 +275,7 @@ mod tests {
             len += client.read(&mut said[len..]).await?;
         }
         stop.send(()).map_err(|()| "the server ended before")?;
-        // To its end, which is there because the stream was closed.
+        // This reaches EOF because the shutdown closes the event stream.
         client.read_to_end(&mut said).await?;
         server.await??;
         dd.stop().await?;

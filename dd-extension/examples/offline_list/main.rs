@@ -1,11 +1,12 @@
-//! A to-do list that is edited in the browser, with or without a network, and a server that keeps it in the store.
+//! A to-do list that can be edited in the browser, online or offline, and a server that keeps it in
+//! the store.
 //!
 //! ```text
 //! rustup target add wasm32-unknown-unknown
 //! cargo run -p dd-extension --example offline_list
 //! ```
 //!
-//! Each tab has a replica of its own, `module/src/lib.rs`, which it saves in the browser.
+//! Each tab has its own replica (see `module/src/lib.rs`) and saves it in browser storage.
 
 use std::env;
 use std::error::Error;
@@ -24,16 +25,17 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tokio::net::TcpListener;
 
-/// Tasks, and whether each is done: the type that the page has.
+/// Maps each task to whether it is done. Must match the type that the page uses.
 type Tasks = LwwMap<String, bool>;
 const TASKS: Key<Joined<Document>> = Key::new("tasks");
 
-/// Servers merge the list and never write to it, so they all have one id.
+/// The replica ID of all servers. They can share it because they only merge and never write.
 const READER: ReplicaId = ReplicaId::new(0, 0);
 
 static DD: DistributedData = DistributedData::new();
 
-/// The list as one value of the store. Nodes send it whole for each change, and join it by its own merge.
+/// Wraps the list as a single store value. Each change replicates the whole list, and nodes combine
+/// lists with `Causal::merge`.
 #[derive(Serialize, Deserialize)]
 struct Document(#[serde(serialize_with = "save", deserialize_with = "load")] Causal<Tasks>);
 
@@ -41,8 +43,9 @@ impl Lattice for Document {
     const NAME: &'static str = "tasks";
 
     fn join(&mut self, other: Self) {
-        // Two wrote under one id, and each sent that to another node. All nodes keep the same list: clients bring what it
-        // lacks with their next merge.
+        // The merge fails if two clients wrote under the same replica ID and synced with different
+        // nodes. Pick one list deterministically, so that all nodes converge. Clients resend the
+        // missing edits on their next sync.
         if self.0.merge(&other.0).is_err() && other.0.encode() > self.0.encode() {
             *self = other;
         }
@@ -66,7 +69,7 @@ fn load<'de, D: Deserializer<'de>>(from: D) -> Result<Causal<Tasks>, D::Error> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (script, module) = compile()?;
-    // One node, which keeps the list in memory. `web_service` shows more of them, and a right end.
+    // A single in-memory node. See `web_service` for multiple nodes and graceful shutdown.
     let identity = Identity::dev(&"example".parse()?, &"a".parse()?, "a secret")?;
     let config = ClusterConfig::new("127.0.0.1:0".parse()?).identity(identity);
     let cluster = Cluster::bootstrap(config).await?;
@@ -89,13 +92,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(serve(listener, router).await?)
 }
 
-/// Takes in the list of a tab, and answers with that of all.
+/// Merges a tab's list into the store and responds with the merged list.
 async fn sync(State(store): State<Store>, list: Bytes) -> Result<Vec<u8>, Problem> {
     let theirs = Causal::load(&list, READER);
     let theirs = theirs.map_err(|error| Problem(StatusCode::BAD_REQUEST, error.into()))?;
     let mut ours = store.read(&TASKS, |tasks| tasks.get())??;
     let before = ours.0.context().clone();
-    // If two wrote under one id, the tab sees so in the answer as well, and takes another one.
+    // If the merge fails on a duplicate replica ID, the tab detects the same conflict when it
+    // merges our response, and switches to a new ID.
     if ours.0.merge(&theirs).is_err() || *ours.0.context() == before {
         return Ok(ours.0.encode());
     }
@@ -104,7 +108,8 @@ async fn sync(State(store): State<Store>, list: Bytes) -> Result<Vec<u8>, Proble
     Ok(answer)
 }
 
-/// Makes the module for browsers from the crate `module`: the JavaScript that loads it, and its bytes.
+/// Compiles the `module` crate to WebAssembly. Returns the JavaScript loader and the module's
+/// bytes.
 fn compile() -> Result<(String, Vec<u8>), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let made = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
@@ -125,7 +130,7 @@ fn compile() -> Result<(String, Vec<u8>), Box<dyn Error>> {
     ))
 }
 
-/// Why a list was not taken in.
+/// The error response to a failed sync.
 struct Problem(StatusCode, Box<dyn Error>);
 
 impl<E: Into<Box<dyn Error>>> From<E> for Problem {
@@ -172,7 +177,7 @@ mod tests {
         ann.merge(&Causal::load(&both, READER)?)?;
         assert!(ann.view().keys().eq(["bread", "milk"]));
 
-        // Somebody else under Ann's id: nothing of it is taken in.
+        // Another client uses Ann's replica ID, so none of its edits are merged.
         let twin = list(1, &["salt", "tea"])?;
         assert_eq!(sync(twin.encode()).await?, both);
         let refused = sync(b"no list".to_vec()).await;

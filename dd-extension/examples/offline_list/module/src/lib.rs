@@ -1,4 +1,4 @@
-//! The list in the browser: `page.js` calls it.
+//! The browser's replica of the to-do list, called from `page.js`.
 
 use std::num::ParseIntError;
 
@@ -6,24 +6,27 @@ use crdt_core::{Causal, LwwMap, ReplicaId, Timestamp};
 use wasm_bindgen::JsError;
 use wasm_bindgen::prelude::wasm_bindgen;
 
-/// Tasks, and whether each is done.
+/// Maps each task to whether it is done.
 type Tasks = LwwMap<String, bool>;
 
-/// The id of lists that are only merged.
+/// The replica ID for lists that are only merged and never written to.
 const READER: ReplicaId = ReplicaId::new(0, 0);
 
-/// The list as one replica has it. Replicas are named by UUIDs, which are random.
+/// One replica of the list, identified by a random UUID.
 #[wasm_bindgen]
 #[derive(Debug)]
 pub struct List(Causal<Tasks>);
 
 #[wasm_bindgen]
 impl List {
-    /// An empty list, or that which this replica saved last. Nobody else may go on from it.
+    /// Creates an empty list, or resumes from `saved`.
+    ///
+    /// `saved` must be the latest state that this replica saved, and no other instance may resume
+    /// from it.
     ///
     /// # Errors
     ///
-    /// The id is no UUID, or the bytes are no list.
+    /// Fails if `uuid` is not a valid UUID or `saved` is not an encoded list.
     #[wasm_bindgen(constructor)]
     pub fn new(uuid: &str, saved: Option<Vec<u8>>) -> Result<Self, JsError> {
         let id = id(uuid)?;
@@ -33,25 +36,25 @@ impl List {
         }))
     }
 
-    /// The tasks, in order.
+    /// Returns the tasks in order.
     pub fn tasks(&self) -> Vec<String> {
         self.0.view().keys().collect()
     }
 
-    /// Whether a task is done.
+    /// Returns whether `task` is done.
     ///
     /// # Errors
     ///
-    /// The list is not readable.
+    /// Fails if the stored value cannot be decoded.
     pub fn is_done(&self, task: &str) -> Result<bool, JsError> {
         Ok(self.0.view().get(task)?.unwrap_or_default())
     }
 
-    /// Adds a task or changes it. `now` is in milliseconds.
+    /// Adds or updates `task`. `now` is the current time in milliseconds.
     ///
     /// # Errors
     ///
-    /// The task is too long.
+    /// Fails if `task` is too long.
     pub fn set(&mut self, task: &str, is_done: bool, now: f64) -> Result<(), JsError> {
         let now = Timestamp::from_millis(now as u64);
         self.0
@@ -59,27 +62,32 @@ impl List {
         Ok(())
     }
 
-    /// Removes a task.
+    /// Removes `task`.
     ///
     /// # Errors
     ///
-    /// The task is too long.
+    /// Fails if `task` is too long.
     pub fn remove(&mut self, task: &str) -> Result<(), JsError> {
         self.0.update(|tasks| tasks.remove(task))?;
         Ok(())
     }
 
-    /// The list as bytes, to save and to send. Save first: what others have seen must not get lost here.
+    /// Encodes the list for saving or sending.
+    ///
+    /// Always save before sending: this replica must not lose edits that others have already seen.
     pub fn encode(&self) -> Vec<u8> {
         self.0.encode()
     }
 
-    /// Takes in what somebody else has. Returns true if that shows that two wrote under this replica's id: it then goes
-    /// on under `spare`, from the list of the other, and adds the tasks that only this one had.
+    /// Merges another replica's encoded list.
+    ///
+    /// Returns `true` if the merge reveals that another writer has used this replica's ID. In that
+    /// case, this replica switches to the ID `spare`, adopts the other list, and adds back the
+    /// tasks that only it had.
     ///
     /// # Errors
     ///
-    /// The bytes are no list.
+    /// Fails if `bytes` is not an encoded list, or if `spare` is needed and is not a valid UUID.
     pub fn merge(&mut self, bytes: &[u8], spare: &str) -> Result<bool, JsError> {
         let other = Causal::load(bytes, READER)?;
         if self.0.merge(&other).is_ok() {

@@ -1,11 +1,11 @@
-//! Compiles the library of this crate for browsers.
+//! Compiles this crate's library to WebAssembly for browsers.
 //!
 //! ```text
 //! rustup target add wasm32-unknown-unknown
 //! cargo run -p offline-list-module --features bindgen -- FOLDER --release
 //! ```
 //!
-//! The folder then has `list_bg.wasm`, `list.js`, which loads it, and `list.d.ts` with its types.
+//! Writes `list_bg.wasm`, its loader `list.js` and the type declarations `list.d.ts` to `FOLDER`.
 
 use std::env;
 use std::error::Error;
@@ -16,7 +16,7 @@ use wasm_bindgen_cli_support::Bindgen;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let folder = env::args_os().nth(1).ok_or("name a folder for the files")?;
-    // This program is in a folder of it.
+    // Derive the target directory from this executable's path, `<target>/<profile>/<name>`.
     let program = env::current_exe()?;
     let target = program.ancestors().nth(2).ok_or("no folder `target`")?;
     let release = env::args_os().nth(2).filter(|option| option == "--release");
