@@ -1,37 +1,41 @@
 #![doc = include_str!("../README.md")]
 //!
-//! # What it does not do
+//! # Non-goals
 //!
-//! No locks, no compare-and-set, no isolation of transactions, no uniqueness, no leader election, no
-//! partial replication, no eviction. If the process dies, it loses the writes that have
+//! The store has no locks, compare-and-set, transaction isolation, uniqueness constraints, leader
+//! election, partial replication or eviction. If the process dies, it loses any writes that have
 //! reached neither another node nor [the disk](ClusterConfig::data).
 //!
-//! # Logs
+//! # Logging
 //!
-//! The crates log through [`tracing`](https://docs.rs/tracing); without a subscriber nothing is written. Targets begin
-//! with the crate: `dd_extension`, `dd_gossip`, `dd_transport_quic`. An error says that data is at risk, and a warning that
-//! somebody has to look. Logs have no values; they name a key that is used with two types.
+//! The crates log through [`tracing`](https://docs.rs/tracing), so nothing is written unless you
+//! install a subscriber. Log targets start with the crate name: `dd_extension`, `dd_gossip` or
+//! `dd_transport_quic`. An error means that data is at risk, and a warning means that an operator
+//! should investigate. Logs never contain values, but they do name a key that is used with two
+//! different types.
 //!
 //! # Features
 //!
-//! * `quic`, on by default: clusters over QUIC, with certificates. Without it (`default-features = false`) the store runs
-//!   over a transport of your own, through [`Cluster::with_transport`] or [`Cluster::with_membership`].
-//! * `status-page`: the module `status_page`, which serves a page for people over HTTP. The documentation shows it when
-//!   it is made with this feature: `cargo doc -p dd-extension --features status-page`.
-//! * `metrics`: the module `metrics`, for a service that serves metrics to Prometheus. `status-page` has it too.
-//! * `redis`: the module `redis`, a server for clients of Redis.
-//! * `node`: the program `dd-node`, with all of these.
+//! * `quic` (default): clustering over QUIC, with certificates. Without it (`default-features =
+//!   false`), supply your own transport through [`Cluster::with_transport`] or
+//!   [`Cluster::with_membership`].
+//! * `status-page`: the `status_page` module, which serves a status page over HTTP. To see its
+//!   documentation, run `cargo doc -p dd-extension --features status-page`.
+//! * `metrics`: the `metrics` module, for applications that export Prometheus metrics. Implied by
+//!   `status-page`.
+//! * `redis`: the `redis` module, a Redis-compatible server.
+//! * `node`: the `dd-node` binary. Enables all of the above.
 //!
 //! # Memory
 //!
-//! The memory of deleted keys is freed when all nodes know of the delete. Whether the process then takes less is up to
-//! its allocator: that of glibc keeps nearly all of it for later allocations of the process, unless it is told
-//! otherwise by `malloc_trim(0)`. A service that has many keys at one time and few at another may want another
-//! allocator. The node program `dd-node` has mimalloc, as its `#[global_allocator]`; the environment variable
-//! `MIMALLOC_PURGE_DELAY=0` makes it give memory back at once, and not only after some milliseconds and with the next
-//! allocations.
+//! A deleted key's memory is freed once all nodes have seen the delete. Whether the process shrinks
+//! depends on its allocator: glibc retains nearly all freed memory for reuse unless you call
+//! `malloc_trim(0)`. If your number of keys varies widely over time, consider another allocator.
+//! `dd-node` uses mimalloc as its `#[global_allocator]`. By default, mimalloc returns memory to the
+//! operating system during later allocations, after a delay of several milliseconds. Set the
+//! environment variable `MIMALLOC_PURGE_DELAY=0` to return it immediately.
 //!
-//! Nothing is evicted: [`StoreConfig::max_memory`] keeps a process from using more than it may.
+//! Keys are never evicted. Use [`StoreConfig::max_memory`] to limit the memory of the process.
 
 #[cfg(feature = "redis")]
 #[doc(inline)]
@@ -57,8 +61,9 @@ pub use dd_store::{
 #[doc(inline)]
 pub use dd_store::{ClusterConfig, Identity};
 
-/// Certificates of nodes, the authority that issues them, and tokens with which a node gets one.
-/// [`Identity`] is what a node has of them.
+/// Node certificates, the certificate authority and enrolment tokens.
+///
+/// A node holds its own credentials in an [`Identity`].
 #[cfg(feature = "quic")]
 pub mod certificates {
     #[doc(inline)]
@@ -70,7 +75,7 @@ pub mod certificates {
     };
 }
 
-/// The folder of a node: when changes are on disk, backups, and former states.
+/// The data directory: durability, backups and restoring earlier states.
 pub mod disk {
     #[doc(inline)]
     pub use dd_store::{
@@ -80,7 +85,7 @@ pub mod disk {
     };
 }
 
-/// How a store is doing, as [`Store::status`] and [`Store::problems`] say it.
+/// Types returned by [`Store::status`] and [`Store::problems`].
 pub mod status {
     #[doc(inline)]
     pub use dd_store::{
@@ -90,7 +95,7 @@ pub mod status {
     };
 }
 
-/// The network between nodes: QUIC and its settings, or a transport and a membership service of your own.
+/// Networking: QUIC settings, and the traits for custom transports and membership services.
 pub mod transport {
     #[doc(inline)]
     pub use dd_store::{
@@ -102,7 +107,7 @@ pub mod transport {
     pub use dd_store::{BindError, QuicConfig};
 }
 
-// The names of the modules are here too, where they were before.
+// For backward compatibility, the contents of these modules are also exported at the crate root.
 #[cfg(feature = "quic")]
 #[doc(hidden)]
 pub use certificates::*;
@@ -111,8 +116,8 @@ pub use dd_store::{CertificateState, RenewError};
 #[doc(hidden)]
 pub use {disk::*, status::*, transport::*};
 
-/// The examples of the pages for people compile, and run. Links under `docs` lead to those of the project, and packages
-/// have copies.
+/// Runs the examples in the manual as doctests. The files under `docs` are symlinks to the
+/// project's pages, and published packages contain copies.
 #[cfg(all(doctest, feature = "quic"))]
 mod pages {
     #[doc = include_str!("../docs/readme.md")]

@@ -1,4 +1,4 @@
-//! The program `dd-node`, under the name and features that it always had.
+//! The `dd-node` binary: a thin wrapper that makes the `dd_node` crate available from this package.
 
 fn main() -> std::process::ExitCode {
     dd_node::main()
