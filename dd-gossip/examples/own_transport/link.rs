@@ -1,4 +1,4 @@
-//! The task of one connection: writes what is queued, reads frames, and ends.
+//! The per-connection task, which writes queued frames, reads incoming frames and handles shutdown.
 
 use std::io;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::state::{LinkId, Slot};
 use crate::tcp::{GOODBYE, Shared};
 
-/// Longest reason, in bytes.
+/// Maximum length of a disconnect reason, in bytes.
 const MAX_REASON: usize = 1024;
-/// How long a peer may take to hear why it is disconnected.
+/// How long to keep a connection open so that the peer can read the disconnect reason.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// A connection that stands. Dropping it ends it.
+/// An established connection. Dropping it closes the connection.
 pub(crate) struct Admitted {
     guard: Guard,
     outbox: mpsc::Receiver<bytes::Bytes>,
@@ -26,7 +26,7 @@ pub(crate) struct Admitted {
     inbox: Arc<Semaphore>,
 }
 
-/// Ends the connection when its task is over, however that comes.
+/// Unregisters the connection when its task ends, even if the task is cancelled or panics.
 struct Guard {
     shared: Arc<Shared>,
     peer: NodeId,
@@ -50,7 +50,7 @@ impl Admitted {
         }
     }
 
-    /// Carries frames until the connection ends.
+    /// Sends and receives frames until the connection closes.
     pub(crate) async fn run(self, mut stream: TcpStream) {
         let Self {
             guard,
@@ -74,14 +74,14 @@ impl Admitted {
     }
 }
 
-/// Reads frames until the peer ends the connection, and returns why it did.
+/// Reads frames until the peer disconnects or sends an invalid length, and returns the reason.
 async fn read(
     guard: &Guard,
     mut stream: BufReader<ReadHalf<'_>>,
     inbox: Arc<Semaphore>,
 ) -> io::Result<String> {
     loop {
-        // The application has room for a frame, or the peer must wait.
+        // Apply backpressure: don't read a frame until the application has room for it.
         let place = Arc::clone(&inbox).acquire_owned().await;
         let place = place.map_err(io::Error::other)?;
         let length = match stream.read_u32().await {
@@ -107,8 +107,10 @@ async fn read(
     }
 }
 
-/// Writes frames until there will be no more, then says so and leaves the end to the peer: closing
-/// while it still sends could destroy what is on its way.
+/// Writes frames until the outbox closes or we disconnect, then shuts down the write half.
+///
+/// Returns only on error. The peer must close the connection, because closing it while the peer is
+/// still sending could discard data in flight.
 async fn write(
     guard: &Guard,
     mut stream: BufWriter<WriteHalf<'_>>,
@@ -145,13 +147,14 @@ async fn write(
     }
 }
 
-/// The reason for which the connection is ended here, or `None` if there will be none.
+/// Waits for a local disconnect and returns its reason, or `None` if the sender was dropped without
+/// one.
 async fn said(goodbye: &mut watch::Receiver<Option<String>>) -> Option<String> {
     let reason = goodbye.wait_for(Option::is_some).await;
     reason.ok().and_then(|reason| reason.clone())
 }
 
-/// Ready when a connection that was ended with a reason has had its time.
+/// Completes when the grace period after a local disconnect has elapsed.
 async fn farewell(mut goodbye: watch::Receiver<Option<String>>) {
     match said(&mut goodbye).await {
         Some(_) => tokio::time::sleep(FAREWELL).await,

@@ -1,11 +1,11 @@
-//! A transport of one's own, and a driver of one's own.
+//! Shows how to implement a custom transport and a custom driver.
 //!
-//! `tcp` implements [`Transport`] over plain TCP; it authenticates nobody. `Node` below drives a
-//! [`Replica`] over it by hand, as the documentation of `Replica` says. Two nodes on this machine
-//! change the same set while they are apart, then meet, and end with the same elements.
+//! The `tcp` module implements [`Transport`] over plain TCP, without authentication. `Node` drives
+//! a [`Replica`] over that transport, following the contract in the `Replica` documentation. Two
+//! local nodes change the same set concurrently, then sync and converge.
 //!
-//! Run it with `cargo run -p dd-gossip --example own_transport`. With `cargo test -p dd-gossip
-//! --example own_transport` the transport goes through the conformance suite.
+//! Run it with `cargo run -p dd-gossip --example own_transport`. To check the transport against the
+//! conformance suite, run `cargo test -p dd-gossip --example own_transport`.
 
 mod link;
 mod state;
@@ -32,13 +32,13 @@ use tcp::TcpTransport;
 const KEY: &[u8] = b"fruit";
 type Fruit = OrSet<String>;
 
-/// A replica, its transport, its clock, and what waits between them.
+/// A minimal driver that connects a replica to a transport and a clock.
 struct Node {
     replica: Replica,
     transport: TcpTransport,
     address: SocketAddr,
     started: Instant,
-    /// Connected peers, each with the frame that did not fit last.
+    /// The connected peers, each with the frame to retry if its send queue was full.
     peers: BTreeMap<NodeId, Option<Bytes>>,
 }
 
@@ -47,7 +47,7 @@ impl Node {
         let node: NodeId = name.parse()?;
         let listen = (Ipv4Addr::LOCALHOST, 0).into();
         let (transport, address) = TcpTransport::bind(node.clone(), listen)?;
-        // New at each start, and no other node's.
+        // Must be unique across nodes and restarts.
         let nonce = random();
         let config = Config {
             seed: random(),
@@ -101,7 +101,7 @@ impl Node {
         view.iter().collect()
     }
 
-    /// Does what is due, and sends what there is to send: steps 1 to 3 of the contract.
+    /// Handles timeouts, sends frames and processes events: steps 1 to 3 of the driver contract.
     fn turn(&mut self) {
         let now = self.now();
         if self.replica.poll_timeout() <= now {
@@ -110,7 +110,7 @@ impl Node {
         let ready = self.peers.iter().filter(|(_, waiting)| waiting.is_none());
         let ready: Vec<NodeId> = ready.map(|(peer, _)| peer.clone()).collect();
         for peer in ready {
-            // Frames are made on demand: a peer that takes no more isn't asked for.
+            // Frames are built on demand, so stop polling as soon as the peer's queue is full.
             while let Some(frame) = self.replica.poll_transmit(now, &peer) {
                 if !self.send(&peer, frame) {
                     break;
@@ -128,7 +128,7 @@ impl Node {
         }
     }
 
-    /// Whether the peer takes more.
+    /// Sends `frame`, or saves it for a retry if the queue is full. Returns whether it was sent.
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> bool {
         let sent = self.transport.send(peer, frame.clone());
         if sent == Err(SendError::Full) {
@@ -137,7 +137,8 @@ impl Node {
         sent.is_ok()
     }
 
-    /// Waits until there is something to do: step 4. Cancelling it loses nothing.
+    /// Waits for a transport event or the replica's next timeout: step 4 of the driver contract.
+    /// This method is cancel safe.
     async fn wait(&mut self) -> Option<TransportEvent> {
         let due = self.started + self.replica.poll_timeout().since_start();
         tokio::select! {
@@ -146,7 +147,7 @@ impl Node {
         }
     }
 
-    /// Hands in what happened on the transport.
+    /// Passes a transport event to the replica.
     fn handle(&mut self, event: TransportEvent) {
         let now = self.now();
         match event {
@@ -175,7 +176,7 @@ impl Node {
     }
 }
 
-/// A random number, from what seeds the hash maps of the standard library.
+/// Returns a random number, using the standard library's hash map seed as the source.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }
@@ -212,7 +213,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     timeout(limit, converge(&mut ann, &mut bob)).await?;
     println!("both have {:?}\n", bob.fruit());
 
-    // Nothing is carried between these, so they are concurrent.
+    // The nodes are not driven between these writes, so Ann's and Bob's are concurrent.
     ann.remove("apple")?;
     ann.insert("cherry")?;
     bob.insert("apple")?;

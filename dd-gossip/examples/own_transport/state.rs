@@ -1,4 +1,5 @@
-//! The state that the transport and its tasks change under one lock: connections, their queues, the events.
+//! The state that the transport and its tasks share under one lock: connections, their queues and
+//! pending events.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -8,9 +9,10 @@ use bytes::Bytes;
 use dd_gossip::{NodeId, SendError, TransportEvent, TransportStats};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-/// Frames that wait in each direction of a connection, at most: at the largest size 4 MiB.
+/// Maximum number of queued frames per connection and direction. At the maximum frame size, this is
+/// 4 MiB.
 const QUEUE: usize = 64;
-/// Refusals that wait to be taken, at most.
+/// Maximum number of queued `Refused` events.
 const REFUSALS: usize = 16;
 
 pub(crate) type LinkId = u64;
@@ -18,10 +20,10 @@ pub(crate) type LinkId = u64;
 #[derive(Default)]
 pub(crate) struct State {
     links: BTreeMap<NodeId, Link>,
-    /// Events, each frame with its place in the queue of its connection.
+    /// Pending events. A frame event holds a permit from its connection's inbox until it is polled.
     events: VecDeque<(TransportEvent, Option<OwnedSemaphorePermit>)>,
     closed: bool,
-    /// Connections whose task is not over.
+    /// Number of connection tasks that are still running.
     running: usize,
     next: LinkId,
     stats: TransportStats,
@@ -34,17 +36,17 @@ struct Link {
     id: LinkId,
     outbox: mpsc::Sender<Bytes>,
     goodbye: watch::Sender<Option<String>>,
-    /// `send` answered `Full`, and no `Writable` was queued since.
+    /// Set when `send` returns `Full`, and cleared when the queue has room again.
     waits: bool,
-    /// A `Writable` is among the events.
+    /// Whether a `Writable` event for this connection is pending.
     told: bool,
 }
 
-/// A connection's place, for its task.
+/// The channel ends that a connection's task needs.
 pub(crate) struct Slot {
     pub(crate) id: LinkId,
     pub(crate) outbox: mpsc::Receiver<Bytes>,
-    /// Set to the reason when the connection is to be ended with one.
+    /// Receives the reason when we disconnect the peer.
     pub(crate) goodbye: watch::Receiver<Option<String>>,
     pub(crate) inbox: Arc<Semaphore>,
 }
@@ -58,7 +60,8 @@ impl State {
         self.links.contains_key(peer)
     }
 
-    /// Admits a connection if no other one stands; for the node that decides.
+    /// Admits a connection unless `peer` is already connected. Called on the side that decides
+    /// which connection to keep.
     pub(crate) fn decide(&mut self, peer: &NodeId) -> Option<Slot> {
         match self.is_connected(peer) {
             true => None,
@@ -66,14 +69,16 @@ impl State {
         }
     }
 
-    /// Admits a connection that the peer decided for; another one must be dead.
+    /// Admits a connection that `peer` has chosen. Any existing connection must be dead, so it is
+    /// replaced.
     pub(crate) fn follow(&mut self, peer: &NodeId) -> Option<Slot> {
         self.disconnect(peer, "the peer has made another connection");
         self.admit(peer)
     }
 
     fn admit(&mut self, peer: &NodeId) -> Option<Slot> {
-        // Not before the application took the end of the former one: that bounds the events.
+        // Refuse until the application has polled the previous connection's `Disconnected` event.
+        // This keeps the event queue bounded.
         let lost = |event: &TransportEvent| matches!(event, TransportEvent::Disconnected { peer: whose, .. } if whose == peer);
         if self.closed || self.events.iter().any(|(event, _)| lost(event)) {
             return None;
@@ -117,7 +122,8 @@ impl State {
         }
     }
 
-    /// The writer took a frame: tells the sender if it waits and half of the queue is free.
+    /// Called when the writer dequeues a frame. Emits `Writable` if the sender is blocked and at
+    /// least half of the queue is free.
     pub(crate) fn taken(&mut self, peer: &NodeId, id: LinkId) {
         let Some(link) = self.links.get_mut(peer).filter(|link| link.id == id) else {
             return;
@@ -129,7 +135,7 @@ impl State {
         }
     }
 
-    /// Queues a received frame; that of a connection which no longer stands is dropped.
+    /// Queues a received frame, or drops it if its connection is no longer current.
     pub(crate) fn receive(
         &mut self,
         peer: &NodeId,
@@ -151,7 +157,7 @@ impl State {
         }
     }
 
-    /// Forgets a connection and tells the application; does nothing the second time.
+    /// Removes a connection and emits `Disconnected`. Does nothing if it was already removed.
     pub(crate) fn end(&mut self, peer: &NodeId, id: LinkId, reason: &str) {
         if self.links.get(peer).is_some_and(|link| link.id == id) {
             self.links.remove(peer);
@@ -160,7 +166,7 @@ impl State {
         }
     }
 
-    /// The task of a connection is over.
+    /// Called when a connection's task has ended.
     pub(crate) fn finish(&mut self, peer: &NodeId, id: LinkId) {
         self.end(peer, id, "the connection was given up");
         self.running -= 1;
@@ -185,8 +191,8 @@ impl State {
                     self.stats.bytes_received += frame.len() as u64;
                 }
                 TransportEvent::Writable { peer } => {
-                    // If the connection is gone, its end comes next; if its queue was full again,
-                    // another `Writable` comes.
+                    // Skip a stale `Writable`. If the connection is gone, `Disconnected` follows.
+                    // If the queue has filled up again, another `Writable` follows.
                     let Some(link) = self.links.get_mut(peer) else {
                         continue;
                     };
@@ -203,11 +209,11 @@ impl State {
         Poll::Pending
     }
 
-    /// Admits and delivers nothing more, and lets the writers finish.
+    /// Stops admitting connections and delivering events, and lets the writers drain their queues.
     pub(crate) fn close(&mut self) {
         self.closed = true;
         self.events.clear();
-        // Without its sender, a writer ends when it has written everything.
+        // Dropping the senders makes each writer exit once its queue is empty.
         self.links.clear();
         if self.running == 0 {
             self.wakers.extend(self.close_waker.take());

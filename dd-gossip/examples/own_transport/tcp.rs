@@ -1,12 +1,17 @@
 //! A [`Transport`] over plain TCP.
 //!
-//! **It authenticates nobody**: a peer is whoever it says it is, and everybody on the way can read
-//! and change what is sent. It is an example of how to implement the trait, for nothing else.
+//! **This transport has no authentication or encryption.** A peer can claim any name, and anyone on
+//! the network path can read and modify the traffic. Use it only as an example of how to implement
+//! the trait.
 //!
-//! On the wire: each side says its name (one byte of length, then the name); the side with the smaller
-//! name answers with [`STANDS`], or closes if another connection of the pair stands, so that nodes
-//! which dial each other at once agree on one connection. Then come frames with their length before
-//! them, four bytes, big endian. The length [`GOODBYE`] announces a reason in place of a frame.
+//! # Wire format
+//!
+//! 1. Each side sends its name, prefixed with a one-byte length.
+//! 2. The side with the smaller name replies with [`STANDS`], or closes the connection if the two
+//!    nodes are already connected. Nodes that dial each other simultaneously therefore agree on one
+//!    connection.
+//! 3. Frames follow, each prefixed with a four-byte big-endian length. The special length
+//!    [`GOODBYE`] introduces a disconnect reason instead of a frame.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -28,30 +33,30 @@ use tokio::time::Instant;
 use crate::link::Admitted;
 use crate::state::State;
 
-/// The decision for a connection.
+/// The handshake byte that accepts a connection.
 pub(crate) const STANDS: u8 = 1;
-/// A length that no frame has.
+/// A reserved frame length that introduces a disconnect reason.
 pub(crate) const GOODBYE: u32 = u32::MAX;
 
 const HANDSHAKE: Duration = Duration::from_secs(2);
 const CLOSE: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
-/// A connection that stood for so long resets the backoff.
+/// A connection that stays up for this long resets the backoff.
 const STABLE: Duration = Duration::from_secs(1);
-/// Handshakes that others have begun, at most.
+/// Maximum number of concurrent inbound handshakes.
 const HANDSHAKES: usize = 64;
 
-/// How far the end has come; tasks stop when it is there.
+/// The progress of shutdown. Each task runs until a given phase is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Open,
-    /// Connections may finish.
+    /// No new connections are made, but existing ones may drain.
     Closing,
     Gone,
 }
 
-/// The state of the transport and its tasks.
+/// State shared between the transport and its tasks.
 pub(crate) struct Shared {
     pub(crate) node: NodeId,
     state: Mutex<State>,
@@ -59,7 +64,7 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Changes the state, then wakes who waits for it, outside the lock.
+    /// Runs `change` on the locked state, then wakes waiting tasks after releasing the lock.
     pub(crate) fn with<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
@@ -70,7 +75,7 @@ impl Shared {
     }
 }
 
-/// Carries frames over TCP, in the clear.
+/// Sends frames over unencrypted TCP.
 pub(crate) struct TcpTransport {
     shared: Arc<Shared>,
     addresses: BTreeMap<NodeId, watch::Sender<SocketAddr>>,
@@ -78,7 +83,7 @@ pub(crate) struct TcpTransport {
 }
 
 impl TcpTransport {
-    /// Listens at an address, on the runtime that it is called in.
+    /// Listens on `address`, using the current tokio runtime. Also returns the bound address.
     pub(crate) fn bind(node: NodeId, address: SocketAddr) -> io::Result<(Self, SocketAddr)> {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         let socket = std::net::TcpListener::bind(address)?;
@@ -99,7 +104,7 @@ impl TcpTransport {
         Ok((transport, local))
     }
 
-    /// Runs a task until a phase has come.
+    /// Spawns `task`, and cancels it when shutdown reaches the phase `end`.
     fn spawn(&self, end: Phase, task: impl Future<Output = ()> + Send + 'static) {
         let shared = Arc::clone(&self.shared);
         self.runtime.spawn(until(shared, end, task));
@@ -138,7 +143,7 @@ impl Transport for TcpTransport {
     }
 
     fn forget(&mut self, node: &NodeId) {
-        // Its dialler ends when nobody can tell it an address any more.
+        // Dropping the address sender stops the node's dial task.
         self.addresses.remove(node);
         self.shared
             .with(|state| state.disconnect(node, "it is no peer any more"));
@@ -160,7 +165,7 @@ impl Transport for TcpTransport {
     }
 
     fn close(&mut self) {
-        // First the phase: no connection is admitted once the state is closed, nor dialled.
+        // Advance the phase first, so that accepting and dialling stop before the state is closed.
         self.shared.phase.send_replace(Phase::Closing);
         self.shared.with(State::close);
         let shared = Arc::clone(&self.shared);
@@ -193,7 +198,7 @@ impl fmt::Debug for TcpTransport {
     }
 }
 
-/// Accepts connections, up to a number of unfinished handshakes.
+/// Accepts inbound connections, limiting the number of concurrent handshakes.
 async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
     loop {
@@ -201,7 +206,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             return;
         };
         let Ok((stream, from)) = listener.accept().await else {
-            // Out of descriptors, most likely.
+            // Most likely out of file descriptors.
             tokio::time::sleep(BACKOFF_MAX).await;
             continue;
         };
@@ -221,14 +226,15 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-/// Keeps a connection to a node. It looks for a loss at intervals, which is enough here.
+/// Keeps `node` connected. Polls for lost connections, which is good enough for an example.
 async fn dial(shared: Arc<Shared>, node: NodeId, mut address: watch::Receiver<SocketAddr>) {
     let mut backoff = BACKOFF_MIN;
     let mut standing: Option<Instant> = None;
     loop {
         let mut pause = BACKOFF_MIN;
         if shared.with(|state| state.is_connected(&node)) {
-            // One that is lost again and again must not be dialled without pause.
+            // Reset the backoff only once the connection is stable, so that a flapping peer is not
+            // redialled in a tight loop.
             if standing.get_or_insert_with(Instant::now).elapsed() >= STABLE {
                 backoff = BACKOFF_MIN;
             }
@@ -243,7 +249,7 @@ async fn dial(shared: Arc<Shared>, node: NodeId, mut address: watch::Receiver<So
             () = tokio::time::sleep(pause) => {}
             changed = address.changed() => match changed {
                 Ok(()) => backoff = BACKOFF_MIN,
-                // The transport is gone.
+                // The node was forgotten or the transport was dropped.
                 Err(_) => return,
             }
         }
@@ -253,7 +259,8 @@ async fn dial(shared: Arc<Shared>, node: NodeId, mut address: watch::Receiver<So
 async fn attempt(shared: &Arc<Shared>, node: &NodeId, address: SocketAddr) {
     match connect(shared, node, address).await {
         Ok(Some((admitted, stream))) => {
-            // It outlives the dialling, which ends when a close begins.
+            // Use a separate task, so that the connection can drain after `close` stops the dial
+            // task.
             let task = admitted.run(stream);
             tokio::spawn(until(Arc::clone(shared), Phase::Gone, task));
         }
@@ -276,7 +283,8 @@ async fn connect(
     greet(shared, stream, Some(node)).await
 }
 
-/// Exchanges names and the decision, within a limit. `None` if another connection stands.
+/// Performs the handshake with a timeout. Returns `None` if the connection is not admitted, usually
+/// because the nodes are already connected.
 async fn greet(
     shared: &Arc<Shared>,
     mut stream: TcpStream,

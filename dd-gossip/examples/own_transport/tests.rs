@@ -1,4 +1,4 @@
-//! The conformance suite, over this transport.
+//! Runs the transport conformance suite against the TCP transport.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
