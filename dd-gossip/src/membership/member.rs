@@ -1,33 +1,33 @@
-//! A member, as one node sees it.
+//! Cluster members and their states.
 
 use std::fmt;
 
 use crate::{NodeId, Region};
 
-/// A member, as one node sees it.
+/// One node's view of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its name.
+    /// The member's name.
     pub node: NodeId,
-    /// Where it is reached, in the transport's notation.
+    /// The member's address, in the transport's format.
     pub address: String,
-    /// Which of its lives this is: it grows with every start of the node, and when a node comes back that
-    /// was taken for dead.
+    /// The member's incarnation. It increases whenever the node starts, or returns after being
+    /// declared down.
     pub generation: u64,
-    /// How it is.
+    /// The member's current state.
     pub state: MemberState,
-    /// It was removed a short time ago, and may only be cut off. Until [`SwimTiming::remove_after`] is over, nothing is
-    /// sealed, so that what it wrote is merged when it returns.
+    /// Whether the member was removed recently and may only be partitioned. Nothing is sealed until
+    /// [`SwimTiming::remove_after`] has elapsed, so its writes are merged if it returns.
     ///
     /// [`SwimTiming::remove_after`]: crate::SwimTiming::remove_after
     pub may_return: bool,
-    /// Where it is, if it has said so.
+    /// The member's region, if it has announced one.
     pub region: Option<Region>,
 }
 
 impl Member {
-    /// A member that is not expected to return if it was removed.
+    /// Creates a member with no region and with `may_return` set to `false`.
     pub fn new(node: NodeId, address: String, generation: u64, state: MemberState) -> Self {
         Self {
             node,
@@ -39,9 +39,11 @@ impl Member {
         }
     }
 
-    /// The member as a disk keeps it, for [`Swim::resume`](crate::Swim::resume). One that may not return any more is kept as one
-    /// that left, as nobody waits for either. One that may return has its whole time again: the disk has no times, since the clock
-    /// of a machine may be wrong when it starts.
+    /// Returns the form of this member to persist for [`Swim::resume`](crate::Swim::resume).
+    ///
+    /// A removed member that can no longer return is stored as having left, since the cluster waits
+    /// for neither. One that may still return gets its full grace period again after a restart. No
+    /// timestamps are stored, because the clock may be wrong at startup.
     #[must_use]
     pub fn kept(&self) -> Self {
         let state = match self.state {
@@ -60,7 +62,7 @@ impl Member {
         }
     }
 
-    /// The same member in a region.
+    /// Sets the member's region.
     #[must_use]
     pub fn in_region(mut self, region: Option<Region>) -> Self {
         self.region = region;
@@ -68,29 +70,31 @@ impl Member {
     }
 }
 
-/// How a member is, as one node sees it.
+/// The state of a member, as seen by one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum MemberState {
-    /// It answers.
+    /// The member is responding.
     Up,
-    /// It did not answer, and has a few seconds to object.
+    /// The member missed a probe, and has a few seconds to refute the suspicion.
     Suspect,
-    /// It does not answer: it may have crashed, or a network may be cut. It is still a member.
+    /// The member is not responding, because of a crash or a network partition. It still belongs to
+    /// the cluster.
     Down,
-    /// It left.
+    /// The member has left the cluster.
     Left,
-    /// It was removed, by somebody's word or because others have taken its place.
+    /// The member was removed, either explicitly or because other nodes replaced it.
     Removed,
 }
 
 impl MemberState {
-    /// Whether it counts in majorities, and removals are remembered for it.
+    /// Returns whether a node in this state counts towards majorities and has tombstones kept for
+    /// it.
     pub fn is_member(self) -> bool {
         !matches!(self, Self::Left | Self::Removed)
     }
 
-    /// Whether it is taken to run.
+    /// Returns whether a node in this state is presumed to be running.
     pub fn is_alive(self) -> bool {
         matches!(self, Self::Up | Self::Suspect)
     }

@@ -1,11 +1,13 @@
-//! Membership: the nodes that belong to the cluster.
+//! Membership: tracks which nodes belong to the cluster.
 //!
-//! The trait [`Membership`] lists them. [`Swim`] finds them by itself, over the transport; [`StaticMembers`] is a fixed list; a
-//! program with an orchestrator of its own implements the trait.
+//! The [`Membership`] trait provides the member list. [`Swim`] discovers members over the
+//! transport, and [`StaticMembers`] is a fixed list. An application with its own orchestrator can
+//! implement the trait itself.
 //!
-//! Being a member and being reachable are two things. A member that fails stays a member: it counts in
-//! majorities, and nothing is sealed without it, because it may only be on the other side of a
-//! partition, and write there. However long it is silent, it ends to be one only when it leaves or is removed.
+//! Membership is separate from reachability. An unresponsive member may only be partitioned and
+//! still be accepting writes, so it keeps counting towards majorities, and nothing is sealed
+//! without it. No matter how long it is unreachable, it remains a member until it leaves or is
+//! removed.
 
 mod member;
 mod reader;
@@ -32,34 +34,37 @@ pub use static_members::StaticMembers;
 pub use swim::Swim;
 pub use swim_timing::{MAX_PACKET, SwimTiming};
 
-/// Knows who belongs to the cluster. Sans-io, as [`Replica`](crate::Replica) is: told what happens, and
-/// asked what to do.
+/// A service that tracks which nodes belong to the cluster.
 ///
-/// A service that has its own ways to the other nodes leaves out all that has a default here.
+/// Like [`Replica`](crate::Replica), it is a sans-I/O state machine: the driver passes in events
+/// and polls for output. An implementation that has its own channel to the other nodes can leave
+/// all provided methods at their defaults.
 pub trait Membership: Send + Debug {
-    /// All that is known, this node included, in the order of their names. Those that left or were
-    /// removed are told of for a while.
+    /// Returns all known members, including this node, sorted by name. Members that have left or
+    /// been removed stay in the list for a while.
     fn members(&self) -> Vec<Member>;
 
-    /// The readers of the cluster that this node has heard of, in the order of their names.
+    /// Returns the read replicas that this node knows about, sorted by name.
     fn readers(&self) -> Vec<FedReader> {
         Vec::new()
     }
 
-    /// Changes whenever [`members`](Self::members) or [`readers`](Self::readers) do.
+    /// Returns a number that changes whenever [`members`](Self::members) or
+    /// [`readers`](Self::readers) changes.
     fn version(&self) -> u64;
 
-    /// A node can be sent messages.
+    /// Called when a connection to a node is established.
     fn handle_connected(&mut self, _now: Time, _node: &NodeId) {}
 
-    /// A node can't be sent messages any more.
+    /// Called when the connection to a node is lost.
     fn handle_disconnected(&mut self, _now: Time, _node: &NodeId) {}
 
-    /// A message of this kind of service from a connected node.
+    /// Handles a membership message from a connected node.
     ///
     /// # Errors
     ///
-    /// [`FrameError`] if it can't be accepted. It changed nothing; the connection has to go.
+    /// Returns a [`FrameError`] if the message is rejected. The message then has no effect, and the
+    /// caller must close the connection.
     fn handle_message(
         &mut self,
         _now: Time,
@@ -69,69 +74,76 @@ pub trait Membership: Send + Debug {
         Ok(())
     }
 
-    /// Does what is due by now.
+    /// Runs any timers that are due.
     fn handle_timeout(&mut self, _now: Time) {}
 
-    /// When [`handle_timeout`](Self::handle_timeout) is due next.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called.
     fn poll_timeout(&self) -> Option<Time> {
         None
     }
 
-    /// The next message to send.
+    /// Returns the next message to send.
     fn poll_message(&mut self) -> Option<Message> {
         None
     }
 
-    /// The next node whose connection nobody needs.
+    /// Returns the next node whose connection is no longer needed.
     fn poll_unwanted(&mut self) -> Option<NodeId> {
         None
     }
 
-    /// Whether [seeds](crate::Transport::seed) are to be tried.
+    /// Returns whether the transport should dial its [seeds](crate::Transport::seed).
     fn needs_seeds(&self) -> bool {
         true
     }
 
-    /// Returns true if this node only reads: it belongs to no cluster, and its replica is a [reader](crate::Replica::reader).
+    /// Returns whether this node is a [read replica](crate::Replica::reader), which is not a
+    /// cluster member.
     fn is_reader(&self) -> bool {
         false
     }
 
-    /// Whether a store runs on this node that has caught up: only then a reader may take everything from here.
+    /// Records whether this node runs a store that has caught up. Only then may it serve as a
+    /// source for read replicas.
     fn set_current(&mut self, _is_current: bool) {}
 
-    /// Whether a node that belongs to the cluster has told who else does.
+    /// Returns whether this node has joined, meaning that it has received the member list from an
+    /// existing member or bootstrapped the cluster.
     fn has_joined(&self) -> bool {
         true
     }
 
-    /// Whether this node began the cluster: nobody can have written before.
+    /// Returns whether this node bootstrapped the cluster, in which case there are no earlier
+    /// writes.
     fn has_begun(&self) -> bool {
         false
     }
 
-    /// This node has met no cluster, and begins one: from now on it [has joined](Self::has_joined), and tells so to whoever
-    /// is connected.
+    /// Bootstraps a new cluster, for a node that has not found one. The node counts as
+    /// [joined](Self::has_joined) from now on, and announces this to connected nodes.
     fn found(&mut self) {}
 
-    /// This node leaves for good: the others are told when the messages that follow are sent.
+    /// Leaves the cluster permanently. The caller must send the resulting messages for the other
+    /// nodes to find out.
     fn leave(&mut self, _now: Time) {}
 
-    /// A node does not belong to the cluster any more. Should it run, it comes back as a new member, and what it wrote is
-    /// merged for as long as it [may return](Member::may_return).
-    /// Returns whether it was one.
+    /// Removes a node from the cluster, and returns whether it was a member.
+    ///
+    /// If the node is still running, it rejoins as a new member. Its writes are merged as long as
+    /// it [may return](Member::may_return).
     fn remove(&mut self, _now: Time, _node: &NodeId) -> bool {
         false
     }
 }
 
-/// A message of a membership service.
+/// An outgoing membership message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The receiver.
+    /// The recipient.
     pub to: NodeId,
-    /// At most [`MAX_PACKET`] bytes if it may be lost, and a chunk's, some 64 KiB, otherwise.
+    /// The payload: up to [`MAX_PACKET`] bytes if `lossy`, and otherwise up to one chunk (about 64
+    /// KiB).
     pub bytes: Bytes,
-    /// Whether it may be lost, and others overtake it.
+    /// Whether the transport may drop or reorder the message.
     pub lossy: bool,
 }

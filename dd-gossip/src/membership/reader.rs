@@ -1,4 +1,5 @@
-//! The membership of a reader: it belongs to no cluster, and chooses the node that feeds it.
+//! Membership for a read replica, which does not join the cluster but picks a *source* node to
+//! replicate from.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -12,36 +13,39 @@ use super::{Member, MemberState, Membership, Message};
 use crate::rng::Rng;
 use crate::{FrameError, NodeId, Region, Time};
 
-/// How often a reader asks its source, or others if it has none.
+/// How often a read replica polls its source, or other nodes if it has no source.
 const ASK: Duration = Duration::from_secs(1);
-/// Nodes that are asked at one time. The first that agrees is mostly the nearest: with half as many, a write needs a fifth longer
-/// to 5000 readers.
+/// Number of candidate sources to contact at once. The first to accept is usually the nearest. With
+/// half as many, a write takes 20% longer to reach 5000 read replicas.
 const ASKED: usize = 8;
-/// How often a reader whose source is in another region looks for a nearer one.
+/// How often a read replica with a source in another region looks for a closer one.
 const LOOK_NEAR: Duration = Duration::from_secs(30);
-/// Nodes that a reader remembers, at most, to ask them when its source is gone.
+/// Maximum number of nodes to remember as fallback sources.
 const MAX_KNOWN: usize = 64;
 
-/// The membership of a [reader](crate::Replica::reader). The members that it knows are itself and its source: a member of the
-/// cluster, or another reader.
+/// The membership service of a [read replica](crate::Replica::reader).
 ///
-/// It asks whoever is connected, and the nodes that these name, and takes the first that agrees. It takes another when its
-/// source is silent, or has not heard of a member itself for 5 s. From a source in another region it changes to one of its own
+/// Its member list consists of itself, its source, and any candidate sources that it is dialling.
+/// The source is either a cluster member or another read replica.
+///
+/// The replica asks all connected nodes, and the nodes that they suggest, and picks the first one
+/// that accepts. It looks for a new source if the current one stops responding, or has had no
+/// contact with a member for 5 s. If the source is in another region, it switches to one in its own
 /// region when it finds one.
 #[derive(Debug)]
 pub struct ReaderMembership {
     own: NodeId,
     address: String,
-    /// The nodes that may feed it, with their addresses.
+    /// Candidate sources and their addresses.
     known: BTreeMap<NodeId, String>,
-    /// Those of them that it tries to reach.
+    /// The candidates that we are currently trying to reach.
     tried: Vec<NodeId>,
     source: Option<Source>,
-    /// The connected nodes, with the time of the first question that each has not answered.
+    /// The connected nodes, each with the time of our oldest unanswered request to it.
     connected: BTreeMap<NodeId, Option<Time>>,
     unwanted: VecDeque<NodeId>,
     region: Option<Region>,
-    /// Those of connected nodes.
+    /// The regions of connected nodes.
     regions: BTreeMap<NodeId, Region>,
     look_near_at: Time,
     seats: Seats,
@@ -49,7 +53,7 @@ pub struct ReaderMembership {
     ask_at: Time,
     messages: VecDeque<Message>,
     has_joined: bool,
-    /// A store runs here that has caught up.
+    /// Whether this node runs a store that has caught up.
     is_current: bool,
     version: u64,
 }
@@ -57,14 +61,17 @@ pub struct ReaderMembership {
 #[derive(Clone, Debug)]
 struct Source {
     node: NodeId,
-    /// When it answered last.
+    /// When the source last responded.
     answered: Time,
-    /// When it, or one before it, heard a member last.
+    /// When the source, or a node upstream of it, last heard from a member.
     member: Time,
 }
 
 impl ReaderMembership {
-    /// A reader that other readers reach at `address`; empty if it is to feed none. `seed` is for its random choices.
+    /// Creates the membership service for the read replica `own`.
+    ///
+    /// `address` is where other read replicas can reach it, or empty if it should not serve any.
+    /// `seed` seeds its random choices.
     pub fn new(own: NodeId, address: String, seed: u64) -> Self {
         Self {
             own,
@@ -87,14 +94,14 @@ impl ReaderMembership {
         }
     }
 
-    /// This reader is in a region. To be called right after [`new`](Self::new).
+    /// Sets this replica's region. Call it immediately after [`new`](Self::new).
     #[must_use]
     pub fn in_region(mut self, region: Option<Region>) -> Self {
         self.region = region;
         self
     }
 
-    /// Returns true if a node is in another region.
+    /// Returns whether `node` is known to be in a different region.
     fn is_far(&self, node: &NodeId) -> bool {
         let both = self.region.as_ref().zip(self.regions.get(node));
         both.is_some_and(|(own, other)| own != other)
@@ -104,7 +111,7 @@ impl ReaderMembership {
         self.source().is_some_and(|source| self.is_far(source))
     }
 
-    /// The node that feeds this reader.
+    /// Returns the node that this replica currently replicates from.
     pub fn source(&self) -> Option<&NodeId> {
         self.source.as_ref().map(|source| &source.node)
     }
@@ -129,7 +136,7 @@ impl ReaderMembership {
         self.send(node, question);
     }
 
-    /// Another reader asks to be fed.
+    /// Handles another read replica's request to use this node as its source.
     fn answer(&mut self, now: Time, from: &NodeId, address: &[u8]) -> Result<(), FrameError> {
         let heard = match &self.source {
             Some(source) => now.since(source.member),
@@ -154,7 +161,8 @@ impl ReaderMembership {
         if let Some(asked) = self.connected.get_mut(from) {
             *asked = None;
         }
-        // Also one that has no room, or has not caught up yet.
+        // Any node in contact with a member proves that the cluster exists, even if it is full or
+        // has not caught up.
         self.has_joined |= answer.heard < SILENCE;
         for (node, address) in answer.others {
             let is_new = node != self.own && !address.is_empty();
@@ -189,7 +197,7 @@ impl ReaderMembership {
         }
     }
 
-    /// Tells the source which readers are fed here and behind these, where that has changed.
+    /// Reports changes in the set of downstream read replicas to our source.
     fn tell_readers(&mut self) {
         let Some(news) = self.seats.news(&self.own) else {
             return;
@@ -210,7 +218,7 @@ impl ReaderMembership {
             }));
     }
 
-    /// Ends the connection with a node that neither feeds this one nor is fed by it.
+    /// Drops the connection to `node`, unless it is our source or we are its source.
     fn leave(&mut self, node: &NodeId) {
         if !self.is_source(node) && !self.seats.has(node) {
             self.unwanted.push_back(node.clone());
@@ -221,17 +229,18 @@ impl ReaderMembership {
         let Some(source) = self.source.take() else {
             return;
         };
-        // It is asked again when others were.
+        // Forget the old source, so that other candidates are tried first.
         self.known.remove(&source.node);
         self.leave(&source.node);
         self.version += 1;
         self.ask_at = now;
     }
 
-    /// Asks those that are connected, and reaches for some others.
+    /// Looks for a source: asks the connected nodes, and picks more candidates to dial.
     fn look(&mut self, now: Time) {
         for (node, asked) in self.connected.clone() {
-            // It may be of a version without readers, and would wait for this one.
+            // The node may run a version without read replicas, which would wait for us as if we
+            // were a member.
             if asked.is_some_and(|asked| now.since(asked) >= SILENCE) {
                 self.tried.retain(|tried| *tried != node);
                 self.known.remove(&node);
@@ -240,7 +249,8 @@ impl ReaderMembership {
                 self.ask(now, &node);
             }
         }
-        // Those that could not be reached by now are gone. The others may be far away, and answer later.
+        // Forget candidates that have not connected by now. Keep the connected ones, which may just
+        // be distant and slow to respond.
         let is_there = |node: &NodeId| self.connected.contains_key(node);
         let (mut tried, gone): (Vec<_>, Vec<_>) = self.tried.drain(..).partition(is_there);
         for node in gone {
@@ -330,7 +340,7 @@ impl Membership for ReaderMembership {
                 self.tell_readers();
                 Ok(())
             }
-            // A member tells who else there is, for other members.
+            // Ignore messages that are meant for members, such as roster updates.
             Some(_) => Ok(()),
             None => Err(DecodeError::Invalid("membership message").into()),
         }
@@ -417,7 +427,7 @@ mod tests {
         get(nodes, b).handle_disconnected(now, &node(a));
     }
 
-    /// Lets all say what they have to say, for three seconds.
+    /// Runs all nodes and delivers their messages for three simulated seconds.
     fn talk(nodes: &mut Nodes, from: Time) -> Time {
         let names: Vec<NodeId> = nodes.keys().cloned().collect();
         let mut now = from;
@@ -498,7 +508,7 @@ mod tests {
         get(&mut nodes, "r").set_current(true);
         connect(&mut nodes, now, "r", "s");
         let now = talk(&mut nodes, now);
-        // The one is told of them when it is connected, and the other when they change.
+        // `n` receives the list of read replicas on connecting, whereas `m` learned of each change.
         connect(&mut nodes, now, "m", "n");
         let now = talk(&mut nodes, now);
         let listed = |nodes: &mut Nodes, at: &str| {
@@ -547,7 +557,7 @@ mod tests {
             Some(node("east")),
             "better than none"
         );
-        // It goes on looking, and leaves who is not nearer.
+        // The replica keeps looking, and disconnects from candidates that are no closer.
         let mut now = now + LOOK_NEAR;
         for (name, expected) in [("far", "east"), ("west", "west")] {
             connect(&mut nodes, now, name, "r");

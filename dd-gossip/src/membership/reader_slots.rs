@@ -1,14 +1,19 @@
-//! The readers that a node feeds, and what nodes and readers say to each other about that.
+//! Tracks the read replicas that a node serves, and defines the messages that they exchange.
 //!
 //! ```text
-//! looks = address                 from a reader: "will you feed me?", once a second as long as it is fed; and where other
-//!                                 readers reach it
-//! feeds = takes heard count node* "yes", or "no"; how many milliseconds ago a member was heard; and whom else it may ask,
-//!                                 the one that answers first
-//! node  = name address
-//! readers = source count node*    "this node feeds these readers": the sender, or a reader behind it. A reader says so to its
-//!                                 source, and a member to all others, so that each member can list all readers
+//! looks   = address
+//! feeds   = takes heard count node*
+//! readers = source count node*
+//! node    = name address
 //! ```
+//!
+//! * `looks` asks the recipient to be the sender's source. A read replica repeats it every second
+//!   while it is being served. `address` is where other read replicas can reach the sender.
+//! * `feeds` is the response. It says whether the request is accepted, how many milliseconds ago
+//!   the responder heard from a member, and which nodes to try, starting with the responder.
+//! * `readers` lists the read replicas served by `source`, which is the sender or a read replica
+//!   downstream of it. A read replica sends this to its source, and a member to all other members,
+//!   so that every member can list all read replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,45 +23,47 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 
 use crate::{FrameError, MAX_ADDRESS, MAX_NAME, NodeId, Time};
 
-/// Readers that a node feeds, at most. More take what there is from these.
+/// Maximum number of read replicas that one node serves directly. Additional ones replicate from
+/// other read replicas.
 pub const MAX_READERS: usize = 32;
 
-/// From a reader. It is a message of a node that does not belong to the cluster.
+/// Message type: a read replica's request for a source. It identifies the sender as a non-member.
 pub(super) const LOOKS: u8 = 3;
-/// An answer to that.
+/// Message type: the response to `LOOKS`.
 pub(super) const FEEDS: u8 = 4;
 
-/// Readers that a node feeds.
+/// Message type: the list of read replicas that a node serves.
 pub(super) const READERS: u8 = 9;
 
-/// Nodes that feed readers of which a connected node tells, at most. The readers of more are not listed.
+/// Maximum number of sources that one connected node can report. The read replicas of any further
+/// sources are not listed.
 const MAX_LISTED: usize = 1024;
 
-/// A reader that says nothing for so long has no seat any more.
+/// A read replica loses its slot after being silent for this long.
 pub(super) const SILENCE: Duration = Duration::from_secs(5);
-/// Nodes that an answer names, at most.
+/// Maximum number of alternative sources in a response.
 const MAX_NAMED: usize = 8;
 
-/// A reader, and the node that feeds it.
+/// A read replica and the node that it replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct FedReader {
-    /// Its name.
+    /// The read replica's name.
     pub node: NodeId,
-    /// Where other readers reach it, as it says. Empty if it is to feed none.
+    /// The address that it advertises to other read replicas, or empty if it serves none.
     pub address: String,
-    /// The member or the reader that feeds it.
+    /// The member or read replica that it replicates from.
     pub source: NodeId,
 }
 
-/// Readers that one node feeds, with their addresses.
+/// The read replicas that one node serves, with their addresses.
 type Fed = BTreeMap<NodeId, String>;
 
-/// An answer to a reader.
+/// The response to a read replica's request for a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Answer {
     pub(super) takes: bool,
-    /// How long ago a member was heard.
+    /// Time since the responder last heard from a member.
     pub(super) heard: Duration,
     pub(super) others: Vec<(NodeId, String)>,
 }
@@ -75,7 +82,7 @@ impl Answer {
         w.finish()
     }
 
-    /// Reads what follows the kind of the message.
+    /// Decodes the message body that follows the type byte.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut r = Reader::new(bytes);
         let takes = match r.byte()? {
@@ -116,7 +123,7 @@ fn say_fed(source: &NodeId, fed: &Fed) -> Bytes {
     w.finish().into()
 }
 
-/// Reads what follows the kind of the message.
+/// Decodes the body of a `READERS` message into the source and its read replicas.
 fn read_fed(bytes: &[u8]) -> Result<(NodeId, Fed), FrameError> {
     let mut r = Reader::new(bytes);
     let (source, count) = (read_node(&mut r)?, r.varint()?);
@@ -137,7 +144,7 @@ fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
     name.map_err(|_| DecodeError::Invalid("name of a node").into())
 }
 
-/// Reads a name or an address.
+/// Decodes a name or address of up to `most` bytes.
 pub(super) fn text(bytes: &[u8], most: usize) -> Result<&str, FrameError> {
     if bytes.len() > most {
         return Err(FrameError::Limit("a name or an address of a member"));
@@ -148,26 +155,27 @@ pub(super) fn text(bytes: &[u8], most: usize) -> Result<&str, FrameError> {
 #[derive(Clone, Debug)]
 struct Seat {
     heard: Time,
-    /// Empty if it feeds no others.
+    /// Empty if this read replica does not serve others.
     address: String,
 }
 
-/// The readers that a node feeds, and those that it has heard of.
+/// The read replicas that this node serves, and those that other nodes have reported.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seats {
     seats: BTreeMap<NodeId, Seat>,
-    /// Turns, so that not all are sent to the same others.
+    /// A rotating offset that spreads read replicas across the alternative sources.
     turn: usize,
-    /// By connected node: the readers that it feeds, and those that each reader behind it feeds.
+    /// The reports from each connected node: the read replicas of that node and of each source
+    /// downstream of it.
     heard: BTreeMap<NodeId, BTreeMap<NodeId, Fed>>,
-    /// The same of this node, as it told the others last.
+    /// The report that this node last sent, covering itself and the sources downstream of it.
     said: BTreeMap<NodeId, Fed>,
-    /// Something has changed since then.
+    /// Whether anything has changed since `said` was computed.
     has_news: bool,
 }
 
 impl Seats {
-    /// A reader asks to be fed. Returns whether it has a seat.
+    /// Grants or renews a slot for `reader`. Returns `false` if all slots are taken.
     pub(super) fn ask(
         &mut self,
         now: Time,
@@ -190,7 +198,7 @@ impl Seats {
         Ok(takes)
     }
 
-    /// A connected node says which readers it feeds, or one behind it does.
+    /// Records a `READERS` message about `from` or a source downstream of it.
     pub(super) fn hear(&mut self, from: &NodeId, said: &[u8]) -> Result<(), FrameError> {
         let (source, fed) = read_fed(said)?;
         let heard = self.heard.entry(from.clone()).or_default();
@@ -203,7 +211,8 @@ impl Seats {
         Ok(())
     }
 
-    /// If something has changed, the messages for nodes that were told everything before.
+    /// Returns the incremental updates for nodes that have our previous report, or `None` if
+    /// nothing has changed.
     pub(super) fn news(&mut self, own: &NodeId) -> Option<Vec<Bytes>> {
         if !std::mem::take(&mut self.has_news) {
             return None;
@@ -225,12 +234,12 @@ impl Seats {
         Some(news)
     }
 
-    /// The messages for a node that was told nothing.
+    /// Returns our full report, for a node that has not received one yet.
     pub(super) fn all(&self) -> impl Iterator<Item = Bytes> {
         self.said.iter().map(|(source, fed)| say_fed(source, fed))
     }
 
-    /// All readers that are known, in the order of their names.
+    /// Returns all known read replicas, sorted by name.
     pub(super) fn list(&self) -> Vec<FedReader> {
         let all = self.heard.values().flatten().chain(&self.said);
         let readers = all.flat_map(|(source, fed)| {
@@ -240,7 +249,7 @@ impl Seats {
                 source: source.clone(),
             })
         });
-        // Those behind a reader were heard of and said.
+        // Deduplicate: indirect read replicas appear in both `heard` and `said`.
         readers.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
@@ -248,12 +257,13 @@ impl Seats {
         self.seats.contains_key(reader)
     }
 
-    /// A node is not connected any more.
+    /// Releases the slot and drops the reports of a disconnected node.
     pub(super) fn leave(&mut self, node: &NodeId) {
         self.has_news |= self.heard.remove(node).is_some() | self.seats.remove(node).is_some();
     }
 
-    /// Whom a reader may ask instead: some of those that are fed here, and some of `more`.
+    /// Suggests alternative sources for `reader`: a few of our own read replicas and a few nodes
+    /// from `more`.
     pub(super) fn others(
         &mut self,
         reader: &NodeId,

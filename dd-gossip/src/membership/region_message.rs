@@ -1,7 +1,7 @@
-//! The message by which a node tells those that are connected where it is.
+//! The message in which a node announces its region to connected nodes.
 //!
 //! ```text
-//! region = 8 name    "I am in this region"
+//! region = 8 name
 //! ```
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ pub(super) fn message(to: &NodeId, region: &Region) -> Message {
     }
 }
 
-/// Reads what follows the kind of the message.
+/// Decodes the message body that follows the type byte.
 pub(super) fn read(name: &[u8]) -> Result<Region, FrameError> {
     let region = text(name, MAX_NAME)?.parse();
     region.map_err(|_| DecodeError::Invalid("name of a region").into())

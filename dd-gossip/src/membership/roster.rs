@@ -1,9 +1,9 @@
-//! The roster: which nodes belong to the cluster, in which of their lives, and where they are.
+//! The roster: the nodes that belong to the cluster, with their generations and addresses.
 //!
-//! Unlike what SWIM finds out, it never forgets a member because it does not answer. An entry is made by
-//! the node that it is about; that it is gone, by anybody. Of two entries the one of the later life counts,
-//! and of the same life the one that says that it is gone: a join, so the order in which they come does not
-//! matter.
+//! Unlike SWIM, the roster never forgets a member for being unresponsive. Each node creates its own
+//! entry, but any node can mark an entry as gone. When two entries conflict, the higher generation
+//! wins, and within a generation, "gone" wins. This is a lattice join, so the order in which
+//! entries arrive does not matter.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -16,25 +16,25 @@ use siphasher::sip128::{self, Hasher128};
 use super::reader_slots::text;
 use crate::{FrameError, MAX_NAME, NodeId, Time};
 
-/// Longest address of a member, in bytes: a DNS name and a port.
+/// Maximum length of a member's address in bytes. Enough for a DNS name and a port.
 pub const MAX_ADDRESS: usize = 260;
-/// Members at most, those that are gone included.
+/// Maximum number of members, including those that have left or been removed.
 pub const MAX_MEMBERS: usize = 8192;
-/// Gone members that are remembered at most, the latest ones.
+/// Maximum number of departed members to remember. The oldest are forgotten first.
 pub const MAX_GONE: usize = 4096;
 
-/// Rosters are compared in so many parts.
+/// Number of parts into which a roster is split for comparison.
 pub(super) const PARTS: usize = 16;
 
-/// Entries in one message at most: at their longest they fit a frame.
+/// Maximum number of entries per message, chosen so that the longest entries still fit in a frame.
 const MAX_ENTRIES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Gone {
     Left,
-    /// It may return with what it wrote.
+    /// Removed, but may still return and have its writes merged.
     Removed,
-    /// It was removed so long ago that nobody waits for what it wrote.
+    /// Removed so long ago that the cluster no longer waits for its writes.
     GivenUp,
 }
 
@@ -45,8 +45,10 @@ pub(super) struct Entry {
     pub(super) address: String,
 }
 
-/// The part that a node belongs to, and a hash of all that is joined. It is 0 for nodes that are gone for good: each
-/// replica forgets these at a time of its own, and nobody misses them.
+/// Returns the roster part that `node` belongs to, and a hash of its entry.
+///
+/// The hash is 0 for a node that is permanently gone. Each replica drops such entries at a
+/// different time, and that must not make their rosters look different.
 fn hashed(node: &NodeId, entry: &Entry) -> (usize, u64) {
     let part = node.hashed() as usize % PARTS;
     let gone = match entry.gone {
@@ -64,7 +66,8 @@ fn hashed(node: &NodeId, entry: &Entry) -> (usize, u64) {
 
 impl Entry {
     fn rank(&self) -> (u64, Option<Gone>, &str) {
-        // A word about its former life would otherwise remove a node that has returned.
+        // Compare generations first. Otherwise, a stale removal would remove a node that has
+        // rejoined.
         let life = match holds!("laterlife") {
             true => self.generation,
             false => 0,
@@ -73,12 +76,12 @@ impl Entry {
     }
 }
 
-/// One node's statement to another about a third.
+/// A roster entry as it is sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Told {
     pub(super) node: NodeId,
     pub(super) entry: Entry,
-    /// Whether it answers whoever tells. Not part of what is joined.
+    /// Whether the sender considers the node alive. This is not merged into the roster.
     pub(super) answers: bool,
 }
 
@@ -86,7 +89,7 @@ pub(super) struct Told {
 pub(super) struct Roster {
     entries: BTreeMap<NodeId, Entry>,
     gone_since: BTreeMap<NodeId, Time>,
-    /// The sum over the entries of each part.
+    /// For each part, the wrapping sum of its entries' hashes.
     hashes: [u64; PARTS],
     changes: u64,
 }
@@ -100,7 +103,7 @@ impl Roster {
         self.entries.get(node)
     }
 
-    /// Takes an entry in; returns whether it says anything new.
+    /// Merges `entry` into the roster, and returns whether the roster changed.
     pub(super) fn join(&mut self, now: Time, node: &NodeId, entry: Entry) -> bool {
         let old = self.entries.get(node);
         if old.is_some_and(|old| old.rank() >= entry.rank()) {
@@ -130,7 +133,7 @@ impl Roster {
         true
     }
 
-    /// Those that were removed then or before, and did not return.
+    /// Returns the nodes that were removed at or before `then` and are still expected to return.
     pub(super) fn not_returned(&self, then: Time) -> Vec<(NodeId, Entry)> {
         let old = self.gone_since.iter().filter(|(_, since)| **since <= then);
         let entries = old.filter_map(|(node, _)| Some((node.clone(), self.get(node)?.clone())));
@@ -138,7 +141,8 @@ impl Roster {
         removed.collect()
     }
 
-    /// Drops what is gone since then or longer, and is not expected to return.
+    /// Drops the nodes that have been permanently gone since `then` or earlier. Returns whether
+    /// there were any.
     pub(super) fn forget_gone(&mut self, then: Time) -> bool {
         let may_return =
             |node: &NodeId| self.get(node).map(|entry| entry.gone) == Some(Some(Gone::Removed));
@@ -166,17 +170,18 @@ impl Roster {
         self.hashes[part] = self.hashes[part].wrapping_sub(hash);
     }
 
-    /// Returns true if it has nodes that are gone.
+    /// Returns whether the roster has entries for nodes that have left or been removed.
     pub(super) fn has_gone(&self) -> bool {
         !self.gone_since.is_empty()
     }
 
-    /// How often it changed.
+    /// Returns a counter that increases with every change.
     pub(super) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// A hash for each part: equal where two rosters have the same members.
+    /// Returns the hash of each part. Two rosters have equal hashes for the parts on which they
+    /// agree.
     pub(super) fn hashes(&self) -> [u64; PARTS] {
         self.hashes
     }
@@ -189,21 +194,21 @@ impl Roster {
         hasher.finish128().as_u128()
     }
 
-    /// All nodes of some parts.
+    /// Returns the nodes in the parts that `is_one` selects.
     pub(super) fn in_parts(&self, is_one: impl Fn(usize) -> bool) -> Vec<NodeId> {
         let nodes = self.entries.keys();
         let nodes = nodes.filter(|node| is_one(node.hashed() as usize % PARTS));
         nodes.cloned().collect()
     }
 
-    /// Whether so many more could be taken in.
+    /// Returns whether `told` can be merged without exceeding [`MAX_MEMBERS`].
     pub(super) fn has_room(&self, told: &[Told]) -> bool {
         let is_new = |told: &&Told| !self.entries.contains_key(&told.node);
         self.entries.len() + told.iter().filter(is_new).count() <= MAX_MEMBERS
     }
 }
 
-/// Cuts what is to be told into what fits a message.
+/// Splits `told` into batches that each fit in one message.
 pub(super) fn messages(told: &[Told]) -> impl Iterator<Item = &[Told]> {
     told.chunks(MAX_ENTRIES)
 }
@@ -218,8 +223,8 @@ pub(super) fn encode(told: &[Told], w: &mut Writer) {
     {
         w.bytes(node.as_str().as_bytes());
         w.varint(entry.generation);
-        // Nobody asks whether a member that is gone answers. So the flag says there that it is given up, and the first
-        // release, which does not know that, passes over it.
+        // `answers` is meaningless for a node that is gone, so the flag is reused to encode
+        // `GivenUp`. The first release doesn't know that state and ignores the flag.
         let (gone, flag) = match entry.gone {
             None => (0, *answers),
             Some(Gone::Left) => (1, false),
@@ -321,7 +326,7 @@ mod tests {
         assert_eq!(roster.iter().count(), 1);
     }
 
-    /// The first release sends and takes `removed` without saying whether the node may return.
+    /// The first release encodes `removed` without saying whether the node may return.
     #[test]
     fn who_is_removed_by_the_first_release_may_return() {
         let told = |gone, answers| Told {

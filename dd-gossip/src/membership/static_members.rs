@@ -1,9 +1,9 @@
-//! A cluster whose members are a list.
+//! Membership from a fixed list.
 
 use super::{Member, MemberState, Membership};
 use crate::{NodeId, Time};
 
-/// Members from a list that is the same on all nodes. A node is up while it is connected.
+/// A fixed member list, which must be the same on all nodes. A member is up while it is connected.
 #[derive(Clone, Debug)]
 pub struct StaticMembers {
     members: Vec<Member>,
@@ -11,7 +11,7 @@ pub struct StaticMembers {
 }
 
 impl StaticMembers {
-    /// This node, and the others with their addresses.
+    /// Creates a list of the local node `own` and the `others`, given as names and addresses.
     pub fn new(own: NodeId, others: impl IntoIterator<Item = (NodeId, String)>) -> Self {
         let up = Member::new(own.clone(), String::new(), 0, MemberState::Up);
         let others = others.into_iter().filter(|(node, _)| *node != own);

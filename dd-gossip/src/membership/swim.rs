@@ -1,9 +1,13 @@
-//! Membership by SWIM: the nodes find out among themselves which of them are up, suspect and down.
+//! SWIM-based membership, in which the nodes themselves detect which members are up, suspect or
+//! down.
 //!
-//! The crate `foca` probes the nodes and decides that one is down, by the times of [`SwimTiming`]. It follows Das, Gupta and
-//! Motivala, *SWIM: Scalable Weakly-consistent Infection-style Process Group Membership Protocol*, 2002, with suspicion, and its
-//! packets may be lost. `Swim::find_states` makes the states of members from its answers and the [roster](super::roster), the
-//! list of the nodes that belong to the cluster. Nodes [compare](comparing) their rosters.
+//! The `foca` crate probes nodes and declares them down, using the intervals in [`SwimTiming`]. It
+//! implements Das, Gupta and Motivala, *SWIM: Scalable Weakly-consistent Infection-style Process
+//! Group Membership Protocol* (2002), including suspicion, and tolerates packet loss.
+//!
+//! `Swim::find_states` derives the member states from foca's view and the [roster](super::roster),
+//! which lists the nodes that belong to the cluster. The `roster_sync` module keeps the nodes'
+//! rosters in sync.
 
 mod bootstrap;
 mod down_members;
@@ -37,19 +41,20 @@ use crate::rng::{Rng, mix};
 use crate::{FrameError, NodeId, Region, Time};
 
 const PACKET: u8 = 0;
-/// A message of a node that belongs to the cluster.
+/// Message type: roster entries from a node that has joined the cluster.
 const ROSTER: u8 = 1;
-/// A message of a node that has not met the cluster yet.
+/// Message type: roster entries from a node that has not joined yet.
 const NEWCOMER: u8 = 2;
 
-/// A node whose incarnation is outbid twice within this time has a namesake.
+/// If our generation is superseded twice within this time, another process probably has our name.
 const SUSPICIOUS: Duration = Duration::from_secs(60);
 
-/// Membership by SWIM.
+/// A membership service based on the SWIM protocol.
 ///
-/// A node that begins a cluster has joined; any other has when one that has joined told it who belongs to it:
-/// nodes that look for a cluster and meet each other are none. Whom to ask is the transport's affair
-/// ([`Transport::seed`](crate::Transport::seed)).
+/// A node has joined once it bootstraps a cluster, or receives the member list from a node that has
+/// joined. Nodes that are still looking for a cluster do not form one just by meeting each other.
+/// The transport is responsible for making first contact (see
+/// [`Transport::seed`](crate::Transport::seed)).
 pub struct Swim {
     own: NodeId,
     timing: SwimTiming,
@@ -59,58 +64,64 @@ pub struct Swim {
     timers: BTreeMap<(Time, u64), Timer<SwimId>>,
     next_timer: u64,
     connected: BTreeSet<NodeId>,
-    /// Since when each of them is.
+    /// When each connected node connected.
     connected_since: BTreeMap<NodeId, Time>,
-    /// The connected nodes that compare rosters, and those of the first release, which have to be told everything.
+    /// The connected nodes that sync rosters by hash. Those in `released` run the first release,
+    /// and must be sent every entry.
     comparing: BTreeSet<NodeId>,
     released: BTreeSet<NodeId>,
-    /// The nodes that were asked what differs, and have not told all.
+    /// The nodes from which we have requested roster differences and are still awaiting `WHOLE`.
     asked: BTreeSet<NodeId>,
     compares_at: Option<Time>,
-    /// How often it compared since then with a node that had just been connected.
+    /// Rate limit for comparisons with newly connected nodes: the interval's start, and the count
+    /// so far.
     met: (Time, usize),
     rng: Rng,
-    /// The nodes of which each connected node is still to be told.
+    /// For each connected node, the roster entries that we still have to send it.
     to_tell: BTreeMap<NodeId, BTreeSet<NodeId>>,
     messages: VecDeque<Message>,
     /// The members that are down.
     silent: BTreeMap<NodeId, Silence>,
-    /// When this node began a new life last because others knew of a later one.
+    /// When we last raised our generation because a peer's roster had superseded it.
     renewed: Option<Time>,
-    /// When to begin a new life again, and which one it has to exceed.
+    /// A scheduled generation increase: when it is due, and the generation to exceed.
     outlived: Option<(Time, u64)>,
-    /// When it calls those who are connected and taken for down: foca does not, where nobody is left.
+    /// When to announce ourselves to members that are connected but marked down. foca stops doing
+    /// this once it has no live members.
     calls: Option<Time>,
     joined: bool,
     left: bool,
     states: Vec<(NodeId, u64, MemberState)>,
-    /// The changes of the roster and of SWIM that `states` has.
+    /// The roster's change count and foca's state hash when `states` was last computed.
     marked: Option<(u64, u64)>,
     version: u64,
-    /// How many nodes the cluster is to have.
+    /// The configured cluster size.
     nodes: Option<usize>,
     surplus: Surplus,
-    /// The members by the time that the connection with one of them ended last.
+    /// For each disconnected node, the member set at the time that we lost the connection.
     before: BTreeMap<NodeId, BTreeSet<NodeId>>,
-    /// Since when those that answer are the same ones, once the time is known.
+    /// When the set of live members last changed. `None` until we have been given the current time.
     met_since: Option<Time>,
-    /// This node began the cluster.
+    /// Whether this node bootstrapped the cluster.
     begun: bool,
     only_joins: bool,
-    /// The regions of this node and of those that told it.
+    /// The regions of this node and of the nodes that have announced one.
     regions: BTreeMap<NodeId, Region>,
-    /// The connected nodes that have not said yet whether they are in a region: before anything else.
+    /// The connected nodes whose first reliable message, which reveals their region, is still
+    /// pending.
     untold: BTreeSet<NodeId>,
-    /// The readers that this node feeds.
+    /// The read replicas that this node serves or knows about.
     seats: Seats,
-    /// A store runs here that has caught up.
+    /// Whether this node runs a store that has caught up.
     is_current: bool,
 }
 
 impl Swim {
-    /// A node that has met nobody. `generation` has to be greater than that of the node's former lives, a
-    /// wall clock's time say; where it is not, the others say so and it is raised. `founds`: it begins a new
-    /// cluster.
+    /// Creates the membership service for the node `own`, with no known peers.
+    ///
+    /// `generation` should be greater than in any earlier run of this node, for example the wall
+    /// clock time. If it is not, the node raises it when its peers report a higher one. If `founds`
+    /// is `true`, the node bootstraps a new cluster.
     pub fn new(
         own: NodeId,
         address: String,
@@ -174,7 +185,7 @@ impl Swim {
         swim
     }
 
-    /// Marks this node as a member, and tells all connected nodes.
+    /// Marks this node as joined, and notifies all connected nodes.
     fn set_joined(&mut self) {
         if std::mem::replace(&mut self.joined, true) {
             return;
@@ -183,11 +194,12 @@ impl Swim {
         self.tell_joined();
     }
 
-    /// Sends what foca wants sent, and so on; to be called after whatever it was told.
+    /// Processes foca's pending packets, timers and notifications. Call this after every input to
+    /// foca.
     fn drain(&mut self, now: Time) {
         while let Some((to, packet)) = self.runtime.to_send() {
             if !self.connected.contains(&to.node) {
-                continue; // as good as lost
+                continue; // Treat it as packet loss.
             }
             let mut bytes = Vec::with_capacity(1 + packet.len());
             bytes.push(PACKET);
@@ -210,13 +222,14 @@ impl Swim {
             self.live_anew(now);
         }
         self.refresh_states(now);
-        // Two nodes that took each other for down would otherwise never talk to each other again.
+        // Otherwise, two nodes that have declared each other down would never talk again.
         let lonely = holds!("lonely") && !self.left && self.foca.num_members() == 0;
         let called = lonely && self.connected_and_down().next().is_some();
         self.calls = called.then(|| self.calls.unwrap_or(now + self.timing.suspect));
     }
 
-    /// Members that are taken for down and can be sent messages: packets were lost, and the connection was not.
+    /// Returns the members that are marked down but still connected, which happens when packets are
+    /// lost and the connection survives.
     fn connected_and_down(&self) -> impl Iterator<Item = SwimId> + '_ {
         let is = |(node, _, state): &&(NodeId, u64, MemberState)| {
             *state == MemberState::Down && self.connected.contains(node)
@@ -228,7 +241,8 @@ impl Swim {
         })
     }
 
-    /// Calls members that are taken for down: one that answers, or hears that it was taken for dead, lives.
+    /// Announces this node to connected members that are marked down, if the timer is due. A member
+    /// comes back up when it responds or learns that it was declared down.
     fn call_if_due(&mut self, now: Time) {
         if self.calls.take_if(|due| *due <= now).is_none() {
             return;
@@ -239,7 +253,7 @@ impl Swim {
         }
     }
 
-    /// The own entry says in which life this node is.
+    /// Updates our own roster entry to the current generation.
     fn live_anew(&mut self, now: Time) {
         let address = self.roster.get(&self.own).map(|own| own.address.clone());
         let entry = Entry {
@@ -251,7 +265,7 @@ impl Swim {
         self.learn(now, &own, entry, None);
     }
 
-    /// Takes an entry in, and tells the others if it is new.
+    /// Merges `entry` into the roster and gossips it if it is new. Returns whether it was new.
     fn learn(&mut self, now: Time, node: &NodeId, entry: Entry, from: Option<&NodeId>) -> bool {
         let given_up = entry.gone == Some(Gone::GivenUp);
         let was_member = self.roster.get(node).is_some_and(|old| old.gone.is_none());
@@ -262,14 +276,14 @@ impl Swim {
                 let reported_by = from.unwrap_or(&self.own);
                 tracing::warn!(node = %self.own, member = %node, %reported_by, "member removed from the cluster");
             }
-            // Its state is the same, and it may not return any more.
+            // The member's state stays `Removed`, but its `may_return` flag has changed.
             self.version += u64::from(given_up);
             self.spread(node, from);
         }
         new
     }
 
-    /// Tells foca what the roster says of another node.
+    /// Passes the roster's view of another node to foca.
     fn suggest(&mut self, node: &NodeId, generation: u64, state: foca::State) {
         let node = node.clone();
         let id = SwimId { node, generation };
@@ -278,7 +292,7 @@ impl Swim {
         debug(self.foca.apply_many(updates, false, &mut self.runtime));
     }
 
-    /// Updates the states of the members, and since when they are down.
+    /// Recomputes the member states, and records when members went down.
     fn refresh_states(&mut self, now: Time) {
         let mark = (self.roster.changes(), self.mark());
         if self.marked.replace(mark) == Some(mark) {
@@ -300,7 +314,8 @@ impl Swim {
         }
         self.before
             .retain(|node, _| self.roster.get(node).is_some());
-        // A node tells its region before its entry has come.
+        // Keep the regions of connected nodes, because a region arrives before the node's roster
+        // entry.
         self.regions
             .retain(|node, _| self.roster.get(node).is_some() || self.connected.contains(node));
         let alive = |states: &[(NodeId, u64, MemberState)]| -> Vec<(NodeId, u64)> {
@@ -314,7 +329,8 @@ impl Swim {
         self.note_surplus(now);
     }
 
-    /// A number that changes with what SWIM says of any node. Each packet asks for it, and most change nothing.
+    /// Returns a hash of foca's member states. This is a cheap check for changes: it runs for every
+    /// packet, and most packets change nothing.
     fn mark(&self) -> u64 {
         let members = self.foca.iter_membership_state().zip(0_u64..);
         members.fold(0, |mark, (member, place)| {
@@ -333,7 +349,7 @@ impl Swim {
             known.map(|member| (&member.id().node, member)).collect();
         let state = |(node, entry): (&NodeId, &Entry)| {
             let seen = known.get(node);
-            // SWIM's statement about a later incarnation is news; one about a former incarnation is old.
+            // Ignore foca's state if it refers to an older generation than the roster's entry.
             let seen = seen.filter(|member| member.id().generation >= entry.generation);
             let state = match (entry.gone, seen.map(|member| member.state())) {
                 (Some(Gone::Left), _) => MemberState::Left,
@@ -341,7 +357,8 @@ impl Swim {
                 (None, _) if *node == self.own => MemberState::Up,
                 (None, Some(foca::State::Alive)) => MemberState::Up,
                 (None, Some(foca::State::Suspect)) => MemberState::Suspect,
-                // Each half of a cluster would otherwise have a majority of those that it sees.
+                // A member that is down must stay a member. Otherwise, each side of a partition
+                // would have a majority of the nodes that it can see.
                 (None, Some(foca::State::Down) | None) if !holds!("roster") => MemberState::Removed,
                 (None, Some(foca::State::Down) | None) => MemberState::Down,
             };
@@ -357,7 +374,7 @@ impl Swim {
         if header.src.node != *from {
             return Err(FrameError::Untrue("a membership packet of another node"));
         }
-        // Packets for a former life are passed over, and so is what refers to a probe that is over.
+        // Other errors are harmless, such as packets for an old generation or a finished probe.
         match self.foca.handle_data(packet, &mut self.runtime) {
             Err(foca::Error::Decode(_) | foca::Error::MalformedPacket) => {
                 Err(DecodeError::Invalid("membership packet").into())
@@ -372,7 +389,7 @@ impl Swim {
         }
     }
 
-    /// `joined`: who tells it belongs to the cluster.
+    /// Merges roster entries from `from`. `joined` is whether the sender has joined the cluster.
     fn handle_roster(
         &mut self,
         now: Time,
@@ -411,11 +428,12 @@ impl Swim {
         Ok(())
     }
 
-    /// Others remember a later life of this node, or that it was removed: it begins a new one.
+    /// Handles a peer's roster entry for this node. If it has a higher generation, or says that we
+    /// are gone, schedules a generation increase.
     fn hear_of_self(&mut self, now: Time, entry: Entry) {
         let own = self.generation();
         let outlived = entry.generation > own || (entry.generation == own && entry.gone.is_some());
-        // A node that runs, and was removed, would otherwise stay out for ever.
+        // Without a new generation, a running node that was removed could never rejoin.
         if self.left || !outlived || !holds!("reborn") {
             return;
         }
@@ -425,7 +443,8 @@ impl Swim {
         self.renew_if_due(now);
     }
 
-    /// Two processes of one name would outbid each other without end, so it takes its time.
+    /// Raises our generation if an increase is due. Increases are rate limited, because two
+    /// processes with the same name would outbid each other endlessly.
     fn renew_if_due(&mut self, now: Time) {
         let due = self.outlived.take_if(|(due, _)| *due <= now);
         let Some((_, generation)) = due.filter(|(_, known)| *known >= self.generation()) else {
@@ -445,7 +464,7 @@ impl Swim {
         self.live_anew(now);
     }
 
-    /// Tells the others which readers are fed here and behind these, where that has changed.
+    /// Reports changes in the set of downstream read replicas to all connected nodes.
     fn tell_readers(&mut self) {
         let Some(news) = self.seats.news(&self.own) else {
             return;
@@ -464,7 +483,8 @@ impl Swim {
         }));
     }
 
-    /// A reader asks to be fed. It does not belong to the cluster, so it is told nothing else.
+    /// Handles a read replica's request to use this node as its source. The replica is not a
+    /// member, so it is excluded from all other membership traffic.
     fn answer_reader(
         &mut self,
         now: Time,
@@ -472,7 +492,8 @@ impl Swim {
         address: &[u8],
     ) -> Result<(), FrameError> {
         let entry = self.roster.get(reader);
-        // Everybody would otherwise wait for a member that does not answer, because a reader has its name.
+        // Reject a read replica that uses a member's name. Otherwise, the cluster would wait for a
+        // member that never responds.
         if entry.is_some_and(|entry| entry.gone.is_none()) && holds!("readername") {
             return Err(FrameError::ReaderName);
         }
@@ -509,7 +530,8 @@ impl Swim {
         let Some(due) = self.to_tell.remove(peer) else {
             return;
         };
-        // A newcomer would otherwise count majorities without the members that are down.
+        // Include members that are down. Otherwise, a new node would compute majorities without
+        // them.
         let told: Vec<Told> = self
             .states
             .iter()
@@ -571,7 +593,9 @@ impl Membership for Swim {
             let mut states = self.states.iter().filter(|(other, ..)| other == node);
             let is_down = states.any(|(.., state)| *state == MemberState::Down);
             self.suggest(node, generation, foca::State::Alive);
-            // It has to hear that it is taken for dead, to come back in a new life. The answer is a packet full of members.
+            // The node must learn that it was declared down, so that it rejoins with a new
+            // generation. Announce only in that case, because the reply is a packet full of
+            // members.
             if is_down {
                 let node = node.clone();
                 let id = SwimId { node, generation };
@@ -588,7 +612,7 @@ impl Membership for Swim {
         self.connected_since.remove(node);
         self.untold.remove(node);
         self.forget_comparison(node);
-        // Readers come and go under any names.
+        // Track only roster nodes. Read replicas come and go under arbitrary names.
         if self.roster.get(node).is_some() {
             let members = self.states.iter().filter(|(.., state)| state.is_member());
             let members = members.map(|(node, ..)| node.clone()).collect();
@@ -613,7 +637,8 @@ impl Membership for Swim {
         let result = match message.split_first() {
             Some((&PACKET, packet)) => self.handle_packet(from, packet),
             Some((&ROSTER, told)) => self.handle_roster(now, from, told, true),
-            // Newcomers that meet would otherwise take each other for the cluster.
+            // Don't join through a newcomer, or two newcomers would each mistake the other for the
+            // cluster.
             Some((&NEWCOMER, told)) => self.handle_roster(now, from, told, !holds!("newcomers")),
             Some((&LOOKS, address)) => self.answer_reader(now, from, address),
             Some((&SUMMARY, summary)) => self.handle_summary(now, from, summary),
@@ -621,7 +646,7 @@ impl Membership for Swim {
             Some((&WHOLE, whole)) => self.handle_whole(from, whole),
             Some((&REGION, name)) => self.handle_region(from, name),
             Some((&READERS, said)) => self.seats.hear(from, said),
-            Some(_) => Ok(()), // of a later version
+            Some(_) => Ok(()), // A message type from a newer version.
             None => Err(DecodeError::Invalid("membership message").into()),
         };
         self.tell_readers();
@@ -747,7 +772,7 @@ impl fmt::Debug for Swim {
     }
 }
 
-/// Logs an error of foca. None of them leaves it in disorder.
+/// Logs a foca error. None of these errors leaves foca in an inconsistent state.
 fn debug(result: Result<(), foca::Error>) {
     if let Err(error) = result {
         tracing::debug!(%error, "membership");

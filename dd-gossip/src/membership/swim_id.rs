@@ -1,11 +1,11 @@
-//! Identities of SWIM.
+//! Node identities for the SWIM protocol.
 
 use foca::Identity;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeId;
 
-/// A life of a node. Of two the greater generation is the later one.
+/// One incarnation of a node. A higher generation is newer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "(String, u64)", into = "(String, u64)")]
 pub(super) struct SwimId {

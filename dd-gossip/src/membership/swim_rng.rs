@@ -1,10 +1,10 @@
-//! Random numbers as foca wants them.
+//! Adapts our random number generator for foca.
 
 use std::convert::Infallible;
 
 use crate::rng::Rng;
 
-/// Repeats with its seed, as everything here does.
+/// A seeded generator, which keeps foca deterministic like the rest of this crate.
 pub(super) struct SwimRng(pub(super) Rng);
 
 impl rand_core::TryRng for SwimRng {

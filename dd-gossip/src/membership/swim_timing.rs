@@ -1,4 +1,4 @@
-//! When members are probed, suspected and taken for down, and how long those that were removed may return.
+//! Timing settings for failure detection, and the grace period for removed members.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
@@ -8,32 +8,39 @@ use foca::PeriodicParams;
 use crate::ConfigError;
 use crate::config::check_intervals;
 
-/// Largest message that may be lost, in bytes: it has to fit a packet with what QUIC puts around it.
+/// Maximum size of a lossy message in bytes. It must fit in one packet along with QUIC's overhead.
 pub const MAX_PACKET: usize = 1100;
 
-/// How many others are asked to try it, when a node does not answer.
+/// Number of peers that are asked to probe an unresponsive node indirectly.
 const HELPERS: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
-/// How often a change is passed on by each node: of a hundred nodes of which half of the packets are lost, one
-/// in some twenty thousand then misses a change, and has to find out by itself.
+/// How many times each node retransmits an update. In a 100-node cluster with 50% packet loss,
+/// about one node in 20,000 then misses the update and has to detect the change itself.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(20).expect("20 is not 0");
 const ONE: NonZeroUsize = NonZeroUsize::new(1).expect("1 is not 0");
 
-/// When members are probed and given up. [`SwimTiming::default`] suits a local network: with it a node that
-/// fails is taken for down after some 6 s.
+/// Timing settings for failure detection and member removal.
+///
+/// [`SwimTiming::default`] suits a local network, and declares a failed node down after about 6 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SwimTiming {
-    /// How often one member is probed. Default 1 s.
+    /// The interval between probes, each of which targets one member. Default: 1 s.
     pub probe: Duration,
-    /// How long its answer may take, before others are asked to try. Default 300 ms; under a third of
-    /// `probe`.
+    /// How long to wait for a probe response before asking other nodes to probe indirectly. Must be
+    /// at most a third of `probe`. Default: 300 ms.
     pub answer: Duration,
-    /// How long a member that did not answer has to object, before it is taken for down. Default 5 s.
+    /// How long a suspected member has to refute the suspicion before it is declared down. Default:
+    /// 5 s.
     pub suspect: Duration,
-    /// How often changes are passed on, beside what goes with probes. Default 200 ms.
+    /// The interval for gossiping updates, in addition to piggybacking them on probes. Default: 200
+    /// ms.
     pub gossip: Duration,
-    /// How long a member that was removed may return with what it wrote. Until then nothing is sealed; later it begins
-    /// anew, and what it wrote alone is lost. After as long again it is forgotten. A member that is down is not removed
-    /// by itself, however long that lasts; the log names it each time that this is over. Default 24 h.
+    /// How long a removed member may still return and have its writes merged. Default: 24 h.
+    ///
+    /// Nothing is sealed during this period. A member that returns later is reset and loses its
+    /// unreplicated writes. After a second such period, the member is forgotten.
+    ///
+    /// This is not a timeout for members that are down. They are never removed for silence alone,
+    /// but are logged once per period.
     pub remove_after: Duration,
 }
 
@@ -50,13 +57,15 @@ impl Default for SwimTiming {
 }
 
 impl SwimTiming {
-    /// Checks that the times make sense together: each lasts [`MIN_INTERVAL`](crate::MIN_INTERVAL) to
-    /// [`MAX_INTERVAL`](crate::MAX_INTERVAL), answers come within a third of `probe`, and who is suspected has that
-    /// long at least.
+    /// Checks that the settings are consistent.
+    ///
+    /// Each duration must be between [`MIN_INTERVAL`](crate::MIN_INTERVAL) and
+    /// [`MAX_INTERVAL`](crate::MAX_INTERVAL). `answer` must be at most a third of `probe`, and
+    /// `suspect` must be at least `probe`.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the setting and what it must be.
+    /// Returns a [`ConfigError`] that names the invalid setting and its requirement.
     pub fn validate(&self) -> Result<(), ConfigError> {
         check_intervals([
             ("membership.probe", self.probe),

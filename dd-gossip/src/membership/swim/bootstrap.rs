@@ -1,4 +1,5 @@
-//! Bootstrap: a node that is told neither to join nor to begin a cluster joins one that answers, or begins one with other nodes.
+//! Automatic bootstrap: a node joins an existing cluster if one responds, and otherwise forms a new
+//! cluster with its peers.
 
 use std::time::Duration;
 
@@ -9,38 +10,43 @@ use crate::membership::SwimTiming;
 use crate::membership::roster::{Entry, Gone};
 use crate::membership::{Member, MemberState};
 
-/// How long nodes that look for a cluster know each other before one begins it, if all are there: one of them may just
-/// hear of a cluster.
+/// How long to wait before bootstrapping once all expected nodes have met. One of them may be just
+/// about to discover an existing cluster.
 const ALL_MET: Duration = Duration::from_secs(1);
-/// The same if only most of them are there: the others may be members of a cluster, and slow to answer.
+/// How long to wait before bootstrapping if only a majority has met. The missing nodes may belong
+/// to an existing cluster and be slow to respond.
 const MOST_MET: Duration = Duration::from_secs(10);
 
 impl Swim {
-    /// How many nodes the cluster has, the same number on each of them. They need no other word to begin it then, and
-    /// replace those that are lost:
+    /// Sets the expected cluster size, which must be the same on all nodes. This enables automatic
+    /// bootstrap and replacement of lost members:
     ///
-    /// * Nodes that look for a cluster begin one when most of so many have met and none belongs to one. The first by
-    ///   name does it. Two groups can't both be most of them, so there is one cluster; a member that still runs and can't
-    ///   be reached for 10 s has data of its own, which is joined when it is met.
-    /// * While so many members have answered for a minute, two at least, one that is down is removed if most of the members that
-    ///   it had beside it are among them: others have taken its place. Otherwise nodes that come under new names would leave
-    ///   majorities that nobody can reach. A member that this process saw up while more than `nodes` members
-    ///   were up for three times [`suspect`](SwimTiming::suspect) is exempt, until the cluster is
-    ///   back to `nodes` members.
+    /// * **Bootstrap.** When a majority of `nodes` have met and none of them belongs to a cluster,
+    ///   the first by name bootstraps one. Two groups cannot both be a majority, so only one
+    ///   cluster forms. If a member of an existing cluster is running but unreachable for 10 s, its
+    ///   data is merged once it is reached.
+    /// * **Replacement.** When `nodes` members (at least two) have been responding for a minute, a
+    ///   member that is down is removed, provided that a majority of the members from when it
+    ///   disconnected are still connected. Otherwise, nodes that restart under new names would
+    ///   eventually make a majority unreachable.
+    ///
+    /// A member is exempt from replacement if this process saw it up while more than `nodes`
+    /// members were up for three times [`suspect`](SwimTiming::suspect). The exemption lasts until
+    /// the cluster is back to `nodes` members.
     #[must_use]
     pub fn of_nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);
         self
     }
 
-    /// It only joins: whoever looks for a cluster with it, it does not begin one.
+    /// Prevents this node from bootstrapping a cluster, no matter which other nodes it meets.
     #[must_use]
     pub fn only_joining(mut self) -> Self {
         self.only_joins = true;
         self
     }
 
-    /// When this node begins the cluster, if nothing changes.
+    /// Returns when this node will bootstrap the cluster if nothing changes.
     pub(super) fn begins_at(&self) -> Option<Time> {
         let looks = !self.joined && !self.left && !self.only_joins;
         let nodes = self.nodes.filter(|_| looks)?;
@@ -53,14 +59,16 @@ impl Swim {
         begins.then(|| since.unwrap_or(Time::ZERO))
     }
 
-    /// A node whose process was a member before, and goes on with what it knew: it still is one, and so are those
-    /// members. They count as down until they answer. To be called right after [`new`](Self::new).
+    /// Restores the member list from an earlier run. This node counts as joined, and the other
+    /// `members` count as down until they respond.
+    ///
+    /// Call it immediately after [`new`](Self::new).
     #[must_use]
     pub fn resume(mut self, members: &[Member]) -> Self {
         for member in members.iter().filter(|member| member.node != self.own) {
             let gone = match member.state {
                 MemberState::Removed if member.may_return => Some(Gone::Removed),
-                // Those who know that it was removed tell more than that it left.
+                // `Left` has the lowest rank, so a peer's record of the removal will override it.
                 MemberState::Left | MemberState::Removed => Some(Gone::Left),
                 MemberState::Up | MemberState::Suspect | MemberState::Down => None,
             };

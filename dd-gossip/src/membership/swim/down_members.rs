@@ -1,12 +1,14 @@
-//! Members that are down: nobody but a person knows whether they are gone for good, or only cut off.
+//! Handling of members that are down. Only an operator can know whether such a member is
+//! permanently gone or just partitioned.
 //!
-//! Which history loses a write if a member that is silent for a day is removed by itself? Each in which it runs and is
-//! written to: its processes would be sealed, and it would have to begin anew when it is back. That holds for half of the
-//! nodes, and as well for a single one among many that answer. So silence alone removes nobody, and the log names who is
-//! silent.
+//! Automatically removing a member after a day of silence would lose data whenever that member is
+//! still running and accepting writes: its incarnations would be sealed, and it would be reset on
+//! its return. This applies equally to half of the cluster and to a single node. Silence alone
+//! therefore never removes a member, and is only logged.
 //!
-//! Where others have taken its place, majorities can't wait for a person. So a member counts no more as soon as it is
-//! removed, and what it wrote is given up a day later: see [`Member::may_return`].
+//! Once other nodes have replaced a member, however, quorums cannot wait for an operator. The
+//! member is removed and immediately stops counting towards majorities, but its writes are accepted
+//! for another day. See [`Member::may_return`].
 
 use crdt_core::holds;
 
@@ -16,13 +18,13 @@ use crate::membership::Member;
 use crate::membership::roster::{Entry, Gone};
 use crate::{NodeId, Time};
 
-/// A node takes the place of another when it has run for so many times [`SwimTiming::suspect`]: a minute by default. A start that
-/// fails, or a process that fails again and again, takes nobody's place.
+/// How long a node must run before it can replace another, in multiples of [`SwimTiming::suspect`]
+/// (one minute by default). A node that fails to start, or is in a crash loop, replaces no member.
 ///
 /// [`SwimTiming::suspect`]: crate::SwimTiming::suspect
 const STEADY: u32 = 12;
 
-/// Since when a member is down, and when that was logged last.
+/// When a member went down, and when that was last logged.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Silence {
     pub(super) since: Time,
@@ -30,21 +32,24 @@ pub(super) struct Silence {
 }
 
 impl Swim {
-    /// Members that are down and whose places others have taken, and when they are removed. Two sides of a partition must not
-    /// remove each other. So only the side with most of the members removes, or with half of them and the first by name.
+    /// Returns the members that are down and have been replaced, each with the time to remove it.
+    ///
+    /// The two sides of a partition must not remove each other. Members are therefore removed only
+    /// by the side that has a majority, or exactly half including the first member by name.
     pub(super) fn replaced(&self) -> Vec<(Time, NodeId)> {
-        // Mostly that is all, and each packet asks.
+        // Fast path: this runs for every packet, and usually no member is down.
         if self.silent.is_empty() {
             return Vec::new();
         }
         let members = || self.states.iter().filter(|(.., state)| state.is_member());
         let up = members().filter(|(.., state)| state.is_alive()).count();
         let nodes = self.nodes.filter(|nodes| *nodes > 1);
-        // A member that is only cut off would otherwise be removed, and lose the writes that it still takes.
+        // Require a full set of live members. Otherwise, a member that is merely partitioned would
+        // be removed and lose the writes that it is still accepting.
         if nodes.map_or(holds!("silence"), |nodes| up < nodes) {
             return Vec::new();
         }
-        // This process began when its clock did.
+        // The monotonic clock starts at zero when this process starts.
         let since = |node: &NodeId| match *node == self.own {
             true => Some(Time::ZERO),
             false => self.connected_since.get(node).copied(),
@@ -61,10 +66,11 @@ impl Swim {
         let all = members().count();
         let first = members().map(|(node, ..)| node).min();
         let has_first = first.is_some_and(|first| !self.silent.contains_key(first));
-        // New nodes may have come to the lesser side of a partition: they have no say in who belonged to it before.
+        // New nodes may have joined the minority side of a partition, so count only the nodes that
+        // were members when this one disconnected.
         let most = |node: &&NodeId| {
             self.before.get(*node).is_some_and(|before| {
-                // One that only does not answer any more counts as up for a while.
+                // Check connections, because an unresponsive node still looks up for a while.
                 let here = |node: &&NodeId| **node == self.own || self.connected.contains(*node);
                 2 * before.iter().filter(here).count() > before.len()
             })
@@ -77,7 +83,8 @@ impl Swim {
         silent.filter_map(replaced_at).collect()
     }
 
-    /// Names members that are down for long in the log. Nobody but a person knows whether they are gone for good.
+    /// Periodically logs members that have been down for a long time, so that an operator can
+    /// decide whether to remove them.
     pub(super) fn log_silent(&mut self, now: Time) {
         for (member, silence) in &mut self.silent {
             if now.since(silence.logged) < self.timing.remove_after {
@@ -89,7 +96,7 @@ impl Swim {
         }
     }
 
-    /// The writes of removed members are waited for no longer than this.
+    /// Stops waiting for the writes of members that were removed at or before `then`.
     pub(super) fn give_up(&mut self, then: Time, now: Time) {
         for (node, entry) in self.roster.not_returned(then) {
             let gone = Some(Gone::GivenUp);

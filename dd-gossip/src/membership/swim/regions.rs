@@ -1,7 +1,8 @@
-//! The regions of members.
+//! Tracks the regions of members.
 //!
-//! A region that is cut off looks like one that is lost. Its members go on writing there, so none is replaced while nobody of
-//! its region answers: a person has to remove them.
+//! A partitioned region looks the same as a lost one, but its members keep accepting writes. A
+//! member is therefore never replaced automatically while its whole region is unresponsive. An
+//! operator has to remove it.
 
 use crdt_core::holds;
 
@@ -11,11 +12,12 @@ use crate::membership::reader_slots::LOOKS;
 use crate::membership::region_message::{self, REGION};
 use crate::{FrameError, NodeId, Region, Time};
 
-/// Members of a region that is cut off are taken for down one after the other, within so many times of suspicion.
+/// How long it can take for all members of a partitioned region to be declared down, in suspicion
+/// timeouts.
 const SILENCES: u32 = 6;
 
 impl Swim {
-    /// This node is in a region. To be called right after [`new`](Self::new).
+    /// Sets this node's region. Call it immediately after [`new`](Self::new).
     #[must_use]
     pub fn in_region(mut self, region: Option<Region>) -> Self {
         match region {
@@ -25,7 +27,8 @@ impl Swim {
         self
     }
 
-    /// Tells a node that was connected just now where this one is, before all else. That will tell it too.
+    /// Sends our region to a newly connected node as the first message, and expects the same from
+    /// it.
     pub(super) fn tell_region(&mut self, to: &NodeId) {
         self.untold.insert(to.clone());
         if let Some(region) = self.regions.get(&self.own) {
@@ -33,7 +36,8 @@ impl Swim {
         }
     }
 
-    /// A node that begins with something else is in no region, or no longer. Packets may come before.
+    /// Forgets the region of `from` if its first reliable message is not a region announcement.
+    /// Lossy messages don't count, because they can overtake the announcement.
     pub(super) fn note_told(&mut self, from: &NodeId, message: &[u8]) {
         let kind = message.first().copied();
         let tells = kind.filter(|kind| ![PACKET, LOOKS].contains(kind));
@@ -51,11 +55,13 @@ impl Swim {
         Ok(())
     }
 
-    /// When a member that is down may be replaced: in a region once all others there had time to fall silent too. `None` if they
-    /// have.
+    /// Returns the earliest time at which `node`, which is down, may be replaced.
+    ///
+    /// If it has a region, this allows time for the rest of the region to be declared down too.
+    /// Returns `None` if the whole region is down.
     pub(super) fn replaced_at(&self, node: &NodeId) -> Option<Time> {
         let since = self.silent.get(node)?.since;
-        // A region that is cut off as a whole would otherwise lose its members one by one.
+        // Without the delay, a fully partitioned region would lose its members one by one.
         let Some(region) = self.regions.get(node).filter(|_| holds!("wholeregion")) else {
             return Some(since);
         };

@@ -1,14 +1,23 @@
-//! How nodes come to have one roster: a hash shows whether two are equal, and only parts that differ are told.
+//! Roster synchronisation. Nodes compare roster hashes, and exchange only the parts that differ.
 //!
 //! ```text
-//! summary = 5 flags hash     "my roster has this hash". 1: the sender belongs to the cluster; 2: "is yours the same?"
-//! parts   = 6 answers hashes "of the parts of my roster these are the hashes". 0: "tell me what differs";
-//!                            1: the same from the node that asked, behind what it told
-//! whole   = 7 joined         "that was all that you lacked"
+//! summary = 5 flags hash
+//! hashes  = 6 answers hash*
+//! whole   = 7 joined
 //! ```
 //!
-//! Both sides begin with a summary. A node of the first release passes over it, and tells its whole roster; so it is told
-//! everything as well. A change goes to a few random nodes, who do the same, and each second two random nodes compare.
+//! * `summary` carries the hash of the sender's roster. Flag 1 means that the sender has joined the
+//!   cluster, and flag 2 requests a comparison.
+//! * `hashes` carries the hash of each part, and asks for the entries in the parts that differ.
+//!   `answers` is 0 in the reply to a summary. The node that requested the comparison then sends
+//!   its entries, followed by its own hashes with `answers` set to 1.
+//! * `whole` tells the requester that it has received every entry that it was missing.
+//!
+//! Both sides of a new connection start with a summary. A node running the first release ignores it
+//! and sends its whole roster, and gets our whole roster in return.
+//!
+//! Each change is gossiped to a few random nodes, which forward it in the same way. In addition,
+//! each node compares rosters with a random peer once a second.
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -23,19 +32,20 @@ pub(super) const SUMMARY: u8 = 5;
 pub(super) const HASHES: u8 = 6;
 pub(super) const WHOLE: u8 = 7;
 
-/// Hashes of a newcomer, that no roster has: so it is told everything.
+/// The part hashes that a newcomer sends. They match no roster, so it receives every entry.
 const ALL: [u64; PARTS] = [u64::MAX; PARTS];
 
 const JOINED: u8 = 1;
 const ASKS: u8 = 2;
 
-/// A change is told to so many random nodes: with 4, one node in 50 misses it, and finds it by comparing.
+/// Number of random nodes to which a change is forwarded. With 4, about one node in 50 misses the
+/// change and picks it up in a later comparison.
 const SPREAD: usize = 4;
 
-/// Connected nodes with which a node compares at once, in an interval of gossip.
+/// Maximum number of immediate comparisons with newly connected nodes per gossip interval.
 const MAX_MET: usize = 4;
 
-/// A newcomer asks so many members at a time for all that they know.
+/// Maximum number of members from which a newcomer requests the full roster concurrently.
 const MAX_ASKED: usize = 2;
 
 impl Swim {
@@ -47,7 +57,7 @@ impl Swim {
         });
     }
 
-    /// States the hash of the roster, and asks for what differs if `asks`.
+    /// Sends our roster hash to `to`. If `asks` is set, also requests a comparison.
     fn summarize(&mut self, to: &NodeId, asks: bool) {
         let mut w = Writer::new();
         w.byte(SUMMARY);
@@ -74,7 +84,8 @@ impl Swim {
         self.send(to, w);
     }
 
-    /// Greets a node that was connected just now. One that looks for the cluster wants to know all of it.
+    /// Greets a newly connected node. If we are still looking for the cluster, also requests its
+    /// roster.
     pub(super) fn introduce(&mut self, now: Time, to: &NodeId) {
         self.summarize(to, !self.joined && self.asked.is_empty());
         let told = self.to_tell.entry(to.clone()).or_default();
@@ -88,7 +99,7 @@ impl Swim {
         self.asked.remove(node);
     }
 
-    /// This node belongs to the cluster now: others may have waited for that.
+    /// Notifies connected nodes that we have joined, since they may be waiting to join through us.
     pub(super) fn tell_joined(&mut self) {
         for peer in self.comparing.clone() {
             self.summarize(&peer, false);
@@ -99,11 +110,12 @@ impl Swim {
         }
     }
 
-    /// An entry is new here: it is told to some others, to those that can't compare, and to the node that it is about.
+    /// Gossips the changed entry for `node` to a few random peers, to all peers that cannot compare
+    /// rosters, and to `node` itself.
     pub(super) fn spread(&mut self, node: &NodeId, from: Option<&NodeId>) {
         let others = |peer: &&NodeId| Some(*peer) != from && *peer != node;
         let mut random: Vec<&NodeId> = self.comparing.iter().filter(others).collect();
-        // All have to hear of it before the connections end.
+        // When leaving, tell every peer directly, because our connections are about to close.
         let most = if self.left { usize::MAX } else { SPREAD };
         let mut chosen: Vec<&NodeId> = self.released.iter().filter(others).collect();
         chosen.extend(self.connected.get(node).filter(|peer| Some(*peer) != from));
@@ -116,7 +128,7 @@ impl Swim {
         }
     }
 
-    /// Compares with a random node, if it is time to.
+    /// Starts a comparison with a random peer if one is due.
     pub(super) fn compare_if_due(&mut self, now: Time) {
         if self.compares_at.take_if(|at| *at <= now).is_none() || self.left {
             return;
@@ -130,14 +142,17 @@ impl Swim {
         }
     }
 
-    /// Rosters differ, as they do while a change spreads: this node does not wait a whole interval to compare again.
+    /// Brings the next comparison forward after a mismatch, which suggests that a change is
+    /// spreading.
     fn compare_soon(&mut self, now: Time) {
         let soon = now + self.timing.gossip;
         self.compares_at = self.compares_at.map(|at| at.min(soon));
     }
 
-    /// Compares with a node that was connected just now and has another roster. One of the two asks, and a few times in each
-    /// interval: while many nodes start, all rosters differ.
+    /// Handles a newly connected node whose roster differs from ours.
+    ///
+    /// Only the node with the smaller name starts a comparison right away. This is rate limited,
+    /// because all rosters differ while many nodes are starting.
     fn compare_connected(&mut self, now: Time, from: &NodeId) {
         if self.met.0 + self.timing.gossip <= now {
             self.met = (now, 0);
@@ -150,7 +165,8 @@ impl Swim {
         }
     }
 
-    /// A node tells entries without having greeted: it is of the first release, and has to be told everything.
+    /// Detects a peer running the first release, which sends entries without a summary first, and
+    /// queues the whole roster for it.
     pub(super) fn note_release(&mut self, from: &NodeId) {
         if !self.comparing.contains(from) && self.released.insert(from.clone()) {
             let all = self.roster.iter().map(|(node, _)| node.clone()).collect();
@@ -171,7 +187,8 @@ impl Swim {
             return Err(DecodeError::Invalid("flags of a roster").into());
         }
         self.comparing.insert(from.clone());
-        // Hashes pass over nodes that are gone for good, and a newcomer has to know them, to delete what they owned.
+        // Hashes exclude nodes that are permanently gone, but a newcomer needs those entries in
+        // order to delete the keys that they owned.
         let is_newcomer = flags & JOINED == 0;
         let is_equal = hash == self.roster.hash() && !(is_newcomer && self.roster.has_gone());
         if flags & ASKS != 0 {
@@ -229,8 +246,10 @@ impl Swim {
         Ok(())
     }
 
-    /// Returns true if a node has joined as soon as this one tells it of some members. One that compares says when it has
-    /// told all: with a part of them, this node would take too few for a majority.
+    /// Returns whether any roster entries from `from` are enough to join the cluster.
+    ///
+    /// If the peer compares rosters, we wait for its `WHOLE` message instead, because a partial
+    /// roster would make our majorities too small.
     pub(super) fn joins_by_entries(&self, from: &NodeId) -> bool {
         !self.comparing.contains(from) || !holds!("wholeroster")
     }
