@@ -1,4 +1,5 @@
-//! A count of a stock, which begins a new period.
+//! Counting a stock: setting its remaining units from an external record, which starts a new
+//! period.
 
 use std::convert::Infallible;
 
@@ -9,20 +10,20 @@ use crate::budgets::{Budget, Counted, Period, signed};
 use crate::replica::{Confirm, Replica, TooManyBarriers, UpdateError};
 use crate::time::Time;
 
-/// The reason why a stock is not counted.
+/// The reason why a count failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CountError {
-    /// Another count has begun since.
+    /// Another count has started since this one.
     #[error("another node has begun to count this stock: leave it to that one, or count again")]
     Overtaken,
-    /// The replica was made anew meanwhile.
+    /// The replica was reset during the count.
     #[error("this node was repaired during the count: count again")]
     Repaired,
-    /// The store refuses the write.
+    /// The store rejected the write.
     #[error(transparent)]
     Update(#[from] UpdateError),
-    /// Too many wait for other nodes.
+    /// Too many operations are already waiting for other nodes.
     #[error(transparent)]
     TooMany(#[from] TooManyBarriers),
 }
@@ -33,29 +34,32 @@ impl From<Infallible> for CountError {
     }
 }
 
-/// A count under way. From its beginning on nobody can spend of the stock, until its units are [put in](Self::fill).
+/// A count in progress. Once it has begun, the stock cannot be spent until [`fill`](Self::fill)
+/// supplies the new units.
 ///
-/// To be ended in every case, by [`fill`](Self::fill) or by [`end`](Self::end).
+/// Always finish a count by calling either [`fill`](Self::fill) or [`end`](Self::end).
 #[derive(Clone, Debug)]
 pub struct Count {
     budget: Budget,
     period: Counted,
-    /// There was no former period.
+    /// Whether this is the stock's first period.
     is_first: bool,
     confirm: Confirm,
 }
 
 impl Count {
-    /// Whether a node that was removed may still spend of a stock. While that is so, a count of it does not end.
+    /// Returns whether a removed node may still be spending from `budget`. A count cannot complete
+    /// while this is the case.
     pub fn awaits_removed(replica: &Replica, budget: &Budget) -> bool {
         budget.counted(replica).is_some() && replica.may_anybody_return()
     }
 
-    /// Begins a new period. What anybody has of the former one is void where this is known.
+    /// Starts a new period. Each node's lease from the previous period becomes void as soon as that
+    /// node learns of the new one.
     ///
     /// # Errors
     ///
-    /// [`CountError`].
+    /// Fails if the write is rejected, or if too many operations are waiting for other nodes.
     pub fn begin(
         replica: &mut Replica,
         now: Time,
@@ -91,8 +95,8 @@ impl Count {
         })
     }
 
-    /// Whether every member knows of the new period, and no node that was removed may still spend of the former one. Only then
-    /// the books say what is left.
+    /// Returns whether every member knows about the new period and no removed node can still spend
+    /// from the previous one. Only then do the application's records show how many units are left.
     pub fn is_known(&self, replica: &Replica) -> bool {
         let needed = if holds!("budgetall") {
             replica.nodes()
@@ -103,11 +107,11 @@ impl Count {
         replica.confirmed_by(self.confirm).len() >= needed && !awaits_removed
     }
 
-    /// Puts in what is left.
+    /// Completes the count by opening the new period with `units`.
     ///
     /// # Errors
     ///
-    /// [`CountError`].
+    /// Fails if the replica was reset, another count has started, or the write is rejected.
     pub fn fill(
         self,
         replica: &mut Replica,
@@ -134,12 +138,12 @@ impl Count {
         self.delete_former(replica, now, &counter)
     }
 
-    /// Gives up. Nobody can spend of the stock before somebody counts it.
+    /// Abandons the count. The stock cannot be spent until it is counted again.
     pub fn end(self, replica: &mut Replica) {
         replica.end_confirm(self.confirm);
     }
 
-    /// Deletes the counters of former periods.
+    /// Deletes the counters of earlier periods, keeping the one at the key `present`.
     fn delete_former(
         &self,
         replica: &mut Replica,
@@ -155,5 +159,5 @@ impl Count {
     }
 }
 
-/// Counters of former periods that one count deletes, at most.
+/// Maximum number of old period counters that one count deletes.
 const FORMER: usize = 64;

@@ -1,4 +1,4 @@
-//! The units that a process may grant, and how it gets more.
+//! Leases: the units that one process may spend locally, and the claim protocol that acquires them.
 
 use std::time::Duration;
 
@@ -10,53 +10,55 @@ use crate::replica::{Confirm, Refresh, Replica, UpdateError};
 use crate::rng::mix;
 use crate::time::Time;
 
-/// A claim that gets less than it wants is added up once more after this time: others give back what they have.
+/// How long a claim that came up short waits before rechecking, so that other nodes can return
+/// their units.
 const SHORT: Duration = Duration::from_millis(50);
-/// A claim that gets too little begins again after a random time: up to this one at first, and twice as long each time.
+/// The base of the randomised backoff between claim attempts. The first delay is up to twice this
+/// long, and the bound doubles with each retry.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often a claim begins again, at most.
+/// Maximum number of retries per claim.
 const TRIES: u32 = 5;
-/// A hand from which nobody spends is given back.
+/// A lease that is unused for this long is returned to the budget.
 const IDLE: Duration = Duration::from_secs(10);
-/// A claim that no majority has by then is taken back.
+/// A claim attempt is withdrawn if a majority has not responded within this time.
 const GIVE_UP: Duration = Duration::from_secs(3);
 
-/// The units of one budget that a process may grant.
+/// A lease: the units of one budget that this process may spend without contacting other nodes.
 #[derive(Clone, Debug)]
 pub struct Hand {
     budget: Budget,
-    /// The replica and the period to which all of it belongs.
+    /// The replica ID and the period under which the units were claimed.
     of: Option<(ReplicaId, Period)>,
     units: u64,
     claim: Option<Claim>,
-    /// How many claims have ended, and how the last one did.
+    /// The number of finished claims, and the outcome of the last one.
     ended: (u64, Option<Ended>),
-    /// When the last one ended that got too little.
+    /// When the last claim ended for lack of units.
     short: Option<Time>,
     pace: Pace,
 }
 
-/// The end of a claim.
+/// The outcome of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// Its units are in the hand.
+    /// The claim succeeded, and its units were added to the lease.
     Took,
-    /// There were too few.
+    /// The budget did not have enough units.
     Short,
-    /// No majority has answered in time.
+    /// A majority did not respond in time.
     CutOff,
-    /// Its period is over, or the replica was made anew.
+    /// The period ended, the replica was reset, or the lease was returned.
     Void,
 }
 
 #[derive(Clone, Debug)]
 struct Claim {
-    /// The units that are claimed and not in the hand yet.
+    /// Units that have been subtracted from the budget but not yet added to the lease.
     units: u64,
     wanted: u64,
-    /// With fewer in hand its caller can't do anything.
+    /// The minimum lease size that is useful to the caller.
     needed: u64,
-    /// How often it began again.
+    /// The number of retries so far.
     tries: u32,
     began: Time,
     stage: Stage,
@@ -64,14 +66,14 @@ struct Claim {
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
-    /// A majority is to have the claim.
+    /// Waiting for a majority to acknowledge the subtraction.
     Confirm(Confirm),
-    /// A majority is to say what it has.
+    /// Waiting to receive everything that a majority has, including competing claims.
     Refresh(Refresh, Tries),
-    /// Too little was left. It is added up again at this time.
+    /// Too few units were left. Refresh and recheck at this time.
     Short(Time),
-    /// Several wanted more than there was, and nobody got enough: all of it was given back. It begins again at this time, if
-    /// units are left then.
+    /// Waiting to start an attempt at this time. A claim returns here, with all its units given
+    /// back, if competing claims left it short. It retries only if enough units are left by then.
     Pause(Time),
 }
 
@@ -81,13 +83,13 @@ enum Tries {
     Last,
 }
 
-/// How much callers spend in a second.
+/// Tracks the spending rate in units per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pace {
     second: u64,
     spent: u64,
     before: u64,
-    /// When units were claimed or spent last.
+    /// When units were last claimed or spent.
     last: Option<Time>,
 }
 
@@ -106,7 +108,7 @@ impl Pace {
         self.last = Some(now);
     }
 
-    /// The units of the present second, or of the one before if those were more.
+    /// Returns the units spent in the current or the previous second, whichever is greater.
     fn units(&self, now: Time) -> u64 {
         match now.since_start().as_secs().saturating_sub(self.second) {
             0 => self.before.max(self.spent),
@@ -117,7 +119,7 @@ impl Pace {
 }
 
 impl Hand {
-    /// An empty hand.
+    /// Creates an empty lease on `budget`.
     pub fn new(budget: Budget) -> Self {
         Self {
             budget,
@@ -130,12 +132,12 @@ impl Hand {
         }
     }
 
-    /// The budget of which it has units.
+    /// Returns the budget that this lease draws from.
     pub fn budget(&self) -> &Budget {
         &self.budget
     }
 
-    /// The units that can be spent at once.
+    /// Returns the number of units that can be spent immediately.
     pub fn units(&self, replica: &Replica, now: Time) -> u64 {
         if self.is_valid(replica, now) {
             self.units
@@ -144,8 +146,10 @@ impl Hand {
         }
     }
 
-    /// Takes units out of the hand. Returns whether there were as many. The caller holds the replica meanwhile: a new period
-    /// can't become known in between.
+    /// Spends `units` from the lease. Returns `false` and spends nothing if there are too few.
+    ///
+    /// Borrowing `replica` ensures that it cannot learn of a new period between the check and the
+    /// spend.
     pub fn spend(&mut self, replica: &Replica, now: Time, units: u64) -> bool {
         let has = units <= self.units && self.is_valid(replica, now);
         if has {
@@ -155,27 +159,28 @@ impl Hand {
         has
     }
 
-    /// Whether it is time for another claim, so that callers need not wait for one. [`poll`](Self::poll) begins it.
+    /// Returns whether the lease should be topped up now, so that callers won't have to wait later.
+    /// [`poll`](Self::poll) starts that claim.
     pub fn runs_low(&self, now: Time) -> bool {
         self.claim.is_none() && self.units < self.pace.units(now) / 2
     }
 
-    /// How many claims have ended, and how the last one did.
+    /// Returns the number of finished claims, and the outcome of the last one.
     pub fn ended(&self) -> (u64, Option<Ended>) {
         self.ended
     }
 
-    /// A claim is under way.
+    /// Returns whether a claim is in progress.
     pub fn is_claiming(&self) -> bool {
         self.claim.is_some()
     }
 
-    /// Nothing is in it, and nothing is under way.
+    /// Returns whether the lease has no units and no claim in progress.
     pub fn is_empty(&self) -> bool {
         self.units == 0 && self.claim.is_none()
     }
 
-    /// When [`poll`](Self::poll) has something to do, beside answers of others.
+    /// Returns when [`poll`](Self::poll) must next be called if no responses arrive before then.
     pub fn poll_timeout(&self) -> Option<Time> {
         match &self.claim {
             Some(Claim {
@@ -188,12 +193,15 @@ impl Hand {
         }
     }
 
-    /// Claims units, at least so many, unless a claim is under way. Returns whether there is one now: not if the budget has to
-    /// be [counted](crate::Count), or nothing was left some moments ago and still is.
+    /// Starts a claim for at least `needed` units, unless one is already in progress.
+    ///
+    /// Returns `false` if no claim can start: either the budget has no valid period, for example
+    /// because it must be [counted](crate::Count), or a claim has just come up short and the budget
+    /// is still empty.
     ///
     /// # Errors
     ///
-    /// [`UpdateError`].
+    /// Returns an [`UpdateError`] if the replica rejects a write.
     pub fn claim(
         &mut self,
         replica: &mut Replica,
@@ -221,7 +229,7 @@ impl Hand {
         Ok(true)
     }
 
-    /// The part of a node of half of what is left.
+    /// Returns this node's fair share: half of the remaining units, divided by the number of nodes.
     fn part(&self, replica: &Replica, period: Period) -> u64 {
         let rest = self.budget.rest(replica, period).max(0) as u128;
         u64::try_from(rest / (2 * replica.nodes().max(1) as u128)).unwrap_or(MAX_UNITS)
@@ -238,14 +246,16 @@ impl Hand {
         });
     }
 
-    /// Goes on with a claim, begins one if the hand runs low, and gives units back that others need, or that nobody here
-    /// spends: to be called after each input of the replica, or when [`poll_timeout`](Self::poll_timeout) says so.
+    /// Advances the current claim, starts a new one if the lease is running low, and returns units
+    /// that are idle or that other nodes need.
+    ///
+    /// Call this after every input to the replica, and at [`poll_timeout`](Self::poll_timeout).
     ///
     /// # Errors
     ///
-    /// [`UpdateError`].
+    /// Returns an [`UpdateError`] if the replica rejects a write.
     pub fn poll(&mut self, replica: &mut Replica, now: Time, wall: u64) -> Result<(), UpdateError> {
-        // Mostly that is all.
+        // Fast path for the common case.
         if self.is_empty() && !self.runs_low(now) {
             return Ok(());
         }
@@ -265,7 +275,8 @@ impl Hand {
                         }
                         units = units.min(u64::try_from(rest).unwrap_or(MAX_UNITS));
                     }
-                    // It is written before anything is added up: of two that claim the last unit, one sees the other.
+                    // Subtract before reading the total. If two nodes claim the last unit, at least
+                    // one of them then sees the other's claim.
                     if holds!("budgetorder") {
                         self.budget
                             .add(replica, now, wall, period, -signed(units))?;
@@ -326,7 +337,8 @@ impl Hand {
         if self.units > 0 && (is_idle || is_wanted()) {
             return self.give_back(replica, now, wall);
         }
-        // The last units are for callers who wait: nodes that only want some in store would take them from each other.
+        // Leave the last units for callers that are waiting. Otherwise, nodes that are only topping
+        // up would keep taking them from each other.
         let part = self.part(replica, period);
         if part > 0 && self.runs_low(now) {
             self.begin(now, self.pace.units(now).min(part), 1);
@@ -335,11 +347,12 @@ impl Hand {
         Ok(())
     }
 
-    /// Gives back everything, as before an orderly end. A claim that is under way too.
+    /// Returns all units to the budget and cancels any claim in progress, for example before a
+    /// clean shutdown.
     ///
     /// # Errors
     ///
-    /// [`UpdateError`].
+    /// Returns an [`UpdateError`] if the replica rejects the write.
     pub fn give_back(
         &mut self,
         replica: &mut Replica,
@@ -352,9 +365,9 @@ impl Hand {
         let Some((_, period)) = self.of.filter(|_| self.is_valid(replica, now)) else {
             return Ok(());
         };
-        // They leave the hand first: nobody may spend what others have already.
+        // Empty the lease first, so that we can't spend units that other nodes can already claim.
         let units = std::mem::take(&mut self.units);
-        // The next claim is for the caller who waits then, and not for as many as came before.
+        // Reset the rate, so that the next claim is sized for its caller and not for past demand.
         self.pace = Pace::default();
         if units > 0 {
             self.budget.add(replica, now, wall, period, signed(units))?;
@@ -362,7 +375,8 @@ impl Hand {
         Ok(())
     }
 
-    /// Ends a claim of which enough is in the hand. The rest is not there, or others want it too.
+    /// Ends the claim, keeping the lease and returning the claimed units that were not granted.
+    /// Those units either don't exist or are contested by other nodes.
     fn keep_part(
         &mut self,
         replica: &mut Replica,
@@ -379,7 +393,8 @@ impl Hand {
         Ok(())
     }
 
-    /// Gives back everything, and begins the claim again later: of several that are short, one gets enough then.
+    /// Returns all units and schedules a retry after a random delay, so that one of several
+    /// competing claims can get enough.
     fn begin_again(
         &mut self,
         replica: &mut Replica,
@@ -401,7 +416,8 @@ impl Hand {
         self.budget.add(replica, now, wall, period, signed(units))
     }
 
-    /// Ends a claim, and gives back what it did not get.
+    /// Ends the claim and returns its units. Also returns the lease, unless the outcome is
+    /// `CutOff`.
     fn give_up(
         &mut self,
         replica: &mut Replica,
@@ -412,7 +428,7 @@ impl Hand {
         if let Some(claim) = &self.claim {
             end_stage(replica, claim.stage);
             if let (Ended::CutOff, Some((_, period))) = (ended, self.of) {
-                // Callers can still spend what is in the hand.
+                // Units that are already leased can still be spent without a majority.
                 return self.keep_part(replica, now, wall, period, ended);
             }
             if holds!("budgetrest") {
@@ -429,7 +445,8 @@ impl Hand {
         self.ended = (self.ended.0 + 1, Some(ended));
     }
 
-    /// Whether what it has still counts: its period goes on, and the store knows what it claimed.
+    /// Returns whether the lease is still valid: its period is current, and the replica has not
+    /// been reset, which could have lost the record of the claim.
     fn is_valid(&self, replica: &Replica, now: Time) -> bool {
         let Some((by, period)) = self.of else {
             return false;

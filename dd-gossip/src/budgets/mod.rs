@@ -1,11 +1,18 @@
-//! Budgets: units of which all nodes together never grant more than there are.
+//! Budgets: pools of units that the cluster as a whole never overspends.
 //!
-//! The units that no node has taken stand in a counter, which every node holds. A node *claims* some: it subtracts them,
-//! waits until a majority has that, asks a majority what it has, and adds up. What fits is in its [`Hand`], and callers spend
-//! from there without a word to others. Of several claims at one time, the one that reached its majority last sees all others.
-//! So the sum holds without a leader or a lock.
+//! Unclaimed units are stored in a replicated counter. A node *claims* units as follows:
 //!
-//! A process that ends takes its hand along: nobody knows what it has spent. A [`Count`] brings such units back.
+//! 1. It subtracts them from the counter.
+//! 2. It waits until a majority has that write.
+//! 3. It fetches everything that a majority has, and reads the counter again.
+//! 4. It adds the units that the counter covers to its lease, a [`Hand`]. Callers spend from the
+//!    lease without contacting other nodes.
+//!
+//! Among concurrent claims, the last one to reach a majority sees all the others. The limit
+//! therefore holds without a leader or a lock.
+//!
+//! If a process crashes, its lease is lost, because no other node knows how much of it was spent. A
+//! [`Count`] recovers those units.
 
 mod count;
 mod hand;
@@ -21,40 +28,46 @@ pub use hand::{Ended, Hand};
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
 
-/// The most units that one call can move: more than there are cents.
+/// Maximum number of units that one call can move. Large enough for any amount of money in cents.
 pub const MAX_UNITS: u64 = 1 << 62;
 
-/// Where units come from.
+/// How a budget gets its units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Supply {
-    /// Each is spent once. Nobody can spend any before somebody has [counted](Count) them.
+    /// An inventory in which each unit is spent once. It must be [counted](Count) before first use.
     Stock,
-    /// There are so many in each window of so many milliseconds, by the members' clock.
+    /// A rate limit of `limit` units per fixed window, measured by the cluster clock.
     Every {
-        /// The length of a window.
+        /// The window length in milliseconds.
         millis: u64,
-        /// The units in each.
+        /// The number of units per window.
         limit: u64,
-        /// After most nodes have lost their memory at one time, what they forgot is granted once more. Otherwise nothing is until
-        /// the next window has ended.
+        /// The policy after a majority of nodes lose their state at once. If `true`, units whose
+        /// use was forgotten can be granted again. If `false`, nothing is granted until the end of
+        /// the next window.
         forgives: bool,
     },
 }
 
-/// A budget: its key, and where its units come from.
+/// Identifies a budget and describes its supply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Budget {
-    /// The key of a stock. That of a counter of units is this one, `#` and its period.
+    /// The budget's key, at which a stock records its current period. Each period's counter is
+    /// stored at this key followed by `#` and the period.
     pub key: Vec<u8>,
-    /// Where the units come from.
+    /// How the budget gets its units.
     pub supply: Supply,
 }
 
-/// A period of a stock: how many gaps in the memory of the cluster were known when it began, the number of the count, the
-/// replica that counted, and whether it has put the units in.
+/// Identifies a period of a stock. The fields are:
+///
+/// 1. The number of gaps known when it began. A gap is a possible loss of confirmed writes.
+/// 2. The sequence number of the count.
+/// 3. The replica that performed the count.
+/// 4. Whether that replica has filled in the units.
 pub(crate) type Counted = (u64, u64, [u8; ReplicaId::LEN], bool);
 
-/// The time in which units count. What a hand has of another one is void.
+/// The span in which units are valid. A lease from any other period is void.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Period {
     Counted(Counted),
@@ -62,14 +75,17 @@ enum Period {
 }
 
 impl Budget {
-    /// How many units no node has taken, as this one knows; `None` if the units have to be [counted](Count), or of a budget
-    /// of windows if the members may have forgotten what was spent in this one.
+    /// Returns the number of unclaimed units, as far as this replica knows.
+    ///
+    /// Returns `None` if a stock must be [counted](Count) first, or if the members may have
+    /// forgotten how much of a rate limit was spent in the current window.
     pub fn left(&self, replica: &Replica, now: Time) -> Option<u64> {
         let period = self.period(replica, now)?;
         Some(u64::try_from(self.rest(replica, period)).unwrap_or(0))
     }
 
-    /// When the present window ends, so that there are as many units again; `None` of a stock.
+    /// Returns the time until the current window ends and the units are replenished, or `None` for
+    /// a stock.
     pub fn ends_in(&self, replica: &Replica, now: Time) -> Option<Duration> {
         let Supply::Every { millis, .. } = self.supply else {
             return None;
@@ -78,11 +94,11 @@ impl Budget {
         Some(Duration::from_millis(millis - present % millis.max(1)))
     }
 
-    /// Adds units to a stock. Returns whether they are in: nobody can add any before it is counted.
+    /// Adds `units` to a stock. Returns `false` and adds nothing if it must be counted first.
     ///
     /// # Errors
     ///
-    /// [`UpdateError`].
+    /// Returns an [`UpdateError`] if the replica rejects the write.
     pub fn put(
         &self,
         replica: &mut Replica,
@@ -111,7 +127,8 @@ impl Budget {
             } => {
                 let window = |at: u64| at / millis.max(1);
                 let present = window(replica.members_wall(now)?);
-                // Clocks differ, so some may have been in the next one already.
+                // Clocks differ, so some nodes may already have been in the next window at the time
+                // of the gap.
                 let is_void = |at| present <= window(at).saturating_add(1);
                 let has_gap = || {
                     let gaps = replica.gaps();
@@ -122,14 +139,14 @@ impl Budget {
         }
     }
 
-    /// The last period of a stock that anybody has begun.
+    /// Returns the stock's most recently started period.
     fn counted(&self, replica: &Replica) -> Option<Counted> {
-        // Each spend reads it.
+        // Cached because every spend needs it.
         static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<MaxRegister<Counted>>);
         MaxRegister::view(replica.value(&self.key, &SHAPE)).get()
     }
 
-    /// The key of the counter of a period.
+    /// Returns the key of the counter for `period`.
     fn counter(&self, period: Period) -> Vec<u8> {
         let name = match period {
             Period::Counted((gaps, count, by, _)) => {
@@ -140,7 +157,7 @@ impl Budget {
         [&self.key, name.as_bytes()].concat()
     }
 
-    /// The units that no node has taken, less than 0 if more are claimed than there are.
+    /// Returns the number of unclaimed units, which is negative if the budget is oversubscribed.
     fn rest(&self, replica: &Replica, period: Period) -> i128 {
         let taken = replica.view::<PnCounter>(&self.counter(period)).value();
         match self.supply {
@@ -164,7 +181,8 @@ impl Budget {
                 Ok(())
             });
         };
-        // Two windows later no clock of a member is in this one.
+        // Expire the counter two windows after this one ends, when no member's clock is still in
+        // it.
         let ends = millis.saturating_mul(number.saturating_add(3));
         let present = replica.members_wall(now).unwrap_or(wall);
         let ends = wall.saturating_add(ends.saturating_sub(present));
