@@ -1,4 +1,4 @@
-//! Chromium, with tabs that stay open, and run what they are told.
+//! Drives a headless Chromium: opens tabs and runs scripts in them.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -15,19 +15,19 @@ use tempfile::TempDir;
 
 use xtask::process::Process;
 
-/// Names that the browser goes by.
+/// Executable names under which Chromium may be installed.
 const BROWSERS: [&str; 4] = [
     "chromium",
     "chromium-browser",
     "google-chrome",
     "google-chrome-stable",
 ];
-/// How long a page may take to be as it should.
+/// Timeout for a page to reach the expected state.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two looks at a page.
+/// Delay between two polls of a page.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Finds the browser, under one of its names if none is given.
+/// Returns `given` if it can be run. Without `given`, tries the names in [`BROWSERS`].
 pub(crate) fn find(given: Option<&Path>) -> Result<PathBuf> {
     let runs = |program: &Path| {
         let version = Command::new(program).arg("--version").output();
@@ -44,24 +44,24 @@ pub(crate) fn find(given: Option<&Path>) -> Result<PathBuf> {
     )
 }
 
-/// A browser that runs. It takes commands of the Chrome DevTools Protocol, each with a zero at its end.
+/// A running browser, controlled by NUL-terminated Chrome DevTools Protocol messages.
 pub(crate) struct Browser {
     process: Process,
     last: u64,
     _profile: TempDir,
 }
 
-/// A storage of its own, as another person has it.
+/// A browser context with separate storage, which simulates one user.
 pub(crate) struct Person(Value);
 
-/// One tab.
+/// The DevTools session of a tab.
 pub(crate) struct Tab(Value);
 
 impl Browser {
-    /// Opens it without a window, and with a profile of its own.
+    /// Starts a headless browser with a temporary profile.
     pub(crate) fn open(program: &Path) -> Result<Self> {
         let profile = tempfile::tempdir().context("making a folder for the browser")?;
-        // The browser reads from descriptor 3, and writes to 4.
+        // Chromium reads commands from file descriptor 3 and writes responses to descriptor 4.
         let mut command = Command::new("sh");
         command
             .args(["-c", "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null"])
@@ -103,7 +103,7 @@ impl Browser {
         Ok(tab)
     }
 
-    /// Runs a script in the page, and returns what it comes to.
+    /// Evaluates `script` in `tab` and returns the result.
     pub(crate) fn run(&mut self, tab: &Tab, script: &str) -> Result<Value> {
         let what = json!({ "expression": script, "returnByValue": true, "awaitPromise": true });
         let mut done = self.call("Runtime.evaluate", what, Some(tab))?;
@@ -113,11 +113,11 @@ impl Browser {
         Ok(done["result"]["value"].take())
     }
 
-    /// Waits until a script comes to a value.
+    /// Waits until `script` evaluates to `wanted`.
     pub(crate) fn wait(&mut self, tab: &Tab, script: &str, wanted: &Value) -> Result<()> {
         let begun = Instant::now();
         loop {
-            // A page that is loading has nothing yet.
+            // Ignore errors, because the page may still be loading.
             let found = self.run(tab, script);
             if found.as_ref().is_ok_and(|found| found == wanted) {
                 return Ok(());
@@ -130,7 +130,7 @@ impl Browser {
         }
     }
 
-    /// Lets no request to such addresses through.
+    /// Blocks requests from `tab` to `urls`, replacing the previous block list.
     pub(crate) fn block(&mut self, tab: &Tab, urls: &[&str]) -> Result<()> {
         self.call("Network.setBlockedURLs", json!({ "urls": urls }), Some(tab))?;
         Ok(())
@@ -142,7 +142,7 @@ impl Browser {
         self.wait(tab, "window.isOld === undefined", &json!(true))
     }
 
-    /// Takes a picture of a page in a window of this width and height.
+    /// Takes a screenshot of `tab` with a viewport of `width` by `height` pixels.
     pub(crate) fn picture(&mut self, tab: &Tab, (width, height): (u32, u32)) -> Result<Vec<u8>> {
         let size =
             json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });

@@ -1,4 +1,4 @@
-//! Cargo, called from a program that cargo runs.
+//! Helpers for invoking cargo from a program that was itself started by cargo.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -6,11 +6,14 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// The features that the workspace is built with, by tests too: with the same everywhere nothing is built twice.
+/// Feature flags for all workspace builds, including tests. Using the same flags everywhere avoids
+/// rebuilds.
 pub const FEATURES: [&str; 2] = ["--features", "dd-extension/node"];
 
-/// Cargo without what it set for this program. The build script of `ring` looks at some of that, so that
-/// everything on top of it would be built anew whenever cargo is called by hand and from here in turns.
+/// Returns a cargo command without the package variables that cargo set for this process.
+///
+/// The build script of `ring` reads some of them. If they were inherited, alternating between
+/// manual builds and xtask would rebuild everything that depends on `ring`.
 pub fn cargo() -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
@@ -23,28 +26,28 @@ pub fn cargo() -> Command {
     command
 }
 
-/// Returns the folder of the workspace.
+/// Returns the workspace root directory.
 pub fn root() -> &'static Path {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     here.parent().unwrap_or(here)
 }
 
-/// How a program of the workspace is built.
+/// The build configuration of a workspace binary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
-    /// As the tests are: what they have built is used.
+    /// The configuration that the tests use, so that their artifacts are reused.
     Tests,
-    /// For speed.
+    /// An optimized build.
     Release,
-    /// For speed, and to run on any Linux: nothing of the system is linked.
+    /// An optimized, statically linked build that runs on any Linux distribution.
     Static,
 }
 
-/// Programs for this one are static.
+/// The target triple for static builds.
 pub const STATIC_TARGET: &str = "x86_64-unknown-linux-musl";
 
 impl Profile {
-    /// That of this program.
+    /// Returns the profile that matches the running binary.
     pub fn of_this() -> Self {
         if cfg!(debug_assertions) {
             Self::Tests
@@ -54,11 +57,12 @@ impl Profile {
     }
 }
 
-/// Builds a program of the workspace, and returns its path.
+/// Builds the workspace binary `program` and returns its path.
 ///
 /// # Errors
 ///
-/// The program does not build; cargo has said why.
+/// Fails if cargo cannot be run, the build fails, or cargo reports no executable. Compiler
+/// diagnostics go to stderr.
 pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     eprintln!("Building {program}.");
     let release: &[&str] = match profile {
@@ -85,7 +89,7 @@ pub fn build(program: &str, profile: Profile) -> Result<PathBuf> {
     path.with_context(|| format!("cargo does not say where {program} is"))
 }
 
-/// Returns true if the toolchain can build for a target, or can be given it.
+/// Installs `target` with rustup if necessary, and returns whether it is available.
 pub fn has_target(target: &str) -> bool {
     let rustup = Command::new("rustup")
         .args(["target", "add", target])
@@ -95,7 +99,7 @@ pub fn has_target(target: &str) -> bool {
     rustup.is_ok_and(|status| status.success())
 }
 
-/// Returns true if a program can be started that says its version.
+/// Returns whether `program --version` succeeds.
 pub fn is_installed(program: &str) -> bool {
     let version = Command::new(program).arg("--version").output();
     version.is_ok_and(|output| output.status.success())

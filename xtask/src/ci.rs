@@ -1,4 +1,4 @@
-//! `cargo xtask ci`: what must hold beside the tests.
+//! `cargo xtask ci`: the checks that CI runs in addition to the tests.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -12,22 +12,22 @@ use xtask::cargo::{self, Profile, build, root};
 
 use crate::{browser, play};
 
-/// Format, lints, docs, and a smoke of every longer campaign.
+/// Check formatting, lints and docs, and smoke-test the long-running checks and experiments
 #[derive(Debug, Args)]
 pub(crate) struct Ci {
-    /// Lints the comparison with chitchat as well, which brings more crates
+    /// Also lint the chitchat comparison, which pulls in more dependencies
     #[arg(long)]
     comparisons: bool,
-    /// Only one part, as both can run beside other work
+    /// Run only one part, for example to run it in parallel with other jobs
     #[arg(value_enum)]
     part: Option<Part>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Part {
-    /// Format, lints, docs and packages: work for the compiler
+    /// Compile-time checks: formatting, lints, docs and packaging
     Lints,
-    /// Short runs of the programs
+    /// Smoke tests of the binaries
     Programs,
 }
 
@@ -57,10 +57,10 @@ impl Ci {
             "-D warnings",
             &[&["doc", "--workspace", "--no-deps"], &cargo::FEATURES[..]].concat(),
         )?;
-        // Without the features, as most services have it.
+        // Default features, which most applications use.
         let plain = ["clippy", "--package", "dd-extension"];
         cargo(&[&plain[..], &["--", "--deny", "warnings"]].concat())?;
-        // Over a transport of the user's own.
+        // No default features, as used with a custom transport.
         let own = [
             "clippy",
             "--package",
@@ -80,7 +80,7 @@ impl Ci {
 fn programs() -> Result<()> {
     let lab_program = build("lab", Profile::of_this())?;
     let lab = |args: &[&str]| run(Command::new(&lab_program).args(args), args);
-    // Tests play those before.
+    // The tests cover the lower seeds.
     lab(&["sim", "--seeds", "100..150"])?;
     lab(&["exhaust", "--events", "1"])?;
     lab(&["conformance", "dd-testkit/tests/data/vectors.jsonl"])?;
@@ -131,7 +131,7 @@ fn with_env(name: &str, value: &str, args: &[&str]) -> Result<()> {
     run(cargo::cargo().env(name, value).args(args), args)
 }
 
-/// Packages come about of the crates that users depend on, without what only this repository has.
+/// Checks that the user-facing crates can be packaged without the repository's internal crates.
 fn packages() -> Result<()> {
     let programs = [
         "--exclude",
@@ -147,13 +147,14 @@ fn packages() -> Result<()> {
     cargo(&[&package[..], &programs, &["--offline"]].concat())
 }
 
-/// This program again, as a user would call it.
+/// Runs this binary with `args` in a subprocess, as a user would.
 fn xtask(args: &[&str]) -> Result<()> {
     let this = std::env::current_exe().context("finding this program")?;
     run(Command::new(this).args(args), args)
 }
 
-/// A short experiment as programs read it: JSON alone on stdout, and both files.
+/// Checks the machine-readable output of a short experiment: stdout must contain only JSON, and the
+/// CSV and SVG files must be written.
 fn report(lab: &Path) -> Result<()> {
     let folder = tempfile::tempdir().context("making a folder for a report")?;
     let args = ["idle", "--keys", "10", "--nodes", "2", "--seconds", "10"];
@@ -181,7 +182,7 @@ fn report(lab: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A conflict made by hand at the prompt, and what becomes of it.
+/// Creates a conflict at the `play` prompt and checks how it is resolved.
 fn play() -> Result<()> {
     let this = std::env::current_exe().context("finding this program")?;
     println!("\n$ play < a few lines");

@@ -1,4 +1,5 @@
-//! Programs of this workspace, built and run by others of it: cargo, and clusters of node processes.
+//! Shared helpers for the workspace's tools: building binaries with cargo, and running clusters of
+//! node processes.
 
 pub mod cargo;
 pub mod cluster;

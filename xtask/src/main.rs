@@ -1,7 +1,7 @@
-//! `cargo xtask`: everything about the project that is more than a test.
+//! `cargo xtask`: demos, checks and other project tasks that go beyond `cargo test`.
 //!
-//! The commands for newcomers are here. Long checks and measurements are in the program `lab`, which is built at its
-//! first use: so the demo does not wait for it.
+//! This binary contains the commands that newcomers need. Long-running checks and benchmarks are in
+//! the `lab` binary, which is built on first use so that it does not delay the demo.
 
 mod browser;
 mod ci;
@@ -21,7 +21,7 @@ use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 use xtask::cargo::{Profile, build};
 
-/// Project commands.
+/// Development tasks for this project
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask", after_help = LAB)]
 struct Args {
@@ -38,10 +38,10 @@ enum Command {
     Situations(situations::Situations),
     Crash(crash::Crash),
     RedisClients(redis_clients::RedisClients),
-    /// Make certificates: the same as `dd-node certs`, for whoever has a clone and no `dd-node`
+    /// Create certificates. Runs `dd-node certs` without requiring `dd-node` to be installed
     #[command(disable_help_flag = true)]
     Certs {
-        /// The arguments of `dd-node certs`
+        /// Arguments for `dd-node certs`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<OsString>,
     },
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
     result.map_or_else(failed, |()| ExitCode::SUCCESS)
 }
 
-/// Runs the program `lab`, which says itself what it does not know.
+/// Forwards `args` to the `lab` binary, which reports unknown subcommands itself.
 fn lab(mut args: Vec<OsString>) -> Result<ExitCode> {
     if args.first().is_some_and(|first| first == "lab") {
         args.remove(0);
@@ -83,7 +83,7 @@ fn lab(mut args: Vec<OsString>) -> Result<ExitCode> {
     run("lab", Profile::Release, &args)
 }
 
-/// Runs a program of the workspace, and ends as it does.
+/// Builds and runs the workspace binary `program`, and returns its exit code.
 fn run(program: &str, profile: Profile, args: &[OsString]) -> Result<ExitCode> {
     let path = build(program, profile)?;
     let status = std::process::Command::new(path)

@@ -1,10 +1,10 @@
-//! Memory of processes, where the system is Linux.
+//! Process memory usage (Linux only).
 
 use std::fmt::Display;
 
 use anyhow::{Context, Result};
 
-/// The resident memory of a process in MiB, by its id or as `self`.
+/// Returns the resident set size in MiB of `process`, which is a process id or `self`.
 pub fn resident(process: impl Display) -> Result<f64> {
     let path = format!("/proc/{process}/status");
     let status = std::fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;

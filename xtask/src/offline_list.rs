@@ -1,4 +1,4 @@
-//! `cargo xtask offline-list`: the example of that name, as people use it.
+//! `cargo xtask offline-list`: an end-to-end browser test of the `offline_list` example.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -13,25 +13,27 @@ use xtask::process::Process;
 
 use crate::browser::{self, Browser, Person, Tab};
 
-/// How long the module for browsers may take to build.
+/// Timeout for building the WebAssembly module.
 const BUILD: Duration = Duration::from_secs(900);
-/// A task that would do something if it were taken for HTML.
+/// A task that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
-/// The address at which the page exchanges the list.
+/// URL pattern of the endpoint through which the page syncs the list.
 const SERVER: &str = "*/tasks";
-/// The state of a page that has the same as the server.
+/// The status text of a page that is in sync with the server.
 const IN_STEP: &str = "The server has everything.";
-/// The tasks that a page shows, `x` before those that are done.
+/// A script that returns the displayed tasks, with completed ones prefixed by `x`.
 const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
     (item.querySelector('input').checked ? 'x ' : '') + item.querySelector('label').innerText.trim())";
-/// The ids under which a browser writes.
+/// A script that returns the replica ids under which a browser writes.
 const IDS: &str = "Object.keys(localStorage).sort()";
 
-/// Edits a list in two browsers with Chromium, one without the server, in two tabs of one browser, and after an older copy
-/// of what it had saved: at the end all have the same
+/// Test the offline list example in Chromium
+///
+/// Edits a list in two browsers while one is offline, in two tabs of one browser, and after
+/// restoring an older copy of a browser's storage. Checks that all of them converge.
 #[derive(Debug, Args)]
 pub(crate) struct OfflineList {
-    /// The browser, if it has another name
+    /// Browser executable, if it is not installed under a standard name
     #[arg(long, value_name = "PROGRAM")]
     browser: Option<PathBuf>,
 }
@@ -55,7 +57,7 @@ impl OfflineList {
         let mut run = build("run");
         run.env("HTTP", "127.0.0.1:0").stdout(Stdio::piped());
         let server = Process::start(&mut run, Some).context("starting the example")?;
-        // It makes the module for browsers first, which takes a while where nothing of that is built.
+        // The example first builds the WebAssembly module, which is slow without cached artifacts.
         let page = server.lines.recv_timeout(BUILD);
         let page = page.context("the example does not start")?;
         Lists {
@@ -121,7 +123,8 @@ impl Lists {
         self.older_copy(&at_bob, &at_ann)
     }
 
-    /// A browser goes on from older bytes than it had, and writes before it meets the server.
+    /// Tests a browser that resumes from an older copy of its storage and writes before it
+    /// reconnects to the server.
     fn older_copy(&mut self, tab: &Tab, other: &Tab) -> Result<()> {
         let id = self.browser.run(tab, IDS)?;
         self.browser

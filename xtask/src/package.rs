@@ -1,4 +1,4 @@
-//! `cargo xtask package`: `dd-node` for people who do not build it, as an archive and as a package for Debian.
+//! `cargo xtask package`: packages a prebuilt `dd-node` as a tarball and as a Debian package.
 
 use std::ffi::OsStr;
 use std::fs::{create_dir_all, metadata, read_to_string, write};
@@ -10,7 +10,7 @@ use clap::Args;
 use xtask::cargo::{Profile, STATIC_TARGET, build, is_installed, root};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Files beside the program: where they are in the repository, and where Debian wants them.
+/// Files shipped with the binary, as (path in the repository, path in the Debian package).
 const FILES: [(&str, &str); 5] = [
     (
         "dd-extension/packaging/systemd/dd-node.service",
@@ -27,17 +27,17 @@ const FILES: [(&str, &str); 5] = [
     ("LICENSE-MIT", "usr/share/doc/dd-node/copyright"),
     ("LICENSE-APACHE", "usr/share/doc/dd-node/LICENSE-APACHE"),
 ];
-/// Files that an upgrade leaves as the user has them.
+/// Debian's `conffiles` list: files whose local changes survive an upgrade.
 const KEPT: &str = "/etc/dd-node/dd-node.toml\n";
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 const PROGRAM: &str = "755";
 const TEXT: &str = "644";
 
-/// Makes a program that runs on any Linux of x86_64, as an archive (tar.gz) and as a package for Debian with a
-/// service of systemd
+/// Package a static `dd-node` for x86_64 Linux, as a tar.gz archive and as a Debian package with a
+/// systemd service
 #[derive(Debug, Args)]
 pub(crate) struct Package {
-    /// The folder for both
+    /// Output directory
     #[arg(long, default_value = "target/package")]
     out: PathBuf,
 }
@@ -59,7 +59,7 @@ impl Package {
         Ok(())
     }
 
-    /// All files in one folder.
+    /// Creates a tarball with all files in a single directory.
     fn archive(&self, program: &Path) -> Result<PathBuf> {
         let place = tempfile::tempdir().context("making a folder for the archive")?;
         let name = format!("dd-node-{VERSION}-x86_64-linux");
@@ -111,7 +111,7 @@ impl Package {
     }
 }
 
-/// Everything that has to be installed first, with the commands for that.
+/// Lists the missing build prerequisites, each with the command that installs it.
 fn missing() -> Vec<String> {
     let mut missing = Vec::new();
     if !has_target() {
@@ -140,7 +140,8 @@ fn has_target() -> bool {
     folder.is_ok_and(|output| Path::new(String::from_utf8_lossy(&output.stdout).trim()).is_dir())
 }
 
-/// Copies a file, and makes its folder. The rights are the same whatever the clone's are.
+/// Copies a file and creates its parent directories. Sets `mode` explicitly, so that permissions do
+/// not depend on the checkout.
 fn install(from: &Path, to: &Path, mode: &str) -> Result<()> {
     let mut install = Command::new("install");
     run(install.args(["-D", "-m", mode]).arg(from).arg(to))

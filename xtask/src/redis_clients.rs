@@ -1,4 +1,5 @@
-//! `cargo xtask redis-clients`: programs in other languages write to one of three nodes and read from another.
+//! `cargo xtask redis-clients`: runs Redis clients in other languages, which write to one of three
+//! nodes and read from another.
 
 use std::fs;
 use std::path::Path;
@@ -10,13 +11,14 @@ use clap::{Args, ValueEnum};
 use xtask::cargo::root;
 use xtask::cluster::{Cluster, NODES, Settings};
 
-/// Starts three nodes, and has clients of Redis in several languages use them, as libraries have them
+/// Test three nodes with the Redis client libraries of several languages
 ///
-/// The programs are in xtask/clients. What they need is installed into target/redis-clients. A language that is not here, or
-/// whose libraries can't be installed, is left out, and that is said.
+/// The test programs are in xtask/clients, and their dependencies are installed into
+/// target/redis-clients. A language is skipped with a message if it is not installed or its
+/// libraries cannot be installed.
 #[derive(Debug, Args)]
 pub(crate) struct RedisClients {
-    /// The languages; by default all
+    /// Languages to test [default: all]
     languages: Vec<Language>,
 }
 
@@ -30,7 +32,8 @@ enum Language {
 }
 
 impl Language {
-    /// The commands that install what the program needs, and the one that runs it, in its folder.
+    /// Returns the commands that install the dependencies, and the command that runs the test
+    /// program. All of them run in the program's directory.
     fn commands(self) -> (&'static [&'static [&'static str]], &'static [&'static str]) {
         match self {
             Self::Shell => (&[&["redis-cli", "--version"]], &["bash", "main.sh"]),
@@ -59,7 +62,8 @@ impl Language {
         }
     }
 
-    /// Runs its program on the nodes at these addresses. Returns false if it can't be run here.
+    /// Runs this language's test program against the nodes at `addresses`. Returns `false` if its
+    /// setup failed and it was skipped.
     fn run(self, addresses: &[String]) -> Result<bool> {
         let name = format!("{self:?}").to_lowercase();
         let folder = root().join("target/redis-clients").join(&name);
@@ -85,7 +89,7 @@ impl Language {
 }
 
 fn command(folder: &Path, words: &[&str]) -> Command {
-    // A program in the folder is found whatever the current one is.
+    // Use the full path for programs in `folder`, so that the working directory does not matter.
     let program = Some(folder.join(words[0])).filter(|path| path.exists());
     let mut command = Command::new(program.unwrap_or_else(|| words[0].into()));
     command.current_dir(folder).args(&words[1..]);

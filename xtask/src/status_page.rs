@@ -1,4 +1,5 @@
-//! `cargo xtask status-page`: what a node and its status page say in five situations, as pictures and as text.
+//! `cargo xtask status-page`: checks a node's status output and status page in five situations, and
+//! saves them as text and screenshots.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write};
@@ -15,26 +16,29 @@ use xtask::cluster::{Cluster, NODES, Patience, Settings, is_connected};
 
 use crate::browser::{self, Browser, Person};
 
-/// The largest picture that belongs into a repository.
+/// Maximum screenshot size in bytes, small enough to commit to the repository.
 const MAX_PICTURE: usize = 200 * 1024;
-/// Width and height of the pictures, on a desk and on a phone.
+/// Screenshot width and height in pixels, for a desktop and for a phone.
 const SIZES: [(u32, u32); 2] = [(1280, 1100), (400, 1700)];
-/// The word of a page where nothing is wrong.
+/// The page's headline when there are no problems.
 const WELL: &str = "All is well";
-/// A key and an element that would do something if they were taken for HTML.
+/// A key and set element that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
-/// The problems on a page: the headline goes on in the first line, unless that is a note.
+/// A script that returns the page's headline and problem lines. The first line continues the
+/// headline, unless it is a note.
 const PROBLEMS: &str =
     "[byId('word').innerText, ...[...byId('why').children].map((line) => line.innerText)]";
 
-/// Starts three nodes, and looks at what they say while one is cut off, after that, with a full disk, while it is down,
-/// and without memory. Their pages in Chromium and `dd-node status` must name the same problems
+/// Check that the status page in Chromium and `dd-node status` report the same problems
+///
+/// Starts three nodes and inspects them while one is partitioned, after the partition heals, and
+/// while that node has a full disk, is down, and is out of memory.
 #[derive(Debug, Args)]
 pub(crate) struct StatusPage {
-    /// The folder for the pictures and texts
+    /// Output directory for screenshots and text reports
     #[arg(long, default_value = "target/status-page")]
     out: PathBuf,
-    /// The browser, if it has another name
+    /// Browser executable, if it is not installed under a standard name
     #[arg(long, value_name = "PROGRAM")]
     browser: Option<PathBuf>,
 }
@@ -45,7 +49,7 @@ impl StatusPage {
         std::fs::create_dir_all(&self.out)
             .with_context(|| format!("making {}", self.out.display()))?;
         let program = build("dd-node", Profile::of_this())?;
-        // It outlives the nodes.
+        // Declared before the cluster, so that it outlives the nodes.
         let disk = SmallDisk::mount()?;
         let cluster = Cluster::prepare(Settings {
             status_pages: true,
@@ -79,7 +83,7 @@ struct Look<'a> {
 }
 
 impl Look<'_> {
-    /// Everything happens to node c.
+    /// Runs all situations. Every fault is injected into node c.
     fn situations(&mut self, disk: Option<&SmallDisk>) -> Result<()> {
         if let Some(disk) = disk {
             disk.link(&self.cluster.data(2))?;
@@ -103,7 +107,7 @@ impl Look<'_> {
 
         if let Some(disk) = disk {
             disk.fill()?;
-            // Some kilobytes are left in the last blocks of the files.
+            // Write enough to exceed the few kilobytes left in the last blocks of the files.
             let large = format!("set motd {}", "hello world ".repeat(800));
             self.cluster.node(2)?.ask(&large)?;
             self.at("disk", 2, "c can't write to its disk")?;
@@ -122,15 +126,17 @@ impl Look<'_> {
         self.at("memory", 2, "c has no memory left")
     }
 
-    /// Waits until the page of a node has this headline and the same problems as `dd-node status`, and saves both. The
-    /// last node of a situation is the one whose pictures stay.
+    /// Waits until the page of node `at` has the headline `word` and lists the same problems as
+    /// `dd-node status`, then saves both.
+    ///
+    /// A later call with the same `when` overwrites the files.
     fn at(&mut self, when: &str, at: usize, word: &str) -> Result<()> {
         let (name, data) = (NODES[at], self.cluster.data(at));
         let page = format!("http://{}/#key=cart-42", self.cluster.node(at)?.page()?);
         let tab = self.browser.tab(&self.person, &page)?;
         let (patience, mut said) = (Patience::begin(), String::new());
         loop {
-            // A page that is loading has nothing yet.
+            // Ignore errors, because the page may still be loading.
             let shown = self.browser.run(&tab, PROBLEMS).unwrap_or_default();
             let shown: Vec<String> = serde_json::from_value(shown).unwrap_or_default();
             if shown.first().is_some_and(|first| first == word) {
@@ -146,7 +152,7 @@ impl Look<'_> {
                 "{name}, {when}: the page should say {word:?}, and the same as the node: {shown:?}, {said}"
             ))?;
         }
-        // The keys come a moment later.
+        // The key list loads slightly later.
         let keys = "byId('keys').innerText.includes('cart-42')";
         self.browser.wait(&tab, keys, &json!(true))?;
         let html = self
@@ -173,7 +179,8 @@ impl Look<'_> {
     }
 }
 
-/// Whether a page names the problems that `dd-node status` does, in the same order.
+/// Returns whether `page` lists the same problems as the `dd-node status` output `report`, in the
+/// same order.
 fn is_same(page: &[String], report: &str) -> bool {
     let [word, lines @ ..] = page else {
         return false;
@@ -181,7 +188,7 @@ fn is_same(page: &[String], report: &str) -> bool {
     let problems = report.lines().take_while(|line| !line.starts_with("node "));
     let problems = problems.filter_map(|line| {
         let (mark, problem) = line.split_at_checked(7)?;
-        // The page has those that lack writes in its table of nodes.
+        // The page shows lagging nodes in its node table, not in the problem list.
         let is_listed = mark != "OK     " && !problem.contains(" lacks ");
         let text = problem.split(". ").next()?.split(", since ").next()?;
         is_listed.then(|| text.to_lowercase())
@@ -191,7 +198,7 @@ fn is_same(page: &[String], report: &str) -> bool {
         return problems.is_empty() && word == WELL;
     }
     let mut lines: Vec<String> = lines.iter().map(|line| line.to_lowercase()).collect();
-    // A page that is changing may have none for a moment.
+    // The list can be briefly empty while the page updates.
     let Some(first) = lines.first_mut() else {
         return false;
     };
@@ -203,11 +210,11 @@ fn is_same(page: &[String], report: &str) -> bool {
             .all(|(line, problem)| line.starts_with(problem))
 }
 
-/// A disk of some megabytes. It is there until this is dropped.
+/// A small tmpfs that is unmounted on drop.
 struct SmallDisk(TempDir);
 
 impl SmallDisk {
-    /// None if this user may not mount one.
+    /// Mounts the file system. Returns `None` if the user is not allowed to.
     fn mount() -> Result<Option<Self>> {
         let folder = tempfile::tempdir().context("making a folder for a disk")?;
         let mut mount = Command::new("mount");
@@ -217,7 +224,7 @@ impl SmallDisk {
         Ok(is_done.then(|| Self(folder)))
     }
 
-    /// Makes another path for it.
+    /// Creates a symlink to the mount point at `path`.
     fn link(&self, path: &Path) -> Result<()> {
         let linked = Command::new("ln")
             .arg("-s")
@@ -251,7 +258,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // After an error a node may still have files there.
+        // Unmount lazily, because after an error a node may still have files open.
         let mut unmount = Command::new("umount");
         let _ = unmount.arg("--lazy").arg(self.0.path()).status();
     }
@@ -273,7 +280,7 @@ fn write(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Both sides write, and one removes.
+/// Writes on both sides of the partition, including a removal on one side.
 fn write_apart(cluster: &mut Cluster) -> Result<()> {
     for (at, line) in [
         (0, "insert cart-42 plum"),
@@ -288,7 +295,7 @@ fn write_apart(cluster: &mut Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a page has the certificate, and markup as text.
+/// Checks that the page shows the certificate's expiry and escapes markup.
 fn check(html: &str) -> Result<()> {
     ensure!(
         html.contains("certificate until"),

@@ -1,4 +1,4 @@
-//! Long checks and measurements: `cargo xtask sim`, `cargo xtask experiment` and the like.
+//! Long-running checks and benchmarks, such as `cargo xtask sim` and `cargo xtask experiment`.
 
 mod bench;
 mod check;
@@ -8,11 +8,11 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// As the node program has it, so that experiments in this process measure the same.
+/// The same allocator as in `dd-node`, so that in-process experiments are representative.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Long checks and measurements.
+/// Long-running checks and benchmarks
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask")]
 struct Args {

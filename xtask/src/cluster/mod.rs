@@ -1,4 +1,4 @@
-//! Nodes as processes of this machine, with wires between them that can be cut and slowed down.
+//! A cluster of local `dd-node` processes, with links that can be cut or rate-limited.
 
 mod node;
 mod patience;
@@ -20,28 +20,28 @@ pub use node::{Addresses, Node, OnChange};
 pub use patience::{LOOK, PATIENCE, Patience};
 pub use transcript::{Transcript, clipped};
 
-/// The names of nodes; there are as many as [`Settings::nodes`] says.
+/// The available node names. A cluster uses the first [`Settings::nodes`] of them.
 pub const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
-/// The nodes of an ordinary cluster.
+/// The node names of the default three-node cluster.
 pub const NODES: [&str; 3] = ["a", "b", "c"];
 
-/// The settings of nodes beside their names and addresses.
+/// Node configuration, other than names and addresses.
 pub struct Settings {
-    /// Whether each serves a status page.
+    /// Whether each node serves a status page.
     pub status_pages: bool,
-    /// Each serves clients of Redis.
+    /// Whether each node accepts Redis clients.
     pub redis: bool,
-    /// Is told the name of a node and what it says of a key that is watched.
+    /// Called when a node reports a change to a watched key.
     pub on_change: OnChange,
-    /// Whether each keeps its replica in a folder, and starts again with what is there.
+    /// Whether each node has a data directory, from which it recovers after a restart.
     pub disks: bool,
-    /// More options for each.
+    /// Extra command-line arguments for each node.
     pub options: Vec<String>,
-    /// How many nodes there are, at most as many as [`NAMES`].
+    /// The number of nodes. Must not exceed the length of [`NAMES`].
     pub nodes: usize,
-    /// The node program, if it is built already.
+    /// Path to a prebuilt `dd-node` binary. If `None`, the binary is built first.
     pub program: Option<PathBuf>,
-    /// Takes down what nodes say.
+    /// Records the input and output of the nodes.
     pub transcript: Transcript,
 }
 
@@ -60,23 +60,26 @@ impl Default for Settings {
     }
 }
 
-/// Nodes that found each other. Each is reached through a relay in front of it, which is the address that it
-/// tells the others. All processes end with it: they are killed, and should this program be
-/// killed itself, the end of their input stops them.
+/// A cluster of node processes.
+///
+/// Each node advertises the address of a relay, so all traffic to it passes through that relay.
+/// Dropping the cluster kills the processes. If this process is killed instead, the nodes exit
+/// because their stdin closes.
 pub struct Cluster {
     program: PathBuf,
     certs: TempDir,
-    /// They hold for nodes that are started from now on.
+    /// Changes only affect nodes that are started later.
     pub settings: Settings,
-    /// In front of each node.
+    /// The relay in front of each node.
     relays: Vec<Relay>,
     nodes: Vec<Option<Node>>,
     cut: BTreeSet<(usize, usize)>,
 }
 
 impl Cluster {
-    /// Builds the node program, makes certificates, starts the nodes, of which the first one begins the
-    /// cluster and the others join it, and waits until each is connected with the others.
+    /// Builds `dd-node`, issues certificates, starts the nodes and waits until all are connected.
+    ///
+    /// The first node bootstraps the cluster, and the others join it.
     pub fn start(settings: Settings) -> Result<Self> {
         let all = settings.nodes;
         let mut cluster = Self::prepare(settings)?;
@@ -88,7 +91,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The same without a node that runs.
+    /// Builds `dd-node` and sets up certificates and relays, without starting any node.
     pub fn prepare(mut settings: Settings) -> Result<Self> {
         let program = match settings.program.take() {
             Some(program) => program,
@@ -107,7 +110,7 @@ impl Cluster {
         })
     }
 
-    /// Starts all nodes that do not run, and waits until each is connected with the others.
+    /// Starts every node that is not running and waits until all are connected.
     pub fn spawn_all(&mut self) -> Result<()> {
         for at in self.all() {
             if !self.is_alive(at) {
@@ -117,26 +120,28 @@ impl Cluster {
         self.await_connected()
     }
 
-    /// Every node, whether it runs or not.
+    /// Returns the indices of all nodes, running or not.
     pub fn all(&self) -> Vec<usize> {
         (0..self.nodes.len()).collect()
     }
 
-    /// The nodes that run.
+    /// Returns the indices of the running nodes.
     pub fn alive(&self) -> Vec<usize> {
         let mut all = self.all();
         all.retain(|at| self.is_alive(*at));
         all
     }
 
-    /// Starts a node that does not run, with nothing or with what is on its disk: it joins through the others that live, or begins the
-    /// cluster if there are none.
+    /// Starts the stopped node `at` and waits until it is serving.
+    ///
+    /// The node starts empty, or from its data directory if it has one. It uses the running nodes
+    /// as seeds, or bootstraps the cluster if there are none.
     pub fn spawn(&mut self, at: usize) -> Result<()> {
         self.begin(at)?;
         self.node(at)?.await_begun()
     }
 
-    /// The same without waiting until it serves.
+    /// Like [`spawn`](Self::spawn), but does not wait until the node is serving.
     pub fn begin(&mut self, at: usize) -> Result<()> {
         let alive = self.alive();
         let reached = alive.iter().filter(|other| !self.is_cut(at, **other));
@@ -146,7 +151,7 @@ impl Cluster {
             "{} can reach nobody through whom to join: heal its wires first",
             NAMES[at]
         );
-        // Relays tell nodes apart by where their packets come from, so that has to be known beforehand.
+        // Relays identify nodes by source address, so choose the address before starting the node.
         let listen = free_address().context("finding a free port")?;
         for (to, relay) in self.relays.iter().enumerate() {
             if to == at {
@@ -166,30 +171,30 @@ impl Cluster {
         Ok(())
     }
 
-    /// The folder of a node, if nodes have disks.
+    /// Returns the data directory that node `at` uses if [`Settings::disks`] is set.
     pub fn data(&self, at: usize) -> PathBuf {
         node::data(self.certs.path(), NAMES[at])
     }
 
-    /// A node that runs.
+    /// Returns node `at`, or an error if it is not running.
     pub fn node(&mut self, at: usize) -> Result<&mut Node> {
         let node = self.nodes[at].as_mut();
         node.with_context(|| format!("node {} is dead", NAMES[at]))
     }
 
-    /// Returns true if a node runs.
+    /// Returns whether node `at` is running.
     pub fn is_alive(&self, at: usize) -> bool {
         self.nodes[at].is_some()
     }
 
-    /// Kills a node without a word. Returns the answers that nobody has waited for.
+    /// Kills node `at` without a graceful shutdown and returns its unread responses.
     pub fn kill(&mut self, at: usize) -> Result<Vec<String>> {
         let said = self.node(at)?.process.kill().context("killing a node")?;
         self.nodes[at] = None;
         Ok(said)
     }
 
-    /// Has a node leave for good, and waits until its process has ended.
+    /// Makes node `at` leave the cluster permanently and waits for its process to exit.
     pub fn leave(&mut self, at: usize) -> Result<()> {
         let ended = self.node(at)?.end_by("leave");
         self.nodes[at] = None;
@@ -197,7 +202,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Cuts or heals the wires between two nodes: what either of them dialled.
+    /// Cuts or heals the link between `one` and `other`, whichever of them opened the connection.
     pub fn set_cut(&mut self, one: usize, other: usize, cut: bool) {
         for wire in [(one, other), (other, one)] {
             self.relays[wire.1].set_cut(wire.0, cut);
@@ -209,7 +214,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts or heals all wires of a node.
+    /// Cuts or heals all links of node `at`.
     pub fn set_cut_off(&mut self, at: usize, cut: bool) {
         for other in self.all() {
             if other != at {
@@ -218,7 +223,7 @@ impl Cluster {
         }
     }
 
-    /// Has the wires of a node carry so many bytes a second each, or as many as can be.
+    /// Limits each link of node `at` to `rate` bytes per second. `None` removes the limit.
     pub fn set_rate(&mut self, at: usize, rate: Option<u32>) {
         for other in self.all() {
             self.relays[other].set_rate(at, rate);
@@ -226,12 +231,12 @@ impl Cluster {
         }
     }
 
-    /// Whether the wires between two nodes are cut.
+    /// Returns whether the link between `one` and `other` is cut.
     pub fn is_cut(&self, one: usize, other: usize) -> bool {
         self.cut.contains(&(one, other))
     }
 
-    /// The nodes that are alive, together with those that they can reach.
+    /// Groups the running nodes into sets that can reach each other, directly or indirectly.
     pub fn sides(&self) -> Vec<Vec<usize>> {
         let mut left = self.alive();
         let mut sides = Vec::new();
@@ -249,17 +254,18 @@ impl Cluster {
         sides
     }
 
-    /// The status of a node as names and values.
+    /// Returns the status fields of node `at`, by name.
     pub fn status(&mut self, at: usize) -> Result<BTreeMap<String, String>> {
         self.node(at)?.status()
     }
 
-    /// A number in the status of a node.
+    /// Returns the numeric status field `name` of node `at`.
     pub fn number(&mut self, at: usize, name: &str) -> Result<u64> {
         self.node(at)?.number(name)
     }
 
-    /// Waits until nodes have seen the same. Fails if they then hold something else.
+    /// Waits until the nodes in `side` have equal contexts. Fails if their fingerprints then
+    /// differ.
     pub fn await_equal(&mut self, side: &[usize]) -> Result<()> {
         let patience = Patience::begin();
         loop {
@@ -280,13 +286,13 @@ impl Cluster {
         }
     }
 
-    /// Waits until all nodes that run are connected with each other, and take each other for up.
+    /// Waits until all running nodes are connected and consider each other up.
     pub fn await_connected(&mut self) -> Result<()> {
         let all = self.alive().len();
         self.await_peers(|peers| is_connected(peers, all - 1))
     }
 
-    /// Waits until each node that runs says something of its peers for which `is_so` returns true.
+    /// Waits until `is_so` accepts the `peers` status field of every running node.
     pub fn await_peers(&mut self, is_so: impl Fn(&str) -> bool) -> Result<()> {
         let patience = Patience::begin();
         for at in self.alive() {
@@ -301,7 +307,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends all nodes the ordinary way. Fails if one does not end well.
+    /// Shuts down all nodes gracefully. Fails if a node does not exit successfully.
     pub fn stop(mut self) -> Result<()> {
         for node in self.nodes.iter_mut().flatten() {
             ensure!(node.end_by("quit")?, "a node did not end well");
@@ -310,7 +316,7 @@ impl Cluster {
     }
 }
 
-/// Whether a node that says this of its peers is connected with so many.
+/// Returns whether the status field `peers` lists exactly `others` connected peers that are up.
 pub fn is_connected(peers: &str, others: usize) -> bool {
     let up = peers
         .split(',')
@@ -318,13 +324,13 @@ pub fn is_connected(peers: &str, others: usize) -> bool {
     up.count() == others
 }
 
-/// A node by its name.
+/// Returns the index of `name` in [`NODES`].
 pub fn node_named(name: &str) -> Result<usize> {
     let at = NODES.iter().position(|node| *node == name.trim());
     at.with_context(|| format!("{name:?} is no node; they are a, b and c"))
 }
 
-/// The differences between nodes, node by node.
+/// Formats the replication status of each node, for the error message when nodes do not converge.
 fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String {
     let of = |(at, status): (&usize, &BTreeMap<String, String>)| {
         let said = ["keys", "events", "records", "context", "peers"].map(|what| {
@@ -337,7 +343,8 @@ fn differences(nodes: &[usize], statuses: &[BTreeMap<String, String>]) -> String
     all.join("; ")
 }
 
-/// Makes an authority, and a certificate for each node, in a folder.
+/// Creates a temporary directory with a certificate authority and a certificate for each of
+/// `names`.
 pub fn make_certificates(names: &[&str]) -> Result<TempDir> {
     let certs = tempfile::tempdir().context("making a folder for certificates")?;
     let nodes = names.iter().map(|name| name.parse());

@@ -1,4 +1,4 @@
-//! A node process: lines in, answers out.
+//! A `dd-node` process, controlled by line commands on stdin.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -13,30 +13,30 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::{Patience, Settings, Transcript, clipped};
 use crate::process::{Process, node_command, signal};
 
-/// How often nodes probe each other, in milliseconds: five times as often as by default, so that it is soon
-/// said that one is down.
+/// Probe interval in milliseconds. A fifth of the default, so that failures are detected quickly.
 const PROBE: &str = "200";
 
-/// Is told the name of a node and what it says of a key that is watched.
+/// Callback for changes to watched keys. Receives the node's name and its change notification.
 pub type OnChange = Arc<dyn Fn(&'static str, &str) + Send + Sync>;
 
-/// Where a node is, and where it finds others.
+/// A node's own addresses and its seeds.
 #[derive(Debug)]
 pub struct Addresses {
-    /// The address that it listens at.
+    /// The address to listen on.
     pub listen: SocketAddr,
-    /// The address that it tells the others.
+    /// The address to advertise to peers.
     pub advertise: SocketAddr,
-    /// Without any it begins the cluster.
+    /// The addresses to join through. If empty, the node bootstraps the cluster.
     pub seeds: Vec<SocketAddr>,
 }
 
-/// A process that runs, or ran. It is killed when it is dropped.
+/// A node process, which may have exited. Dropping this kills the process.
 #[derive(Debug)]
 pub struct Node {
-    /// Its name in the cluster.
+    /// The node's name in the cluster.
     pub name: &'static str,
-    /// Its program. What it says besides changes of watched keys is left for [`answer`](Self::answer).
+    /// The child process. Change notifications go to the callback, and all other output is queued
+    /// for [`answer`](Self::answer).
     pub process: Process,
     transcript: Transcript,
     has_page: bool,
@@ -45,13 +45,13 @@ pub struct Node {
     redis: Option<String>,
 }
 
-/// The folder of a node that has a disk.
+/// Returns the data directory of the node `name`.
 pub(super) fn data(certs: &Path, name: &str) -> PathBuf {
     certs.join(format!("{name}.data"))
 }
 
 impl Node {
-    /// Starts a node with the certificates in `certs`, and does not wait until it serves.
+    /// Starts a node with the certificates in `certs`, without waiting until it is serving.
     pub fn begin(
         program: &Path,
         name: &'static str,
@@ -87,10 +87,11 @@ impl Node {
         Self::run(name, &mut command, settings)
     }
 
-    /// Runs a command line that starts a node as the settings say, and does not wait until it serves.
+    /// Starts a node with a custom `command`, which must match `settings`. Does not wait until the
+    /// node is serving.
     pub fn run(name: &'static str, command: &mut Command, settings: &Settings) -> Result<Self> {
         let on_change = Arc::clone(&settings.on_change);
-        // A node's warnings (a peer that was killed, a wire that was cut) are caused on purpose here.
+        // Capture stderr: we kill peers and cut links on purpose, so warnings are expected.
         let process = Process::start(command.stderr(Stdio::piped()), move |line| {
             let Some(change) = line.strip_prefix("change ") else {
                 return Some(line);
@@ -118,7 +119,7 @@ impl Node {
         })
     }
 
-    /// Waits until it serves.
+    /// Waits until the node is serving.
     pub fn await_begun(&mut self) -> Result<()> {
         let (name, said) = (self.name, self.answer()?);
         self.transcript.add(name, &format!(": {said}"));
@@ -132,7 +133,7 @@ impl Node {
         Ok(())
     }
 
-    /// Reads a line that says where something is served.
+    /// Reads the next output line and returns the address that follows the prefix `what`.
     fn address(&mut self, what: &str) -> Result<String> {
         let said = self.answer()?;
         let address = said.strip_prefix(what);
@@ -140,19 +141,19 @@ impl Node {
         Ok(address.trim_end_matches('/').to_owned())
     }
 
-    /// The address of its status page.
+    /// Returns the address of the node's status page.
     pub fn page(&self) -> Result<&str> {
         let page = self.page.as_deref();
         page.with_context(|| format!("node {} serves no page", self.name))
     }
 
-    /// The address for clients of Redis.
+    /// Returns the address on which the node accepts Redis clients.
     pub fn redis(&self) -> Result<&str> {
         let redis = self.redis.as_deref();
         redis.with_context(|| format!("node {} serves no clients of Redis", self.name))
     }
 
-    /// Gives the node a line, and does not wait for its answer.
+    /// Sends the command `line` without waiting for the response.
     pub fn say(&mut self, line: &str) -> Result<()> {
         self.transcript.add(self.name, &format!("> {line}"));
         self.give(line)
@@ -163,15 +164,16 @@ impl Node {
         given.with_context(|| format!("node {} is gone", self.name))
     }
 
-    /// Gives the node a line and waits for its answer. What it refuses is an error.
+    /// Sends the command `line` and returns the response. Fails if the node rejects the command.
     pub fn ask(&mut self, line: &str) -> Result<String> {
         let answer = self.try_ask(line)?;
         answer.map_err(|error| anyhow!("{}> {}: {error}", self.name, clipped(line)))
     }
 
-    /// Gives the node a line and waits for its answer, or for what it says of a line that it refuses.
+    /// Sends the command `line` and returns the response. If the node rejects the command, the
+    /// inner `Err` holds its error message.
     pub fn try_ask(&mut self, line: &str) -> Result<Result<String, String>> {
-        // It is asked all the time, and answers otherwise each time.
+        // Keep `status` out of the transcript: it is polled constantly, and every response differs.
         let is_noted = line != "status";
         if is_noted {
             self.transcript.add(self.name, &format!("> {line}"));
@@ -187,7 +189,7 @@ impl Node {
         })
     }
 
-    /// Gives the node a line again and again, until its answer, or what it says of a line that it refuses, is so.
+    /// Repeats the command `line` until `is_so` accepts the response or error message.
     pub fn ask_until(
         &mut self,
         line: &str,
@@ -204,7 +206,7 @@ impl Node {
         }
     }
 
-    /// The commands that it knows, line by line.
+    /// Returns the lines of the node's command help.
     pub fn help(&mut self) -> Result<Vec<String>> {
         self.give("help")?;
         let mut lines = Vec::new();
@@ -217,13 +219,13 @@ impl Node {
         }
     }
 
-    /// The next answer to lines that it was given.
+    /// Waits for the node's next response.
     pub fn answer(&mut self) -> Result<String> {
         let answer = self.process.line();
         answer.with_context(|| format!("node {} does not answer", self.name))
     }
 
-    /// The status as names and values.
+    /// Returns the node's status fields, by name.
     pub fn status(&mut self) -> Result<BTreeMap<String, String>> {
         let status = self.ask("status")?;
         let pairs = status
@@ -234,7 +236,7 @@ impl Node {
             .collect())
     }
 
-    /// A number in the status.
+    /// Returns the numeric status field `name`.
     pub fn number(&mut self, name: &str) -> Result<u64> {
         let status = self.status()?;
         let value = status.get(name);
@@ -243,7 +245,7 @@ impl Node {
         number.with_context(|| format!("{name}={value} in a status"))
     }
 
-    /// Has it stand still for some time, as a machine that is overloaded.
+    /// Suspends the process for `lasts`, to simulate an overloaded machine.
     pub fn stall(&self, lasts: Duration) -> Result<()> {
         let process = self.process.child.id();
         signal(process, "STOP")?;
@@ -251,7 +253,8 @@ impl Node {
         Ok(signal(process, "CONT")?)
     }
 
-    /// Ends it by a line that has it end. Returns whether it ended well.
+    /// Sends `line`, a command that stops the node, and returns whether the process exited
+    /// successfully.
     pub fn end_by(&mut self, line: &str) -> Result<bool> {
         self.ask(line)?;
         let ended = self.process.end();

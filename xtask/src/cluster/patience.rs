@@ -1,4 +1,4 @@
-//! Waits for something that comes soon, or never.
+//! Polling with a timeout.
 
 use std::fmt::Display;
 use std::thread::sleep;
@@ -6,22 +6,23 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-/// Longest wait until nodes are equal, or connected.
+/// Timeout for nodes to converge or connect.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks at whether they are.
+/// Delay between two polls.
 pub const LOOK: Duration = Duration::from_millis(2);
 
-/// A wait that is given up after [`PATIENCE`].
+/// The state of a polling loop that times out after [`PATIENCE`].
 #[derive(Debug)]
 pub struct Patience(Instant);
 
 impl Patience {
-    /// Begins a wait.
+    /// Starts the timeout.
     pub fn begin() -> Self {
         Self(Instant::now())
     }
 
-    /// Waits until it is time for another look. At last it fails, with what is `wrong` still.
+    /// Sleeps until the next poll. After the timeout, fails instead with `wrong`, a description of
+    /// the unmet condition.
     pub fn wait(&self, wrong: impl Display) -> Result<()> {
         ensure!(self.0.elapsed() < PATIENCE, "after {PATIENCE:?} {wrong}");
         sleep(LOOK);

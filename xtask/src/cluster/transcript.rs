@@ -1,22 +1,22 @@
-//! The transcript: all lines to and from nodes, for whoever has to find out what went wrong.
+//! A log of the nodes' recent input and output, for diagnosing failures.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Lines that are kept.
+/// Maximum number of lines in the transcript.
 const LINES: usize = 300;
-/// A line is not taken down once more while it is among so many of the last ones: a question that is asked again
-/// and again, with the same answer.
+/// Number of recent lines that are checked for duplicates. This keeps polling loops from filling
+/// the transcript with the same command and response.
 const ANEW: usize = 8;
-/// Characters of a line that are kept.
+/// Maximum number of characters kept per line.
 const WIDTH: usize = 300;
 
-/// The last lines of some nodes. Clones are the same one.
+/// The most recent input and output lines of a set of nodes. Clones share the same buffer.
 #[derive(Clone, Debug, Default)]
 pub struct Transcript(Arc<Mutex<VecDeque<String>>>);
 
 impl Transcript {
-    /// Adds what one node said, or was told.
+    /// Records a line that was sent to or received from `node`.
     pub fn add(&self, node: &str, line: &str) {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let line = format!("{node}{}", clipped(line));
@@ -29,14 +29,14 @@ impl Transcript {
         lines.push_back(line);
     }
 
-    /// All that is kept, the oldest first.
+    /// Returns the recorded lines, oldest first.
     pub fn lines(&self) -> Vec<String> {
         let lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         lines.iter().cloned().collect()
     }
 }
 
-/// The beginning of a text, if it is long.
+/// Truncates `text` if it is long, and appends its original length in that case.
 pub fn clipped(text: &str) -> String {
     match text.char_indices().nth(WIDTH) {
         Some((end, _)) => format!("{}… ({} bytes)", &text[..end], text.len()),

@@ -1,4 +1,4 @@
-//! The writes that nodes acknowledged, and what follows for the keys that they must have.
+//! Tracks acknowledged writes, to determine which keys the nodes must have after a crash.
 
 use std::collections::BTreeSet;
 
@@ -7,27 +7,30 @@ use xtask::Rng;
 use super::steps::{PERSISTED, Step};
 use super::tally::Found;
 
-/// The most keys that are there at one time.
+/// Soft limit on the number of live keys. Above it, deletes become more frequent.
 const MOST: usize = 500;
 const NODES: usize = 3;
 
-/// Since all nodes were equal last, with everything on all disks.
+/// The state at the last checkpoint, and the writes since then.
+///
+/// At a checkpoint, all nodes have converged and persisted everything.
 #[derive(Default)]
 pub(super) struct Ledger {
-    /// A write counts as acknowledged once it is answered, before `persist` is.
+    /// Deliberate bug: count a write as acknowledged on its own response, without waiting for
+    /// `persist`.
     too_early: bool,
     next: u64,
-    /// On all disks by then.
+    /// Keys that were on every disk at the checkpoint.
     settled: BTreeSet<u64>,
-    /// Gone for good by then.
+    /// Keys that were deleted or lost by the checkpoint, and must not reappear.
     gone: BTreeSet<u64>,
     hits: u64,
-    /// Written and deleted since then, acknowledged or not.
+    /// Keys written (and, below, deleted) since the checkpoint, whether acknowledged or not.
     written: BTreeSet<u64>,
     deleting: BTreeSet<u64>,
-    /// Additions since then: those that were acknowledged, and all.
+    /// Counter increments since the checkpoint, as `[acknowledged, total]`.
     added: [u64; 2],
-    /// The same of each node, acknowledged.
+    /// Acknowledged writes (and, below, deletes) since the checkpoint, per node.
     kept: [BTreeSet<u64>; NODES],
     deleted: [BTreeSet<u64>; NODES],
 }
@@ -40,7 +43,10 @@ impl Ledger {
         }
     }
 
-    /// Lines for a node. Each key is written once and deleted by one node, so that nothing that happens at one time decides.
+    /// Generates `count` random commands for node `at`.
+    ///
+    /// Each key is written once and deleted by only one node, so the expected result does not
+    /// depend on how concurrent operations are resolved.
     pub(super) fn steps(&mut self, at: usize, count: usize, random: &mut Rng) -> Vec<Step> {
         let own = self.settled.iter().copied();
         let mut own: Vec<u64> = own.filter(|key| *key as usize % NODES == at).collect();
@@ -71,7 +77,8 @@ impl Ledger {
         steps
     }
 
-    /// A node has answered the first of its lines.
+    /// Records the writes that node `at` acknowledged. `said` holds its responses to a prefix of
+    /// `steps`.
     pub(super) fn hear(&mut self, at: usize, steps: &[Step], said: &[String]) {
         let last = said.iter().rposition(|said| said == PERSISTED);
         let acknowledged = if self.too_early {
@@ -89,11 +96,12 @@ impl Ledger {
         }
     }
 
-    /// Compares the keys that a node has right after its start with those that are on its disk.
+    /// Checks the `keys` that node `at` has right after a restart against those that it must have
+    /// persisted.
     pub(super) fn check_disk(&self, at: usize, keys: &BTreeSet<u64>) -> Found {
         let needed = self.settled.difference(&self.deleting);
         Found {
-            // They are counted once all nodes are equal.
+            // `settle` counts the checked writes once the nodes have converged.
             checked: 0,
             lost: needed
                 .chain(&self.kept[at])
@@ -107,7 +115,8 @@ impl Ledger {
         }
     }
 
-    /// Compares the keys and the counter that all nodes have with what was acknowledged, and goes on from there.
+    /// Checks the converged `keys` and counter value `hits` against the acknowledged writes, then
+    /// makes them the new checkpoint.
     pub(super) fn settle(&mut self, keys: BTreeSet<u64>, hits: u64) -> Found {
         let kept: BTreeSet<u64> = self.kept.iter().flatten().copied().collect();
         let deleted: BTreeSet<u64> = self.deleted.iter().flatten().copied().collect();
@@ -122,7 +131,7 @@ impl Ledger {
         let found = Found {
             checked: kept.len() + deleted.len() + acknowledged as usize,
             lost: lost + (self.hits + acknowledged).saturating_sub(hits) as usize,
-            // An addition that counts twice.
+            // An increment that was applied twice also counts as resurrected.
             resurrected: back + hits.saturating_sub(self.hits + all) as usize,
         };
         let tried = self.settled.iter().chain(&self.written);
@@ -140,7 +149,7 @@ impl Ledger {
         found
     }
 
-    /// Returns true if another node has the same.
+    /// Returns whether `keys` and `hits` match the checkpoint.
     pub(super) fn is_settled(&self, keys: &BTreeSet<u64>, hits: u64) -> bool {
         self.settled == *keys && self.hits == hits
     }
@@ -161,9 +170,9 @@ mod tests {
             ledger.hear(0, &steps, &said);
             assert_eq!(ledger.check_disk(0, &[1].into()).lost, lost);
             assert_eq!(ledger.settle([1].into(), 1).lost, lost);
-            // The second key was nowhere, so it can't come back.
+            // Key 2 was missing at the last checkpoint, so it must not reappear.
             assert_eq!(ledger.settle([1, 2].into(), 1).resurrected, 1);
-            // One is gone, one addition is lost, and then one counts twice.
+            // Lose one key and one increment, then apply an increment twice.
             let found = ledger.settle([1].into(), 0);
             assert_eq!(found.lost, 2);
             assert_eq!(ledger.settle([1].into(), 1).resurrected, 1);

@@ -1,4 +1,5 @@
-//! `cargo xtask crash`: nodes with disks are killed while they work, and nothing that they acknowledged may be missing.
+//! `cargo xtask crash`: kills persistent nodes under load and checks that no acknowledged write is
+//! lost.
 
 mod ledger;
 mod steps;
@@ -19,34 +20,39 @@ use ledger::Ledger;
 use steps::{BACKED_UP, KEYS, Step};
 use tally::Tally;
 
-/// Lines of each node in a round.
+/// Number of commands per node and round.
 const STEPS: usize = 60;
-/// Nodes are killed at some time within these: after they were given lines, have begun a base, or were started.
+/// Maximum random delay before a kill: after sending commands (`LOAD`), after a snapshot file was
+/// started (`BASE`), and after launching the node (`START`).
 const LOAD: Duration = Duration::from_millis(60);
 const BASE: Duration = Duration::from_millis(20);
 const START: Duration = Duration::from_millis(80);
-/// Rounds from one word about them to the next.
+/// Number of rounds between two progress messages.
 const REPORT: u64 = 100;
-/// The ending of a base that is being written.
+/// File extension of a snapshot file that is still being written.
 const PARTIAL: &str = "new";
 
-/// Kills one, two or all of three nodes at random moments: under load, while they start, copy everything, or write a new
-/// base. Then starts them again, and checks that every write is there that `persist` had acknowledged, that deleted keys stay
-/// deleted, and that all nodes are equal.
+/// Kill nodes at random moments and check that no acknowledged write is lost
+///
+/// Each round kills one, two or all three nodes: under load, during startup, during a backup, or
+/// while writing a snapshot file. After restarting them, it checks that every write acknowledged by
+/// `persist` is present, that deleted keys stay deleted, and that all nodes converge.
 #[derive(Debug, Args)]
 pub(crate) struct Crash {
-    /// How often nodes are killed and started again
+    /// Number of kill-and-restart rounds
     #[arg(long, default_value_t = 100)]
     rounds: u64,
-    /// Chooses victims, moments and writes. Processes run as they like, so a seed does not repeat all of a run
+    /// Seed for choosing nodes, kill times and writes. Process scheduling varies, so a seed does
+    /// not reproduce a run exactly
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Break a rule on purpose, which has to be found. `ack`: a write counts as acknowledged before `persist` has answered
+    /// Break a rule on purpose, to verify that the check fails. `ack`: count writes as acknowledged
+    /// before `persist` has returned
     #[arg(long = "break", value_name = "RULE", value_parser = ["ack"])]
     broken: Option<String>,
 }
 
-/// The moment at which nodes are killed.
+/// What the nodes are doing when they are killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Moment {
     Load,
@@ -72,7 +78,7 @@ impl Crash {
             tally: Tally::default(),
             backups: TempDir::new().context("making a folder for backups")?,
         };
-        // Their members are on disk from now on.
+        // Make sure that every node has persisted the member list.
         run.settle()?;
         let began = Instant::now();
         let ended = (1..=self.rounds).try_for_each(|round| {
@@ -94,7 +100,7 @@ impl Crash {
     }
 }
 
-/// A cluster and what it has to hold.
+/// A cluster under test, with its expected state.
 struct Run {
     cluster: Cluster,
     random: Rng,
@@ -116,7 +122,7 @@ impl Run {
         let victims = order[..1 + self.random.below(order.len())].to_vec();
         let former = bases(&self.cluster.data(victims[0]))?;
         let loads = self.load(moment, &victims)?;
-        // A base takes less time than a few lines.
+        // Writing a snapshot file is faster than a few commands, so it needs a shorter delay.
         let most = match moment {
             Moment::Base => self.await_base(victims[0], &former)?,
             _ => LOAD,
@@ -141,12 +147,12 @@ impl Run {
         Ok(())
     }
 
-    /// Gives all nodes lines to work on, and does not wait for their answers.
+    /// Sends a batch of commands to every node without waiting for the responses.
     fn load(&mut self, moment: Moment, victims: &[usize]) -> Result<Vec<Vec<Step>>> {
         let mut loads = Vec::new();
         for at in self.cluster.all() {
             let mut steps = self.ledger.steps(at, STEPS, &mut self.random);
-            // Those of nodes that go on are done, and looked at.
+            // Surviving nodes take backups too. These complete, so they can be verified.
             if moment == Moment::Backup {
                 let folder = self.backups.path().join(NAMES[at]);
                 steps.insert(self.random.below(4), Step::Backup(folder));
@@ -164,7 +170,8 @@ impl Run {
         Ok(loads)
     }
 
-    /// Waits until a node writes a new base, or has written one besides the former. Returns how long that may take.
+    /// Waits until node `at` is writing a snapshot file, or its files differ from `former`. Returns
+    /// the maximum delay before the kill.
     fn await_base(&self, at: usize, former: &[PathBuf]) -> Result<Duration> {
         let deadline = Instant::now() + PATIENCE;
         let data = self.cluster.data(at);
@@ -175,12 +182,12 @@ impl Run {
         Ok(BASE)
     }
 
-    /// Waits for some time up to this.
+    /// Sleeps for a random duration of up to `most`.
     fn pause(&mut self, most: Duration) {
         sleep(most.mul_f64(self.random.below(1000) as f64 / 1000.0));
     }
 
-    /// Takes down what a node has answered to its lines.
+    /// Records the responses of node `at` to `steps`, and verifies any completed backup.
     fn hear(&mut self, at: usize, steps: &[Step], said: &[String]) -> Result<()> {
         for (step, said) in steps.iter().zip(said) {
             ensure!(
@@ -203,8 +210,10 @@ impl Run {
         Ok(())
     }
 
-    /// Starts nodes that were killed, in another order. The first answer of each comes before others have told it much, so
-    /// it is held against its own disk.
+    /// Restarts `victims` in random order.
+    ///
+    /// A node responds to its first command before it has received much from its peers, so we check
+    /// that response against what the node itself persisted.
     fn restart(&mut self, moment: Moment, victims: &[usize]) -> Result<()> {
         let mut order = victims.to_vec();
         self.random.shuffle(&mut order);
@@ -224,7 +233,8 @@ impl Run {
         Ok(())
     }
 
-    /// Waits until all nodes are equal, compares what they hold with what was acknowledged, and has all of it on all disks.
+    /// Waits for convergence, checks the state against the acknowledged writes, and persists it on
+    /// every node.
     fn settle(&mut self) -> Result<()> {
         let all = self.cluster.all();
         if let Err(error) = self.cluster.await_equal(&all) {
@@ -246,7 +256,7 @@ impl Run {
     }
 }
 
-/// The files of a store. Each begins with a base.
+/// Lists the data files in the directory `data`. Each file starts with a snapshot.
 fn bases(data: &Path) -> Result<Vec<PathBuf>> {
     let paths = read_dir(data)?.map(|entry| Ok(entry?.path()));
     let mut paths = paths.collect::<Result<Vec<_>>>()?;

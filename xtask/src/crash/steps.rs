@@ -1,28 +1,29 @@
-//! The lines that nodes are given, and their answers.
+//! The commands that the crash test sends to nodes, and parsers for the responses.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-/// Asks for the keys that are checked.
+/// The command that lists the keys under test.
 pub(super) const KEYS: &str = "keys w/";
-/// The answer to a line after which everything is on disk.
+/// The response to `persist`, which confirms that all earlier writes are on disk.
 pub(super) const PERSISTED: &str = "ok persisted";
-/// The beginning of the answer to a backup that is whole.
+/// The prefix of the response to a completed backup.
 pub(super) const BACKED_UP: &str = "ok everything is in ";
-/// Large values that have a node write a new base, which it does after 16 MiB of commits, and their bytes.
+/// Number (and, below, size in bytes) of the large values that force a new snapshot file. A node
+/// writes one after 16 MiB of write-ahead log.
 pub(super) const PADS: usize = 5;
 const PAD: usize = 3_600_000;
 
-/// One line.
+/// A command for a node.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// Writes a key that was never there.
+    /// Writes a new key.
     Set(u64),
-    /// Deletes one that all nodes have.
+    /// Deletes a key that all nodes have.
     Delete(u64),
-    /// Raises a counter.
+    /// Increments the counter.
     Add,
     Persist,
     Backup(PathBuf),
@@ -42,7 +43,7 @@ impl Step {
     }
 }
 
-/// The numbers of the keys in an answer to [`KEYS`].
+/// Parses the key numbers from the response to [`KEYS`].
 pub(super) fn read_keys(said: &str) -> Result<BTreeSet<u64>> {
     let (_, keys) = said
         .split_once(" keys: ")
@@ -53,7 +54,7 @@ pub(super) fn read_keys(said: &str) -> Result<BTreeSet<u64>> {
     numbers.with_context(|| format!("other keys: {said:?}"))
 }
 
-/// The value in an answer to `get hits`.
+/// Parses the counter value from the response to `get hits`.
 pub(super) fn read_hits(said: &str) -> Result<u64> {
     let value = said.strip_prefix("pn_counter ").map(str::parse);
     match value {

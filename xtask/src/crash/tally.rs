@@ -1,10 +1,10 @@
-//! The figures of a run.
+//! Statistics of a crash test run.
 
 use std::fmt;
 
 use super::Moment;
 
-/// Acknowledged writes that were looked for, and the faults that were found.
+/// The number of acknowledged writes checked, and the faults found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) checked: usize,
@@ -15,13 +15,13 @@ pub(super) struct Found {
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     pub(super) rounds: u64,
-    /// Nodes killed under load, at a start, while they copied everything, and while one wrote a base.
+    /// Number of nodes killed under load, at startup, during a backup, and during a snapshot.
     kills: [usize; 4],
-    /// How often all were killed at one time.
+    /// Number of rounds in which all nodes were killed together.
     all: usize,
-    /// Bases that were cut off by a kill, in whichever round.
+    /// Number of snapshot files left incomplete by a kill, in any kind of round.
     pub(super) cut_bases: usize,
-    /// Backups that were done before the node was killed.
+    /// Number of backups that completed without being interrupted by a kill.
     pub(super) backups: usize,
     pub(super) diverged: usize,
     found: Found,

@@ -1,5 +1,7 @@
-//! Values that the file implies, from the operations alone and from who had seen what, by the definitions of the
-//! types. Knows nothing of replicas.
+//! A reference model that computes the expected values for a demo script.
+//!
+//! It applies the definitions of the data types to the operations, tracking which events each
+//! process has seen. It does not use the replica implementation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +10,26 @@ use dd_lines::command::repeated;
 use dd_lines::words::{as_field, as_item, as_text};
 use dd_lines::{Command, parse};
 
-/// How many events of each process were seen.
+/// A version vector: the number of events seen from each process.
 type Seen = BTreeMap<usize, u64>;
-/// Everything under a key, by shape and, in sets and maps, by element.
+/// The live writes under one key, grouped by shape and, for sets and maps, by element.
 type Places = BTreeMap<&'static str, BTreeMap<Option<String>, Vec<Live>>>;
 
-/// Something that was written, and that nobody who had seen it has taken away or replaced.
+/// A write that has not been removed or overwritten by a process that had seen it.
 #[derive(Clone, Debug)]
 struct Live {
     process: usize,
     number: u64,
-    /// After how many exchanges.
+    /// The number of syncs that preceded this write.
     exchanges: u64,
     what: What,
 }
 
 #[derive(Clone, Debug)]
 enum What {
-    /// So much was counted, beyond 64 bits too, as in the store.
+    /// A counter increment. As in the store, the sum may exceed 64 bits.
     Counted(i128),
-    /// An element, or a text.
+    /// A set element or string value.
     Text(String),
 }
 
@@ -38,7 +40,7 @@ const TEXTS: &str = "mv_register";
 const FIELDS: &str = "lww_map<str>";
 const COUNTS: &str = "or_map<str,pn_counter>";
 
-/// Fails if a line means nothing, or something that a file of operations alone does not decide.
+/// Checks that `line` is a valid command whose result the script alone determines.
 pub(super) fn check(line: &str) -> Result<()> {
     let Some(command) = parse(line)? else {
         bail!("there is no operation");
@@ -46,7 +48,7 @@ pub(super) fn check(line: &str) -> Result<()> {
     let verb = line.split_whitespace().next().unwrap_or_default();
     match command {
         Command::Repeat(times, line) => {
-            // Keys may get longer, and numbers greater, on the way.
+            // Check the first and last iteration, because keys and numbers can grow with `{i}`.
             check(&line.replace("{i}", "0"))?;
             repeated(&line, times.saturating_sub(1))?;
         }
@@ -71,7 +73,7 @@ pub(super) fn check(line: &str) -> Result<()> {
 
 const DEPENDS: &str = "can't stand in a file of operations: what becomes of it depends on when";
 
-/// Values that the operations so far imply, and events that each process has seen.
+/// The expected values after the operations so far, and the events that each process has seen.
 #[derive(Debug, Default)]
 pub(crate) struct Implied {
     keys: BTreeMap<String, Places>,
@@ -80,7 +82,7 @@ pub(crate) struct Implied {
 }
 
 impl Implied {
-    /// A process runs a line.
+    /// Applies the command `line` as executed by `process`.
     pub(crate) fn line(&mut self, process: usize, line: &str) -> Result<()> {
         check(line)?;
         if let Some(command) = parse(line)? {
@@ -125,7 +127,7 @@ impl Implied {
             Command::Unput(key, field) => self.remove(process, &key, Some(FIELDS), Some(&field)),
             Command::Uncount(key, field) => self.remove(process, &key, Some(COUNTS), Some(&field)),
             Command::Delete(key) => self.remove(process, &key, None, None),
-            // Others read.
+            // The remaining commands are read-only.
             _ => {}
         }
         Ok(())
@@ -154,7 +156,7 @@ impl Implied {
             exchanges: self.exchanges,
             what,
         };
-        // A replica that has seen one of two writes without a sync between them has seen both.
+        // Coalesce writes by one process with no sync in between: a replica sees both or neither.
         match there.last_mut() {
             Some(last) if last.process == process && last.exchanges == self.exchanges => {
                 let before = std::mem::replace(last, new);
@@ -166,7 +168,8 @@ impl Implied {
         }
     }
 
-    /// Takes away what a process has seen: of one element or all, of one shape or all.
+    /// Removes the writes under `key` that `process` has seen, optionally only those of one `shape`
+    /// or `element`.
     fn remove(
         &mut self,
         process: usize,
@@ -210,7 +213,7 @@ impl Implied {
         }
     }
 
-    /// Processes have exchanged everything.
+    /// Records that `processes` have fully synced with each other.
     pub(crate) fn exchanged(&mut self, processes: &[usize]) {
         self.exchanges += 1;
         let mut all = Seen::new();
@@ -225,7 +228,7 @@ impl Implied {
         }
     }
 
-    /// The keys that hold anything, with their values as a node prints them.
+    /// Returns the non-empty keys with their values, formatted as `dd-node` prints them.
     pub(crate) fn values(&self) -> BTreeMap<String, String> {
         let values = self.keys.iter();
         values
@@ -240,7 +243,8 @@ fn value(places: &Places) -> String {
     texts.collect::<Vec<_>>().join(" | ")
 }
 
-/// The value of one shape. The last of concurrent writes in the file is the newest.
+/// Formats the value of one shape. Among concurrent writes, the last one in the script is the
+/// newest.
 fn show(shape: &str, elements: &BTreeMap<Option<String>, Vec<Live>>) -> String {
     let sum = |there: &[Live]| -> i128 {
         let counted = |live: &Live| {
@@ -350,7 +354,7 @@ mod tests {
         }
     }
 
-    /// Blanks, quotes, and numbers mean what they mean to a node.
+    /// The model must parse whitespace, quotes and numbers exactly as a node does.
     #[test]
     fn lines_are_read_as_nodes_read_them() {
         let mut implied = Implied::default();
@@ -369,7 +373,8 @@ mod tests {
         assert_eq!(values["my motd"], "lww_register two  blanks");
     }
 
-    /// Each would take minutes if it were compared with those before it.
+    /// Each of these commands would take minutes if every write were compared with all earlier
+    /// ones.
     #[test]
     fn many_writes_at_one_key_take_no_longer_than_elsewhere() {
         let mut implied = Implied::default();

@@ -1,4 +1,5 @@
-//! `cargo xtask demo`: three nodes as processes, a partition, a killed node, and every claim checked.
+//! `cargo xtask demo`: takes three node processes through a network partition and a crash, and
+//! verifies every claim that it prints.
 
 mod implied;
 mod script;
@@ -20,11 +21,13 @@ use xtask::cluster::{Cluster, LOOK, NODES, Settings, clipped};
 
 pub(crate) const DEFAULT: &str = include_str!("default.ops");
 
-/// Starts three nodes as processes with fresh certificates, runs a file of operations on them, cuts
-/// one off, kills one, kills all, and checks that all end with what the file implies.
+/// Run a scripted demo on three local nodes
+///
+/// Starts the nodes with fresh certificates and runs a file of operations. The demo partitions one
+/// node, kills one, then kills all, and checks that every node ends up with the expected values.
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
-    /// The operations; see the default one, xtask/src/demo/default.ops
+    /// File of operations to run. For an example, see the default: xtask/src/demo/default.ops
     #[arg(long, value_name = "FILE")]
     ops: Option<PathBuf>,
 }
@@ -52,11 +55,11 @@ impl Demo {
 
 struct World {
     cluster: Cluster,
-    /// Which process each node is: counted up with every start.
+    /// Each node's process id in the model. It increases with every restart.
     processes: [usize; 3],
     implied: Implied,
     lines: usize,
-    /// Keys on which nodes disagreed when they were shown last.
+    /// The keys on which the nodes disagreed at the last call to `show`.
     shown: BTreeSet<String>,
 }
 
@@ -93,14 +96,14 @@ impl World {
         Ok(())
     }
 
-    /// One line at one node; then whoever is connected with it has seen it before anything else is
-    /// done, so that the file alone says who had seen what.
+    /// Runs `line` on node `at` and waits until all reachable nodes have seen it. This way the
+    /// script alone determines which operations are concurrent.
     fn line(&mut self, at: usize, line: &str) -> Result<()> {
         println!("    {}> {line}", NODES[at]);
         self.cluster.node(at)?.ask(line)?;
         self.implied.line(self.processes[at], line)?;
         self.lines += 1;
-        // Timestamps of writes on two sides of a cut are as far apart as the lines are.
+        // Space out the writes, so that timestamps follow script order even across a partition.
         std::thread::sleep(LOOK);
         self.await_equal()
     }
@@ -159,7 +162,7 @@ impl World {
         self.cluster.await_connected()
     }
 
-    /// Checks the values, and ends the nodes.
+    /// Checks the final values and stops the nodes.
     fn finish(mut self) -> Result<()> {
         self.await_equal()?;
         self.show("at the end")?;
@@ -179,7 +182,7 @@ impl World {
         Ok(())
     }
 
-    /// Kills all nodes, so that nothing is left in memory, and starts them from their disks.
+    /// Kills all nodes to discard their in-memory state, then checks that they recover from disk.
     fn restart_all(&mut self, implied: &BTreeMap<String, String>) -> Result<()> {
         for at in 0..NODES.len() {
             self.cluster.node(at)?.ask("persist")?;
@@ -208,7 +211,7 @@ impl World {
         let (_, keys) = answer.split_once(": ").unwrap_or((&answer, ""));
         let expected: Vec<_> = implied.keys().map(|key| as_word(key)).collect();
         let expected = expected.join(" ");
-        // Only the first of very many keys are listed.
+        // The node truncates very long key listings.
         let has_more = answer.contains(" keys and more: ") && expected.starts_with(keys);
         ensure!(
             (has_more || expected == keys) && count == implied.len().to_string(),
@@ -229,7 +232,7 @@ impl World {
         Ok(())
     }
 
-    /// Waits until those who can reach each other are equal.
+    /// Waits until the nodes on each side of the partition have converged.
     fn await_equal(&mut self) -> Result<()> {
         for side in self.cluster.sides() {
             if let Err(error) = self.cluster.await_equal(&side) {
@@ -242,7 +245,8 @@ impl World {
         Ok(())
     }
 
-    /// Shows the keys on which nodes disagree. Where they agree: what became of those that were shown last, or all.
+    /// Prints the keys on which the nodes disagree. If there are none, prints the keys that were in
+    /// dispute last time, or else all keys.
     fn show(&mut self, when: &str) -> Result<()> {
         println!("\n  {when}:");
         let mut keys = BTreeMap::new();
@@ -278,7 +282,7 @@ impl World {
     }
 }
 
-/// As much of a value as fits into a line.
+/// Truncates `value` to fit on one line.
 fn beginning(value: &str) -> String {
     const WIDTH: usize = 72;
     match value.char_indices().nth(WIDTH) {

@@ -1,14 +1,14 @@
-//! The file of operations.
+//! Parser for demo scripts (files of operations).
 
 use anyhow::{Context, Result, bail, ensure};
 
 use super::implied::check;
 use xtask::cluster::node_named;
 
-/// A line of the file.
+/// One line of a script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A line for a node.
+    /// A command for the node with the given index.
     Line(usize, String),
     Cut(usize),
     Heal(usize),
@@ -16,7 +16,7 @@ pub(crate) enum Step {
     Restart(usize),
 }
 
-/// The steps of a file with the numbers of their lines, checked to make sense one after the other.
+/// Parses a script into steps with their line numbers, and checks that the sequence is valid.
 pub(crate) fn parse(text: &str) -> Result<Vec<(usize, Step)>> {
     let mut steps = Vec::new();
     let (mut cut, mut dead) = (None, None);
@@ -92,7 +92,7 @@ mod tests {
         assert!(said("--- cut c").contains("still cut off"));
         assert!(said("--- kill b\nb> add x 1\n--- restart b").contains("the node is dead"));
         assert!(said("--- heal a").contains("one node"));
-        // Before any node is started, with the line.
+        // Typos are reported with their line number, before any node is started.
         let typo = said("a> add hits 1\n\nb> inser cart x");
         assert!(
             typo.starts_with("line 3: ") && typo.contains("is no command"),

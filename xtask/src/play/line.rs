@@ -1,11 +1,11 @@
-//! The meaning of a line at the prompt.
+//! Parser for the commands of the `play` prompt.
 
 use anyhow::{Result, bail, ensure};
 use dd_lines::words::first_word;
 
 use xtask::cluster::{NODES, node_named};
 
-/// How lines look, and what they do.
+/// Help entries, as (example, description).
 pub(super) const USAGE: [(&str, &str); 13] = [
     (
         "a insert cart apple",
@@ -43,15 +43,15 @@ pub(super) const USAGE: [(&str, &str); 13] = [
     ("quit", "ends all nodes; so does the end of the input"),
 ];
 
-/// A line.
+/// A parsed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
-    /// A line for a node.
+    /// A command to forward to a node.
     Node(usize, String),
-    /// Lines go to this node from now on.
+    /// Makes this node the default target of commands.
     Turn(usize),
     Watch(String),
-    /// The wires between these pairs.
+    /// Cuts the links between these pairs of nodes.
     Cut(Vec<(usize, usize)>),
     Heal(Vec<(usize, usize)>),
     Kill(usize),
@@ -64,7 +64,7 @@ pub(super) enum Line {
     Quit,
 }
 
-/// The meaning of a line while `current` is the node that lines go to; nothing for an empty one or a comment.
+/// Parses `line`, with `current` as the default node. Returns `None` for blank lines and comments.
 pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
     let line = line.trim();
     if line.is_empty() || line.starts_with('#') {
@@ -104,7 +104,7 @@ pub(super) fn parse(line: &str, current: usize) -> Result<Option<Line>> {
     }))
 }
 
-/// A line that begins with a node: `a insert …`, `a> insert …` or `a>`.
+/// Splits off a leading node name, as in `a insert …`, `a> insert …` or `a>`.
 fn to_a_node(line: &str) -> Option<(usize, &str)> {
     let (at, name) = NODES
         .iter()
@@ -131,7 +131,7 @@ fn all_pairs() -> Vec<(usize, usize)> {
     vec![(0, 1), (0, 2), (1, 2)]
 }
 
-/// The pairs that one or two nodes stand for.
+/// Returns the links that `words` selects: all links of one node, or the link between two.
 fn pairs(words: &[&str], usage: &str) -> Result<Vec<(usize, usize)>> {
     match words {
         [one] => {

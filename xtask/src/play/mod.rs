@@ -1,4 +1,4 @@
-//! `cargo xtask play`: three nodes as processes, and a prompt.
+//! `cargo xtask play`: an interactive prompt for a cluster of three node processes.
 
 mod line;
 mod prompt;
@@ -20,11 +20,13 @@ use xtask::cluster::{Cluster, NODES, Settings};
 
 pub(crate) use smoke::{SMOKE, check, say};
 
-/// Starts three nodes as processes and takes lines for them: write on any, cut wires, kill one, and
-/// see what becomes of it. Lines can also come from a file or a pipe
+/// Start three local nodes and control them from a prompt
+///
+/// Write to any node, cut links or kill nodes, and watch the effects. Commands can also be read
+/// from a file or a pipe.
 #[derive(Debug, Args)]
 pub(crate) struct Play {
-    /// Each node keeps what it has in a folder, and starts again with that
+    /// Give each node a data directory, so that its data survives a restart
     #[arg(long)]
     disks: bool,
 }
@@ -79,10 +81,10 @@ impl Play {
 struct Game {
     cluster: Cluster,
     watch: Arc<Watch>,
-    /// Keys that are watched, also by nodes that are started later.
+    /// The watched keys. Nodes that are started later watch them too.
     watched: Vec<String>,
     print: Printer,
-    /// The node that lines without one go to.
+    /// The node that receives commands without a node prefix.
     current: usize,
 }
 
@@ -91,7 +93,7 @@ impl Game {
         (self.print)(line.to_owned());
     }
 
-    /// Does what a line says. Returns whether to go on.
+    /// Executes `line`. Returns `false` if the session should end.
     fn play(&mut self, line: Option<Line>) -> Result<bool> {
         match line {
             None => {}
@@ -188,7 +190,7 @@ impl Game {
         Ok(())
     }
 
-    /// The missing events of each node, as the others see it.
+    /// Prints how many events each node is missing, according to its peers.
     fn lag(&mut self) -> Result<()> {
         self.say(&format!(
             "{:<5} {:>8}  {:<10}  {}",
@@ -255,7 +257,8 @@ fn names(nodes: &[usize]) -> String {
     names.join(" ")
 }
 
-/// Says which nodes of a side are cut off from each other, and still hear of each other through another one.
+/// Describes the pairs in `side` whose direct link is cut, but which are still connected through
+/// another node.
 fn detours(side: &[usize], is_cut: impl Fn(usize, usize) -> bool) -> String {
     let pairs = side
         .iter()
@@ -276,8 +279,8 @@ fn are(side: &[usize]) -> String {
     format!("{} {verb}", names(side))
 }
 
-/// One of the others as a node's status says it: `b:up:equal`, `b:up:behind-3`, `b:down:away-behind-3`,
-/// `b:left`.
+/// Formats one entry of the `peers` status field for display. Example entries: `b:up:equal`,
+/// `b:up:behind-3`, `b:down:away-behind-3`, `b:left`.
 fn peer(said: &str) -> String {
     let (name, said) = said.split_once(':').unwrap_or((said, ""));
     let (state, has) = said.split_once(':').unwrap_or((said, ""));

@@ -1,4 +1,4 @@
-//! Where lines come from and where text goes: a terminal with history, or plain text.
+//! Input and output for `play`: a line editor with history on a terminal, plain text otherwise.
 
 use std::io::{IsTerminal, StdinLock, Write, stdin, stdout};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +12,7 @@ use rustyline::{
     ExternalPrinter, KeyEvent, RepeatCount,
 };
 
-/// Prints a line, also while one is being edited.
+/// Prints a line. Can be called while the user is editing the input line.
 pub(super) type Printer = Arc<dyn Fn(String) + Send + Sync>;
 
 pub(super) enum Prompt {
@@ -22,11 +22,11 @@ pub(super) enum Prompt {
 
 pub(super) struct Terminal {
     editor: DefaultEditor,
-    /// Whether there was a line when Ctrl-C was pressed.
+    /// Whether the input line was non-empty when Ctrl-C was pressed.
     dropped: Arc<AtomicBool>,
 }
 
-/// Notes, at Ctrl-C, whether there is a line to drop.
+/// A Ctrl-C handler that records whether there is input to discard.
 struct Dropping(Arc<AtomicBool>);
 
 impl ConditionalEventHandler for Dropping {
@@ -40,7 +40,7 @@ impl Prompt {
     pub(super) fn open() -> Result<(Self, Printer)> {
         if !stdin().is_terminal() {
             let lines = Self::Plain(TextLines::new(stdin().lock()));
-            // A reader that has read enough of it may close it.
+            // Ignore write errors, because the reader may close the pipe early.
             return Ok((lines, Arc::new(|line| drop(writeln!(stdout(), "{line}")))));
         }
         let mut editor = DefaultEditor::new().context("opening the terminal")?;
@@ -50,7 +50,7 @@ impl Prompt {
         let printer = Mutex::new(printer);
         let print = move |line: String| {
             let mut printer = printer.lock().unwrap_or_else(PoisonError::into_inner);
-            // A terminal that is gone ends the prompt as well.
+            // Ignore errors: if the terminal is gone, the prompt exits anyway.
             let _ = printer.print(format!("{line}\n"));
         };
         let dropped = Arc::new(AtomicBool::new(false));
@@ -60,12 +60,13 @@ impl Prompt {
         Ok((Self::Terminal(Box::new(terminal)), Arc::new(print)))
     }
 
-    /// Whether nobody is there to try a line again.
+    /// Returns whether the input is non-interactive, so that a failed command cannot be retried.
     pub(super) fn is_plain(&self) -> bool {
         matches!(self, Self::Plain(_))
     }
 
-    /// The next line, if there is one, or why it can't be read.
+    /// Reads the next line. Returns `None` at the end of input, and an inner `Err` for an
+    /// unreadable line.
     pub(super) fn line(&mut self, node: &str) -> Result<Option<Result<String, LineError>>> {
         match self {
             Self::Plain(lines) => Ok(lines.next()),
@@ -79,7 +80,7 @@ impl Terminal {
         loop {
             match self.editor.readline(&format!("{node}> ")) {
                 Ok(line) => {
-                    // A line that is not remembered is no reason to stop.
+                    // Failing to update the history is not fatal.
                     let _ = self.editor.add_history_entry(line.as_str());
                     return Ok(Some(line));
                 }
@@ -105,7 +106,7 @@ mod tests {
 
     use super::Prompt;
 
-    /// Runs in a terminal, for the test below.
+    /// Helper that the test below runs in a pseudo-terminal.
     #[test]
     #[ignore = "reads standard input"]
     fn says_what_it_reads() {
@@ -145,7 +146,7 @@ mod tests {
         let mut keys = File::from(terminal);
         let mut screen = BufReader::new(keys.try_clone().unwrap());
         let mut seen = String::new();
-        // Each is typed once the prompt shows, which is when keys no longer mean signals.
+        // Wait for the prompt before typing. Until it appears, control keys raise signals.
         let mut until = |what: &str| loop {
             if let Some(at) = seen.find(what) {
                 seen.drain(..at + what.len());

@@ -1,4 +1,4 @@
-//! Lines for the prompt without a person, and what must come of them.
+//! A non-interactive smoke test of the `play` prompt.
 
 use std::io::Write;
 use std::path::Path;
@@ -6,8 +6,11 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// Two sides write, one node dies and comes back, and all agree; then several keys as one, a key of a node, and an end. At last
-/// all die, and one returns from its disk.
+/// The input script.
+///
+/// Both sides of a partition write, one node is killed and restarted, and all nodes converge. An
+/// atomic batch, an owned key and a TTL follow. Finally all nodes are killed, and one recovers from
+/// disk.
 pub(crate) const SMOKE: &str = "\
 # A conflict, by hand.
 watch cart
@@ -44,7 +47,7 @@ start a
 a get basket
 ";
 
-/// The lines that must be said somewhere, in this order.
+/// Strings that must appear in the output, in this order.
 const SAID: [&str; 20] = [
     "a: new",
     "a b c are equal",
@@ -68,7 +71,7 @@ const SAID: [&str; 20] = [
     "a: or_set<str> {apple}",
 ];
 
-/// Runs this program's `play` with these lines, and returns what it printed.
+/// Runs `program play` with `lines` as input and returns its output.
 pub(crate) fn say(program: &Path, lines: &str) -> Result<String> {
     let mut child = Command::new(program)
         .args(["play", "--disks"])
@@ -78,7 +81,7 @@ pub(crate) fn say(program: &Path, lines: &str) -> Result<String> {
         .context("starting play")?;
     let mut input = child.stdin.take().context("play has no input")?;
     input.write_all(lines.as_bytes()).context("writing lines")?;
-    // The end of the input ends it.
+    // Closing stdin makes `play` exit.
     drop(input);
     let output = child.wait_with_output().context("waiting for play")?;
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -86,7 +89,7 @@ pub(crate) fn say(program: &Path, lines: &str) -> Result<String> {
     Ok(said)
 }
 
-/// Whether everything was said.
+/// Checks that `said` contains all strings of [`SAID`] in order.
 pub(crate) fn check(said: &str) -> Result<()> {
     let mut rest = said;
     for what in SAID {

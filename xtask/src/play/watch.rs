@@ -1,4 +1,4 @@
-//! Changes of watched keys, as they come, with how long after the write that was.
+//! Prints changes to watched keys as they arrive, with the time since the write.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -12,7 +12,7 @@ use super::prompt::Printer;
 
 pub(super) struct Watch {
     print: Printer,
-    /// When a line for a key was given to a node last.
+    /// The time at which the last write to each key was sent to a node.
     writes: Mutex<BTreeMap<String, Instant>>,
 }
 
@@ -22,14 +22,14 @@ impl Watch {
         Self { print, writes }
     }
 
-    /// A line is given to a node now.
+    /// Records the current time for each key that the command `line` writes.
     pub(super) fn writes(&self, line: &str) {
         let now = Instant::now();
         let mut writes = self.writes.lock().unwrap_or_else(PoisonError::into_inner);
         writes.extend(written(line).into_iter().map(|key| (key, now)));
     }
 
-    /// A node says that a key changed.
+    /// Prints a change notification from `node`.
     pub(super) fn changed(&self, node: &str, change: &str) {
         let now = Instant::now();
         let key = first_word(change).ok().flatten();
@@ -43,7 +43,7 @@ impl Watch {
     }
 }
 
-/// The keys that a line for a node writes; of one that is repeated, those of the first time.
+/// Returns the keys that the command `line` writes. For `repeat`, only the first iteration counts.
 fn written(line: &str) -> Vec<String> {
     let keys = |command: &Command| match command {
         Command::Together(all) => all

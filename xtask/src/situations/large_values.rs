@@ -1,5 +1,7 @@
-//! A set of many elements and a large value go over slow wires, to nodes that are there and to one that joins, while
-//! a small key is written: it does not wait for them.
+//! Checks that large transfers do not delay small writes.
+//!
+//! A large set and a large value are replicated over slow links, first to existing nodes and then
+//! to a joining node, while a small key is being written.
 
 use anyhow::{Result, ensure};
 
@@ -8,17 +10,17 @@ use xtask::cluster::{Cluster, NAMES, Patience};
 
 const ELEMENTS: usize = 20_000;
 const BYTES: usize = 10_000_000;
-/// Bytes a second of a slow wire: the large value takes ten seconds.
+/// Bandwidth of a slow link in bytes per second. The large value takes ten seconds to transfer.
 const SLOW: u32 = 1_000_000;
-/// The bytes that are sent when the large value is on its way.
+/// Number of bytes sent after which we assume that the large value is in transit.
 const BEGUN: u64 = 1_000_000;
-/// Writes to the small key.
+/// Number of writes to the small key in each phase.
 const WRITES: usize = 10;
 
 pub(super) fn hold_up_no_small_ones(stage: &Stage) -> Result<String> {
     let mut cluster = stage.cluster(3)?;
     let blob = "0123456789".repeat(BYTES / 10);
-    // From a to the others.
+    // Phase 1: replicate from a to the other nodes.
     let before = sent(&mut cluster, &[0])?;
     cluster.set_rate(0, Some(SLOW));
     cluster
@@ -29,7 +31,7 @@ pub(super) fn hold_up_no_small_ones(stage: &Stage) -> Result<String> {
     write_small(&mut cluster, 1, 2, 2, 0)?;
     cluster.set_rate(0, None);
     check(&mut cluster, &blob, WRITES)?;
-    // From the others to c, which joins with nothing.
+    // Phase 2: c rejoins empty and syncs from the other nodes.
     cluster.kill(2)?;
     cluster.set_rate(2, Some(SLOW));
     let before = sent(&mut cluster, &[0, 1])?;
@@ -47,7 +49,8 @@ pub(super) fn hold_up_no_small_ones(stage: &Stage) -> Result<String> {
     ))
 }
 
-/// One node writes the small key and another sees each write, while a third still lacks the large value.
+/// Increments the small key on `writer`, and checks that `reader` sees each write before node
+/// `lacks` has received the large value.
 fn write_small(
     cluster: &mut Cluster,
     writer: usize,
@@ -72,7 +75,7 @@ fn write_small(
     Ok(())
 }
 
-/// Waits until all nodes are equal, and looks at everything on each.
+/// Waits for convergence and checks all values on every node.
 fn check(cluster: &mut Cluster, blob: &str, small: usize) -> Result<()> {
     let all = cluster.all();
     cluster.await_equal(&all)?;
@@ -91,13 +94,13 @@ fn check(cluster: &mut Cluster, blob: &str, small: usize) -> Result<()> {
     Ok(())
 }
 
-/// Bytes that nodes have sent, all together.
+/// Returns the total number of bytes that `nodes` have sent.
 fn sent(cluster: &mut Cluster, nodes: &[usize]) -> Result<u64> {
     let each = nodes.iter().map(|at| cluster.number(*at, "sent"));
     each.sum()
 }
 
-/// Waits until nodes have sent so many bytes since they had sent `before`.
+/// Waits until the total sent by `nodes` exceeds `before` by at least `bytes`.
 fn await_sent(cluster: &mut Cluster, nodes: &[usize], before: u64, bytes: u64) -> Result<()> {
     let patience = Patience::begin();
     loop {

@@ -1,5 +1,7 @@
-//! One node has a wrong clock, stands still, is removed, or fails while it starts, and clients go on writing. The store must lose
-//! nothing by what that node, or the others, decide about it.
+//! Checks that a single faulty node cannot cause data loss.
+//!
+//! While clients keep writing, one node has a wrong clock, stalls, is removed, or crashes during
+//! startup. No decision that this node or its peers make as a result may lose data.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -48,7 +50,7 @@ pub(super) fn lose_nothing(stage: &Stage) -> Result<String> {
         )?;
     }
 
-    // The others write what would have ended on the node that stands still.
+    // While a is suspended, its peers keep writing a key that would look idle from a's state.
     let process = cluster.node(A)?.process.child.id();
     signal(process, "STOP")?;
     let paused = written.fill(&mut cluster, 18);
@@ -80,7 +82,7 @@ pub(super) fn lose_nothing(stage: &Stage) -> Result<String> {
     Ok(format!("of {} keys none was lost", written.keys))
 }
 
-/// The keys that have to be there, and how often a client has added to the cart.
+/// The expected number of keys, and the number of increments to the cart.
 #[derive(Default)]
 struct Written {
     keys: u64,
@@ -88,7 +90,7 @@ struct Written {
 }
 
 impl Written {
-    /// Writes keys that end after so many seconds.
+    /// Writes a batch of keys on node `at` with a TTL of `lasts` seconds.
     fn sessions(&mut self, cluster: &mut Cluster, at: usize, name: &str, lasts: u64) -> Result<()> {
         let node = cluster.node(at)?;
         node.ask(&format!("repeat {KEYS} set {name}-{{i}} x"))?;
@@ -97,7 +99,7 @@ impl Written {
         Ok(())
     }
 
-    /// Node b adds to a cart that ends when nobody does so for 15 s.
+    /// Increments the cart on node b once per second. The cart has an idle timeout of 15 s.
     fn fill(&mut self, cluster: &mut Cluster, seconds: u64) -> Result<()> {
         for _ in 0..seconds {
             cluster.node(B)?.ask("add cart-1 1")?;
@@ -108,7 +110,8 @@ impl Written {
         Ok(())
     }
 
-    /// Goes on writing for some seconds, in which nodes could decide something, and looks for every key on each of them.
+    /// Keeps writing for `seconds`, which gives the nodes time to make a wrong decision, then
+    /// checks that each node has every key.
     fn check(&mut self, cluster: &mut Cluster, seconds: u64, after: &str) -> Result<()> {
         self.fill(cluster, seconds)?;
         let patience = Patience::begin();
@@ -133,7 +136,7 @@ impl Written {
     }
 }
 
-/// The node program, behind one that gives it another clock.
+/// A wrapper script that runs `dd-node` with a shifted wall clock.
 struct Clock {
     program: PathBuf,
     ahead: PathBuf,
@@ -164,7 +167,7 @@ impl Clock {
         Ok(clock)
     }
 
-    /// From now on nodes start with a clock that is so far ahead.
+    /// Sets the clock offset, such as `+2d`, for nodes that are started from now on.
     fn set(&self, ahead: &str) -> Result<()> {
         fs::write(&self.ahead, ahead).context("setting a clock")
     }

@@ -1,4 +1,5 @@
-//! `cargo xtask situations`: what went wrong in systems in production, with node processes over QUIC.
+//! `cargo xtask situations`: reproduces failures of production systems, using node processes over
+//! QUIC.
 
 mod large_values;
 #[cfg(unix)]
@@ -19,18 +20,19 @@ use xtask::cargo::{Profile, build};
 use xtask::cluster::{Addresses, Cluster, NAMES, Node, Settings, Transcript, clipped};
 use xtask::free_address;
 
-/// Plays situations that were defects or hard cases in production, each on processes of its own, and checks what
-/// comes of it.
+/// Run scenarios based on production bugs and hard cases, each with its own node processes, and
+/// check the outcome
 #[derive(Debug, Args)]
 pub(crate) struct Situations {
-    /// Those that have this in their names, a number for example; all if none is named
+    /// Run only scenarios whose name contains one of these strings, such as a number [default: all]
     names: Vec<String>,
-    /// List them
+    /// List the scenarios instead of running them
     #[arg(long)]
     list: bool,
 }
 
-/// One of them: its name, which begins with its number, and what plays it. That returns what it showed.
+/// A scenario's name, which starts with its number, and the function that runs it and returns a
+/// summary of the result.
 type Situation = (&'static str, fn(&Stage) -> Result<String>);
 
 const ALL: &[Situation] = &[
@@ -104,7 +106,7 @@ impl Situations {
     }
 }
 
-/// Where one is played.
+/// The environment in which a scenario runs.
 struct Stage {
     program: PathBuf,
     transcript: Transcript,
@@ -120,14 +122,14 @@ impl Stage {
         }
     }
 
-    /// So many nodes that are connected.
+    /// Starts a cluster of `nodes` nodes and waits until they are connected.
     fn cluster(&self, nodes: usize) -> Result<Cluster> {
         let mut cluster = Cluster::prepare(self.settings(nodes))?;
         cluster.spawn_all()?;
         Ok(cluster)
     }
 
-    /// A node that the others reach without a relay, and its address.
+    /// Starts a node without a relay in front of it, and returns it with its address.
     fn node(
         &self,
         name: &'static str,
@@ -146,7 +148,7 @@ impl Stage {
     }
 }
 
-/// Gives a node a line and demands this answer.
+/// Sends `line` to node `at` and checks that the response is `answer`.
 fn expect(cluster: &mut Cluster, at: usize, line: &str, answer: &str) -> Result<()> {
     let said = cluster.node(at)?.ask(line)?;
     ensure!(

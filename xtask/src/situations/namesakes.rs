@@ -1,4 +1,4 @@
-//! Two processes run under one name, as after a copied configuration.
+//! Runs two processes with the same node name, as happens when a configuration is copied.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -8,11 +8,11 @@ use anyhow::{Result, ensure};
 use super::Stage;
 use xtask::cluster::{Node, Patience, make_certificates};
 
-/// How long is measured, with one of them and with both.
+/// Duration of each measurement, without and with the duplicate.
 const LASTS: Duration = Duration::from_secs(10);
-/// Between two writes of the others.
+/// Delay between two writes on an unaffected node.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How many times as many bytes another node may send and receive with both.
+/// Maximum factor by which the duplicate may increase another node's traffic.
 const MORE: f64 = 2.0;
 
 pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
@@ -33,7 +33,7 @@ pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
                 && line.contains("ERROR")
                 && addresses.iter().all(|address| line.contains(address))
         };
-        // Each of the two says it once.
+        // Each of the two processes logs the error once.
         if lines.iter().filter(says).count() == 2 {
             break;
         }
@@ -53,11 +53,11 @@ pub(super) fn come_to_rest(stage: &Stage) -> Result<String> {
     ))
 }
 
-/// How the others are.
+/// Measurements taken on the unaffected nodes.
 struct Others {
-    /// Bytes that one of them sends and receives in a second.
+    /// Bytes per second that one node sends and receives.
     rate: f64,
-    /// Milliseconds until a majority has a write.
+    /// Median latency of a majority write, in milliseconds.
     median: f64,
     longest: f64,
 }

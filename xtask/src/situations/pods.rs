@@ -1,7 +1,8 @@
-//! Three nodes are started by one command line, ended and started again, as containers are.
+//! Starts, stops and restarts three nodes with the same command line, like containers.
 //!
-//! They have no input, each is process 1 of its own where the system lets it, and each start is at another address. What
-//! differs from start to start comes from the environment, as a name and an address do for a pod.
+//! The nodes have no stdin, run as PID 1 of their own namespace where the system allows it, and get
+//! a different address on every start. As in a pod, the name and address come from environment
+//! variables.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
@@ -17,34 +18,35 @@ use xtask::{Rng, free_address};
 use super::Stage;
 use xtask::cluster::{LOOK, Node, PATIENCE, Patience, Settings};
 
-/// How often some of the nodes are ended and started again.
+/// Number of rounds, each of which restarts some of the nodes.
 const ROUNDS: usize = 50;
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Addresses that nodes have in turn.
+/// Size of the address pool through which the nodes rotate.
 const ADDRESSES: usize = 2 * NAMES.len();
-/// The lines of each node at each start: its write counts as confirmed once it has said so.
+/// The commands that a node runs on every start. Its write counts as confirmed once `confirm`
+/// succeeds.
 const LINES: &str = "ready\nadd hits 1\nconfirm\n";
-/// The line that follows if nodes have disks.
+/// The command that is appended if the nodes are persistent.
 const PERSIST: &str = "persist\n";
 
-/// The command line, and what a start needs beside it.
+/// The state needed to launch nodes.
 struct Pods<'a> {
     stage: &'a Stage,
     lines: NamedTempFile,
-    /// Where each node has a folder, if they have disks.
+    /// The parent of the nodes' data directories, if they are persistent.
     disks: Option<TempDir>,
     addresses: Vec<SocketAddr>,
-    /// Which of them comes next.
+    /// The current position in `addresses`.
     next: usize,
     is_first: bool,
 }
 
-/// In memory alone: one node at least goes on each time.
+/// Restarts in-memory nodes. At least one node keeps running in every round.
 pub(super) fn restart(stage: &Stage) -> Result<String> {
     play(stage, None)
 }
 
-/// With disks all may be ended at one time, and before they have told each other everything.
+/// Restarts persistent nodes. All of them may stop at once, even before they have converged.
 pub(super) fn restart_with_disks(stage: &Stage) -> Result<String> {
     play(stage, Some(TempDir::new()?))
 }
@@ -69,7 +71,7 @@ fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
     let mut confirmed = NAMES.len();
     settle(&running, confirmed)?;
     let (mut killed, mut all, mut slowest) = (0, 0, Duration::ZERO);
-    // A fixed order that looks like none.
+    // A fixed seed keeps the restart order reproducible.
     let mut random = Rng::new(1);
     for _ in 0..ROUNDS {
         let mut again = Vec::new();
@@ -109,7 +111,7 @@ fn play(stage: &Stage, disks: Option<TempDir>) -> Result<String> {
 }
 
 impl Pods<'_> {
-    /// Starts nodes at one time, and waits until each has confirmed its write.
+    /// Starts the nodes `names` concurrently and waits until each has confirmed its write.
     fn start(&mut self, names: &[&'static str]) -> Result<Vec<Node>> {
         let pods = names.iter().map(|name| self.spawn(name));
         let mut pods = pods.collect::<Result<Vec<_>>>()?;
@@ -129,7 +131,7 @@ impl Pods<'_> {
         let listen = loop {
             self.next += 1;
             let next = self.addresses[self.next % ADDRESSES];
-            // Some have it for many rounds.
+            // Skip addresses that are in use: a node can keep running for many rounds.
             if UdpSocket::bind(next).is_ok() {
                 break next;
             }
@@ -160,10 +162,10 @@ impl Pods<'_> {
     }
 }
 
-/// Ends a node, by SIGKILL or by SIGTERM, at which it has to stop in order.
+/// Stops a node with SIGKILL if `kill` is set. Otherwise sends SIGTERM and expects a clean exit.
 fn end(pod: &mut Node, kill: bool) -> Result<()> {
     let own = pod.process.child.id();
-    // Behind `unshare` it is the child of that.
+    // When started through `unshare`, the node is a child of the process that we spawned.
     let children = std::fs::read_to_string(format!("/proc/{own}/task/{own}/children"));
     let node = children
         .ok()
@@ -194,7 +196,7 @@ fn get(pod: &Node, path: &str) -> Result<Value> {
     serde_json::from_str(body).with_context(|| format!("{path}: {body}"))
 }
 
-/// Its members that run, and all that count.
+/// Returns how many members `pod` considers up, and how many have not left or been removed.
 fn members(pod: &Node) -> Result<(usize, usize)> {
     let status = get(pod, "/status.json")?;
     let members = status["members"].as_array().context("no members")?;
@@ -213,7 +215,7 @@ fn hits(pod: &Node) -> Result<Option<u64>> {
     Ok(value.as_u64().or_else(|| value.as_str()?.parse().ok()))
 }
 
-/// Waits until all three are members of one cluster in which every confirmed write is.
+/// Waits until all three nodes form one cluster and have all `confirmed` writes.
 fn settle(running: &[Node], confirmed: usize) -> Result<()> {
     let patience = Patience::begin();
     loop {
@@ -229,7 +231,7 @@ fn settle(running: &[Node], confirmed: usize) -> Result<()> {
             return Ok(());
         }
         let names: Vec<&str> = running.iter().map(|pod| pod.name).collect();
-        // Each look takes connections.
+        // Poll less often than usual, because every poll opens new connections.
         std::thread::sleep(10 * LOOK);
         patience.wait(format_args!(
             "{names:?} should have 3 members and {confirmed} hits, and have {seen:?}"
@@ -237,7 +239,7 @@ fn settle(running: &[Node], confirmed: usize) -> Result<()> {
     }
 }
 
-/// Whether a process can be made the first of its own here.
+/// Returns whether we are allowed to run a process as PID 1 of a new namespace.
 fn can_be_first() -> bool {
     let mut command = Command::new("unshare");
     command.args(["--pid", "--fork", "--kill-child", "true"]);

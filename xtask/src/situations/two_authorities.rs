@@ -1,4 +1,5 @@
-//! Two clusters of one name, with an authority each, are told of each other.
+//! Gives two clusters with the same name but different certificate authorities each other's
+//! addresses.
 
 use anyhow::{Result, ensure};
 use tempfile::TempDir;
@@ -6,7 +7,7 @@ use tempfile::TempDir;
 use super::Stage;
 use xtask::cluster::{Patience, make_certificates};
 
-/// The complaint of each side about the other.
+/// Part of the warning that each side must log about the other.
 const WHY: &str = "give both the same authority";
 
 pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
@@ -17,7 +18,7 @@ pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
     let (c, at_c) = start("c", &two, &[])?;
     let (b, _) = start("b", &one, &[at_a, at_c])?;
     let (d, _) = start("d", &two, &[at_c, at_a])?;
-    // This one is told of the other cluster alone, and gives up.
+    // The only seed of e is in the other cluster, so e fails to join.
     let joined = start("e", &two, &[at_a]);
     ensure!(joined.is_err(), "e joined a cluster of another authority");
     let mut nodes = [a, b, c, d];
@@ -53,7 +54,7 @@ pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
     ))
 }
 
-/// Waits until each of these has said why it refuses others, or was refused.
+/// Waits until each node in `names` has logged why a connection was refused.
 fn await_refusals(stage: &Stage, names: &[&str]) -> Result<()> {
     let patience = Patience::begin();
     loop {

@@ -1,4 +1,4 @@
-//! Rate limiters count in windows that end, while one of the nodes runs only half of the time.
+//! Checks that rate limiter windows expire while one node is suspended half of the time.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +11,11 @@ use super::Stage;
 use xtask::cluster::{Cluster, Patience, Settings};
 use xtask::redis::Client;
 
-/// How long the limiters count.
+/// How long the rate limiters run.
 const LASTS: Duration = Duration::from_secs(120);
-/// For so long the last node stands still, and then it runs.
+/// The last node is alternately suspended and resumed for this duration.
 const STALL: Duration = Duration::from_millis(500);
-/// Users that are counted, each for a second at a time.
+/// Number of rate-limited users. Each has a one-second window.
 const USERS: u64 = 200;
 
 pub(super) fn end_while_a_node_stalls(stage: &Stage) -> Result<String> {

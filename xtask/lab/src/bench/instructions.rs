@@ -1,7 +1,7 @@
-//! `cargo xtask bench instructions`: counts that are the same in every run, where times are not.
+//! `cargo xtask bench instructions`: instruction counts, which are reproducible, unlike timings.
 //!
-//! Each operation runs in a process of its own under valgrind's callgrind, which counts the instructions
-//! of one function alone (`benches/src/bin/count-instructions`).
+//! Each operation runs in a separate process under valgrind's callgrind, which counts only the
+//! instructions of one function in `benches/src/bin/count-instructions`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,26 +12,27 @@ use clap::Args;
 
 use xtask::cargo::{cargo, is_installed};
 
-/// Counts that were recorded, of ours alone.
+/// The baseline file. It only contains counts for our implementation.
 const RECORD: &str = "benches/instructions.json";
-/// How much more than recorded is a failure, in per cent.
+/// Maximum allowed increase over the baseline, in percent.
 const TOLERANCE: f64 = 10.0;
-/// The function that is counted.
+/// Callgrind pattern for the function to measure.
 const COUNTED: &str = "*count_instructions::counted*";
 
-/// Counts instructions per operation, ours beside those of `crdts`. Needs valgrind
+/// Count instructions per operation and compare with the `crdts` crate. Requires valgrind
 #[derive(Debug, Args)]
 pub(crate) struct Instructions {
-    /// Only operations whose names contain this
+    /// Run only operations whose name contains this string
     #[arg(long, default_value = "")]
     only: String,
-    /// Keys of the store, or elements of its set; what is recorded has the default
+    /// Number of keys in the store, or elements in its set. The baseline uses the default
     #[arg(long, default_value_t = 20_000, conflicts_with_all = ["check", "record"])]
     keys: u64,
-    /// Ours alone, against what is recorded: fails if an operation takes over 10 % more
+    /// Compare with the recorded baseline instead, and fail if an operation regressed by more than
+    /// 10%
     #[arg(long, conflicts_with = "record")]
     check: bool,
-    /// Ours alone, and writes the counts down for `--check`
+    /// Record our counts as the baseline for `--check`
     #[arg(long, conflicts_with = "only")]
     record: bool,
 }
@@ -39,7 +40,7 @@ pub(crate) struct Instructions {
 impl Instructions {
     pub(crate) fn run(&self) -> Result<()> {
         find_valgrind()?;
-        // Other libraries take minutes to build, and are beside the types alone.
+        // The other libraries take minutes to build, and the store operations do not need them.
         let program = build(self.only.starts_with("store"))?;
         let operations = list(&program)?;
         let operations: Vec<&str> = operations
@@ -122,7 +123,8 @@ fn check(program: &Path, operations: &[&str], keys: u64) -> Result<()> {
     )
 }
 
-/// Instructions for one of the operations. `None` if the library has no such operation.
+/// Returns the instruction count per operation for `name`, or `None` if `library` does not have
+/// that operation.
 fn count(program: &Path, name: &str, library: &str, keys: u64) -> Result<Option<f64>> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
@@ -164,7 +166,7 @@ fn find_valgrind() -> Result<()> {
     Ok(())
 }
 
-/// The program, built as for release.
+/// Builds `count-instructions` in release mode and returns its path.
 fn build(without_libraries: bool) -> Result<PathBuf> {
     let output = cargo()
         .args(["build", "--release", "--package", "benches"])

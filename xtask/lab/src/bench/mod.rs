@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: comparisons with other libraries, in one run.
+//! `cargo xtask bench`: side-by-side comparisons with other libraries.
 
 pub(crate) mod instructions;
 
@@ -7,15 +7,15 @@ use clap::Subcommand;
 
 use xtask::cargo::cargo;
 
-/// Compares with other libraries, side by side in one run.
+/// Benchmark against other libraries, side by side in one run
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
-    /// The data types beside those of `crdts` and `lattices`: times, heap and encoded bytes
+    /// Compare the data types with `crdts` and `lattices`: time, heap usage and encoded size
     Types,
     Instructions(instructions::Instructions),
-    /// The first sync of an empty node: the time for each key, and the longest step
+    /// Measure the initial sync of an empty node: time per key and longest step
     FirstSync {
-        /// Numbers of counters
+        /// Numbers of counters to sync
         #[arg(default_values_t = [100_000, 1_000_000])]
         counters: Vec<u64>,
     },
@@ -36,7 +36,7 @@ impl Bench {
     }
 }
 
-/// Runs a program of `benches`.
+/// Runs a binary of the `benches` package, selected by the cargo arguments `which`.
 fn run(which: &[&str]) -> Result<()> {
     let status = cargo()
         .args(["run", "--release", "--quiet", "--package", "benches"])

@@ -1,7 +1,8 @@
-//! Keys that are created and deleted on three stores over QUIC: what is allocated and not freed, counted exactly.
+//! Measures exact heap usage while keys are created and deleted on three stores connected over
+//! QUIC.
 //!
-//! Run by `cargo xtask experiment churn --heap`. A program of its own, because counting slows down every
-//! allocation.
+//! Run by `cargo xtask experiment churn --heap`. This is a separate binary because the counting
+//! allocator slows down every allocation.
 
 use std::alloc::System;
 use std::time::{Duration, Instant};
@@ -53,7 +54,7 @@ async fn churn(keys: usize, at_once: usize, rounds: usize) -> Result<()> {
     })
     .await?;
     let writer = &stores[0];
-    // The first work of a program allocates memory that stays.
+    // Warm up, so that one-time allocations are part of the baseline.
     create_and_delete(writer, "warm", 1000).await?;
     forgotten(&stores).await?;
     let empty = live();
@@ -75,7 +76,7 @@ async fn churn(keys: usize, at_once: usize, rounds: usize) -> Result<()> {
     Ok(())
 }
 
-/// Returns what was allocated when all of them were there.
+/// Creates and then deletes `count` keys. Returns the heap usage while all of them existed.
 async fn create_and_delete(store: &Store, name: &str, count: usize) -> Result<usize> {
     for n in 0..count {
         store.update(&SETS.key(format!("{name}-{n}")), |set| {
@@ -91,14 +92,14 @@ async fn create_and_delete(store: &Store, name: &str, count: usize) -> Result<us
     Ok(most)
 }
 
-/// Others get a turn: pushes, and what peers send.
+/// Yields periodically, so that the stores can send pushes and handle incoming frames.
 async fn give_way(n: usize) {
     if n % 64 == 63 {
         yield_now().await;
     }
 }
 
-/// Until nothing is left of the keys, and no removal is remembered.
+/// Waits until all keys are deleted and their tombstones collected on every store.
 async fn forgotten(stores: &[Store]) -> Result<()> {
     let seen = stores[0].status()?.replica.context;
     until("empty", stores, |store| {
@@ -106,7 +107,7 @@ async fn forgotten(stores: &[Store]) -> Result<()> {
         Ok(replica.context == seen && replica.keys == 0 && replica.records == 0)
     })
     .await?;
-    // Time for the last frames of peers, and for buffers.
+    // Let the last frames arrive and buffers drain.
     sleep(Duration::from_secs(2)).await;
     Ok(())
 }
@@ -122,13 +123,13 @@ async fn until(what: &str, stores: &[Store], is: impl Fn(&Store) -> Result<bool>
     Ok(())
 }
 
-/// Bytes that are allocated and not freed.
+/// Returns the number of bytes currently allocated.
 fn live() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated
 }
 
-/// A row for the report, as JSON.
+/// Prints a report row as JSON.
 fn row(what: &str, live: usize, empty: usize) -> Result<()> {
     let (live, empty) = (live as f64, empty as f64);
     println!(

@@ -1,8 +1,8 @@
-//! Allocations of keys and elements of each kind in a store, counted exactly: a JSON array of rows, each with the kind,
-//! bytes each, and bytes of its name.
+//! Measures the exact heap usage of each kind of key and element in a store.
 //!
-//! Run by `cargo xtask experiment memory` and `redis`. A program of its own, because counting slows down every
-//! allocation.
+//! Prints a JSON array of rows, each with the kind, the bytes per item, and the length of the
+//! item's name. Run by `cargo xtask experiment memory` and `cargo xtask experiment redis`. This is
+//! a separate binary because the counting allocator slows down every allocation.
 
 use std::alloc::System;
 use std::time::Duration;
@@ -24,9 +24,9 @@ const REGISTERS: Keys<LwwRegister<String>> = Keys::with_prefix("register");
 const TEXTS: Key<OrSet<String>> = Key::new("texts");
 const NUMBERS: Key<OrSet<u64>> = Key::new("numbers");
 const SETS: Keys<OrSet<u64>> = Keys::with_prefix("small/");
-/// Elements of a small set.
+/// Number of elements in a small set.
 const SMALL: usize = 10;
-/// How often each counter is changed again, on average.
+/// Average number of further updates per counter.
 const CHANGES: usize = 5;
 
 fn main() -> Result<()> {
@@ -47,12 +47,12 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
     let cluster = Cluster::bootstrap(config).await?;
     let data = DistributedData::new();
     let store = data.start(&cluster, StoreConfig::default()).await?;
-    // The first work of a store allocates memory that stays.
+    // Warm up, so that the store's one-time allocations are not counted.
     store.update(&COUNTERS.key("warm"), |counter| counter.add(1))?;
     store.update(&TEXTS, |set| set.insert("warm"))?;
     let mut rows = Vec::new();
     let mut row = async |what: &str, name: usize, items: usize, region: &Region<'_, System>| {
-        // Time for events to be sent, and for tombstones to be collected.
+        // Let the store send its events and collect tombstones.
         sleep(Duration::from_secs(2)).await;
         let change = region.change();
         let bytes = change.bytes_allocated as f64 - change.bytes_deallocated as f64;
@@ -117,7 +117,7 @@ async fn count_all(count: usize) -> Result<Vec<Value>> {
     Ok(rows)
 }
 
-/// The store's own work goes on in the same thread.
+/// Sleeps periodically, because the store's background tasks run on this thread too.
 async fn give_way(n: usize) {
     if n.is_multiple_of(1024) {
         sleep(Duration::from_millis(2)).await;
@@ -140,7 +140,7 @@ fn small(at: usize) -> Key<OrSet<u64>> {
     SETS.key(format!("{at:010}"))
 }
 
-/// Numbers that come in no order.
+/// Maps `n` to a pseudo-random number.
 fn spread(n: usize) -> u64 {
     (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

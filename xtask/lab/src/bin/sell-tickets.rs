@@ -1,4 +1,5 @@
-//! A node that sells tickets: the seller of `cargo xtask experiment budget`, which starts it and buys from it line by line.
+//! A node that sells tickets. `cargo xtask experiment budget` starts it and buys tickets through
+//! line commands on stdin.
 
 use std::io::{Lines, StdinLock, stdin};
 use std::time::{Duration, Instant};
@@ -10,16 +11,16 @@ use dd_extension::{
     Store, StoreConfig,
 };
 
-/// As the node program has it.
+/// The same allocator as in `dd-node`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TICKETS: Budgets = Budgets::stock("tickets/");
 const PLAIN: Key<PnCounter> = Key::new("plain");
 const RATED: Key<PnCounter> = Key::new("rated");
-/// How long a rate is measured.
+/// Duration of a throughput measurement.
 const RATE: Duration = Duration::from_secs(2);
-/// Calls between two looks at the clock.
+/// Number of calls between two clock reads.
 const CALLS: u64 = 1000;
 
 fn main() -> Result<()> {
@@ -70,7 +71,7 @@ async fn answer(
             Err(error) => error.to_string(),
         },
         "count" => {
-            // The buyers have the books.
+            // The buyers keep the sales records, so ask them how many tickets are left.
             let books = async || {
                 println!("left?");
                 let left = lines.next().and_then(Result::ok);
@@ -90,7 +91,7 @@ async fn answer(
         "rates" => {
             let most = u64::MAX >> 8;
             tickets.count("rated", async || most).await?;
-            // It takes a moment until so many are in hand.
+            // Warm up, because the lease takes a moment to grow large enough.
             rate(async || Ok(tickets.spend("rated", 1).await?)).await?;
             let spends = rate(async || Ok(tickets.spend("rated", 1).await?)).await?;
             let plain = async || Ok(store.update(&RATED, |counter| counter.add(1))?);
@@ -108,7 +109,7 @@ async fn answer(
     Ok(said)
 }
 
-/// How often a second something can be done, one after the other.
+/// Measures how many sequential invocations of `call` complete per second.
 async fn rate(mut call: impl AsyncFnMut() -> Result<()>) -> Result<f64> {
     let (began, mut calls) = (Instant::now(), 0);
     while began.elapsed() < RATE {

@@ -1,4 +1,4 @@
-//! `cargo xtask conformance`: a file of short histories against every way in which values replicate.
+//! `cargo xtask conformance`: runs a file of short histories with every replication method.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -8,10 +8,10 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use dd_testkit::vectors::{self, Report};
 
-/// Runs a file of conformance cases with whole states, with deltas only, and through the store.
+/// Run a file of conformance cases with full-state merges, with deltas only, and through the store
 #[derive(Debug, Args)]
 pub(crate) struct Conformance {
-    /// One case a line, as JSON; the format is described in dd-testkit/src/vectors/mod.rs
+    /// File with one JSON case per line; see dd-testkit/src/vectors/mod.rs for the format
     file: PathBuf,
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask exhaust`: everything that a few replicas can come to with a few events.
+//! `cargo xtask exhaust`: explores all states that a few replicas can reach with a few events.
 
 use std::time::Instant;
 
@@ -7,32 +7,36 @@ use clap::Args;
 use dd_testkit::exhaust::{Bounds, CALLS, exhaust};
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Tries every order in which two or three replicas can make a few events, exchange frames, lose connections,
-/// crash and forget, and holds every state against the oracle.
+/// Model-check two or three replicas
+///
+/// Tries every interleaving of a few writes, frame deliveries, disconnects, crashes and garbage
+/// collections, and checks each state against the oracle.
 #[derive(Debug, Args)]
 pub(crate) struct Exhaust {
-    /// Nodes
+    /// Number of replicas
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=3))]
     replicas: u8,
-    /// Local calls that make events, of all nodes together
+    /// Maximum number of local writes, across all replicas
     #[arg(long, default_value_t = 2)]
     events: usize,
-    /// The kinds of calls that are made; with fewer kinds there can be more events
+    /// Kinds of calls to make. Fewer kinds make more events feasible
     #[arg(long, value_delimiter = ',', default_values_t = CALLS.map(str::to_owned), value_parser = CALLS)]
     calls: Vec<String>,
-    /// Connections that break
+    /// Maximum number of disconnects
     #[arg(long, default_value_t = 1)]
     cuts: usize,
-    /// Processes that crash, and return empty or as they were
+    /// Maximum number of crashes. A crashed process restarts either empty or with its previous
+    /// state
     #[arg(long, default_value_t = 1)]
     crashes: usize,
-    /// How often time passes, so that what all have is forgotten
+    /// Maximum number of clock advances, which trigger garbage collection of fully replicated
+    /// metadata
     #[arg(long, default_value_t = 1)]
     waits: usize,
-    /// Frames that may be on their way in each direction; with 0 a frame arrives when it is made
+    /// Maximum number of frames in flight per direction. With 0, frames are delivered immediately
     #[arg(long, default_value_t = 0)]
     in_flight: usize,
-    /// Different states after which it is given up
+    /// Give up after this many distinct states
     #[arg(long, default_value_t = 20_000_000)]
     states: u64,
 }

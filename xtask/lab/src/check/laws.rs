@@ -1,21 +1,22 @@
-//! `cargo xtask laws`: the laws of the types over many random histories, and over all short ones.
+//! `cargo xtask laws`: checks the laws of the data types on many random histories and on all short
+//! ones.
 
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-/// Checks the laws of every type: each property over N random histories, and every history of a few
-/// steps of three replicas.
+/// Check the laws of every data type, on N random histories per property and on all short histories
+/// of three replicas
 #[derive(Debug, Args)]
 pub(crate) struct Laws {
-    /// Random histories for each property of each type
+    /// Number of random histories per property and type
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     cases: u32,
-    /// The seed that the random histories come from [default: that of the tests]
+    /// Seed for the random histories [default: the seed that the tests use]
     #[arg(long)]
     seed: Option<u64>,
-    /// Most steps of the histories that are all gone through
+    /// Maximum length of the exhaustively checked histories
     #[arg(long, value_name = "N", default_value_t = 4)]
     steps: u32,
 }

@@ -1,4 +1,4 @@
-//! Checks that take longer than tests may.
+//! Checks that take too long for the test suite.
 
 pub(crate) mod conformance;
 pub(crate) mod exhaust;

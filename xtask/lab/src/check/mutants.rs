@@ -1,4 +1,4 @@
-//! `cargo xtask mutants`: whether the tests of `crdt-core` notice when its code is wrong.
+//! `cargo xtask mutants`: mutation testing for `crdt-core`.
 
 use std::process::{Command, ExitStatus};
 
@@ -7,7 +7,8 @@ use clap::Args;
 
 use xtask::cargo::root;
 
-/// Mutated unless files are named: causality, the kernel's joins and differences, and what stands on them.
+/// The files that are always mutated: causality, the kernel's joins and differences, and the code
+/// built on them.
 const FILES: [&str; 6] = [
     "causal.rs",
     "clock.rs",
@@ -17,18 +18,20 @@ const FILES: [&str; 6] = [
     "kernel/**/*.rs",
 ];
 
-/// Where cargo-mutants writes what it found, below `target`.
+/// The output directory of cargo-mutants, relative to the workspace root.
 const OUTPUT: &str = "target/mutants";
 
-/// Mutates `crdt-core` with cargo-mutants, one change at a time, and runs its tests against each. What
-/// no test notices is a gap in the tests, code that does nothing, or the same by other means; of these
-/// last `.cargo/mutants.toml` has a list. All takes hours: `--shard 0/20` takes every twentieth.
+/// Run mutation tests on `crdt-core` with cargo-mutants
+///
+/// Applies one mutation at a time and runs the tests. A surviving mutant indicates a gap in the
+/// tests, code without effect, or an equivalent implementation. Known equivalent mutants are listed
+/// in `.cargo/mutants.toml`. A full run takes hours; `--shard 0/20` tests every twentieth mutant.
 #[derive(Debug, Args)]
 pub(crate) struct Mutants {
-    /// One of N parts of all mutants, spread over all files
+    /// Run only shard K of N. Each shard covers all files
     #[arg(long, value_name = "K/N")]
     shard: Option<String>,
-    /// More files to mutate, from the root of the workspace
+    /// Additional files to mutate, relative to the workspace root
     files: Vec<String>,
 }
 
@@ -70,7 +73,7 @@ fn is_installed() -> bool {
     version.is_ok_and(|output| output.status.success())
 }
 
-/// Says how many mutants there were of each outcome, and names those that nothing noticed.
+/// Prints the number of mutants per outcome and lists the surviving ones.
 fn summarize() -> Result<()> {
     let out = root().join(OUTPUT).join("mutants.out");
     for outcome in ["caught", "timeout", "unviable", "missed"] {
@@ -85,7 +88,7 @@ fn summarize() -> Result<()> {
     Ok(())
 }
 
-/// The meaning of an exit code of cargo-mutants.
+/// Describes an exit status of cargo-mutants.
 fn meaning(status: ExitStatus) -> String {
     match status.code() {
         Some(2) => "no test noticed some mutants".into(),

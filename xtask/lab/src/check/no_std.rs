@@ -1,4 +1,4 @@
-//! `cargo xtask no-std`: `crdt-core` where there is no operating system.
+//! `cargo xtask no-std`: checks that `crdt-core` builds without the standard library.
 
 use std::path::Path;
 
@@ -9,8 +9,10 @@ use xtask::cargo::{has_target, root};
 
 const TARGET: &str = "thumbv7em-none-eabi";
 
-/// Builds `crdt-core` for a bare-metal target, if the toolchain has it or can be given it; and in any
-/// case a library without `std` that uses it, which does not build if anything under it needs `std`.
+/// Check that `crdt-core` builds without `std`
+///
+/// Builds it for a bare-metal target, if that target is installed or can be installed. Always
+/// builds a `no_std` library that uses it, which fails if any dependency needs `std`.
 #[derive(Debug, Args)]
 pub(crate) struct NoStd {}
 
@@ -32,7 +34,7 @@ panic = "abort"
 [workspace]
 "#;
 
-// With a panic handler of its own it clashes with that of `std`, wherever that comes in.
+// If any dependency links `std`, its panic handler conflicts with the one defined here.
 const SOURCE: &str = r#"#![no_std]
 extern crate alloc;
 

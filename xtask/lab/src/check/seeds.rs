@@ -1,4 +1,4 @@
-//! Ranges of seeds, run on all cores.
+//! Runs a range of seeds in parallel on all cores.
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// `FROM..TO` on a command line.
+/// Parses a `FROM..TO` command-line argument.
 pub(crate) fn parse(text: &str) -> Result<Range<u64>, String> {
     let seeds = text
         .split_once("..")
@@ -19,8 +19,8 @@ pub(crate) fn parse(text: &str) -> Result<Range<u64>, String> {
     }
 }
 
-/// Runs every seed, until `stop` have failed. What they gave, in the order of the seeds; seeds that
-/// were not run any more are not in it.
+/// Calls `run` for each seed, stopping early after `stop` failures. Returns the outcomes sorted by
+/// seed, without the skipped seeds.
 pub(crate) fn run<T: Send, E: Send>(
     seeds: Range<u64>,
     stop: usize,

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: the simulator over many seeds.
+//! `cargo xtask sim`: runs the simulator with many seeds.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -11,26 +11,28 @@ use serde_json::{Map, json};
 
 use crate::check::seeds;
 
-/// Failures that are printed and end a campaign.
+/// Number of failures after which the run stops and prints them.
 const STOP: usize = 5;
 
-/// Runs the simulator: seeded networks, crashes and clocks, every replica held against the oracle
-/// after every step.
+/// Simulate networks, crashes and clocks from seeds, checking every replica against the oracle
+/// after each step
 #[derive(Debug, Args)]
 pub(crate) struct Sim {
-    /// The seeds, as FROM..TO; one seed to repeat a failure: 17..18
+    /// Range of seeds, as FROM..TO. To reproduce a failure, pass a single seed, such as 17..18
     #[arg(long, default_value = "0..1000", value_parser = seeds::parse)]
     seeds: Range<u64>,
-    /// Every run with disks that fail; without it every seventh
+    /// Inject disk faults in every run instead of every seventh
     #[arg(long)]
     disks: bool,
-    /// Instead, the lives of one key: deadlines, deletes, late writes, and cuts of days
+    /// Simulate the expiry of one key instead: deadlines, deletes, late writes and partitions that
+    /// last for days
     #[arg(long, conflicts_with = "disks")]
     deadlines: bool,
-    /// Instead, machines whose clocks are wrong, whose processes stand still, and whose nodes are removed and return
+    /// Simulate faulty machines instead: wrong clocks, stalled processes, and removed nodes that
+    /// return
     #[arg(long, conflicts_with_all = ["disks", "deadlines"])]
     machines: bool,
-    /// One JSON object instead of text
+    /// Print a JSON object instead of text
     #[arg(long)]
     json: bool,
 }

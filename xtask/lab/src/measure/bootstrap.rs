@@ -1,4 +1,4 @@
-//! An empty node joins a full cluster.
+//! Measures how an empty node catches up with a populated cluster.
 
 use std::time::{Duration, Instant};
 
@@ -16,24 +16,24 @@ const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
 const GONE: Keys<LwwRegister<u64>> = Keys::with_prefix("gone/");
 const BLOB: Key<LwwRegister<Vec<u8>>> = Key::new("blob");
 const SET: Key<OrSet<u64>> = Key::new("set");
-/// Bytes of a value of most keys.
+/// Size of a regular value in bytes.
 const VALUE: usize = 100;
 const MEMBERS: u64 = 20_000;
 
-/// An empty node catches up with full ones: time, bytes and what share each sent, and what becomes meanwhile of small
-/// writes between two of those.
+/// Measure the initial sync of an empty node: time, traffic, each peer's share, and the latency of
+/// concurrent small writes between two peers
 #[derive(Debug, Args)]
 pub(crate) struct Bootstrap {
-    /// Keys of 100 bytes
+    /// Number of keys, each with a 100-byte value
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Bytes of one large value
+    /// Size of one additional large value, in bytes
     #[arg(long, default_value_t = 10_000_000)]
     blob: usize,
-    /// Full nodes, two at least
+    /// Number of populated nodes (at least two)
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(2..=9))]
     full: u8,
-    /// Keys that were there besides, and whose removal was forgotten before the node joins
+    /// Number of extra keys that are deleted and garbage-collected before the node joins
     #[arg(long, default_value_t = 1_000)]
     removed: usize,
     #[command(flatten)]
@@ -114,7 +114,7 @@ impl Bootstrap {
         Ok(report)
     }
 
-    /// Removes keys, and waits until everybody has forgotten that.
+    /// Creates and deletes keys, then waits until every node has collected the tombstones.
     fn remove(&self, full: &[Node]) -> Result<()> {
         let gone = |at| GONE.key(format!("{at:08}"));
         for at in 0..self.removed {

@@ -1,4 +1,4 @@
-//! A sale of tickets at three node processes, of which one is killed and one is cut off.
+//! Measures a ticket sale on three node processes, while one is killed and another is partitioned.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -26,25 +26,26 @@ const COLUMNS: [Column; 4] = [
     number("a second", "", 0),
 ];
 
-/// Three node processes sell tickets; one is killed, and one is cut off: how many are sold, and how many are locked for how long
+/// Sell tickets on three nodes through a crash and a partition: how many are sold, and how many are
+/// unavailable for how long
 #[derive(Debug, Args)]
 pub(crate) struct Budget {
-    /// Tickets
+    /// Number of tickets
     #[arg(long, default_value_t = 10_000)]
     tickets: u64,
-    /// Buyers a second at each node
+    /// Buyers per second at each node
     #[arg(long, default_value_t = 500)]
     rate: u32,
 }
 
-/// The nodes, with wires between them.
+/// The seller processes and the relays that connect them.
 struct Shop {
     program: PathBuf,
     relays: Vec<(SocketAddr, Relay)>,
     sellers: Vec<Process>,
 }
 
-/// Tickets that buyers got, and when they got the last one.
+/// The number of tickets sold and the time of the last sale.
 type Sold = (u64, Instant);
 
 impl Budget {
@@ -108,7 +109,7 @@ impl Budget {
         report.row(cells![what, late, seconds(cut, locked), none])?;
 
         shop.ask(0, &format!("put plain {total}"))?;
-        // It has to be everywhere before the cut.
+        // Let the stock replicate to all nodes before the partition.
         sleep(Duration::from_secs(1));
         let (mut sold, _) = shop.sell(&ALL, "buy plain", total / 10, Duration::ZERO)?;
         shop.cut_off(2, true);
@@ -173,7 +174,7 @@ impl Shop {
         }
     }
 
-    /// Counts the stock. Nobody buys meanwhile, so the buyers know what is left.
+    /// Recounts the stock on node `at`. No sales are in progress, so `left` is exact.
     fn count(&mut self, at: usize, left: u64) -> Result<()> {
         let said = self.ask(at, "count")?;
         ensure!(said == "left?", "a seller says {said}");
@@ -182,7 +183,8 @@ impl Shop {
         Ok(())
     }
 
-    /// So many buyers come to each of some nodes, one after the other. At a node they go when one is refused.
+    /// Sends `buyers` sequential purchases to each node in `at`. Stops at a node as soon as it
+    /// refuses one.
     fn sell(&mut self, at: &[usize], line: &str, buyers: u64, pause: Duration) -> Result<Sold> {
         let sellers = self.sellers.iter_mut().enumerate();
         let sellers = sellers.filter(|(seller, _)| at.contains(seller));
@@ -198,7 +200,7 @@ impl Shop {
         Ok((sold, last.context("no sellers")?))
     }
 
-    /// Sells until none of these nodes has a ticket for anybody.
+    /// Sells until none of the nodes in `at` can sell another ticket.
     fn sell_out(&mut self, at: &[usize], pause: Duration) -> Result<Sold> {
         let mut all = (0, Instant::now());
         loop {

@@ -1,4 +1,4 @@
-//! Pictures of reports: bars in groups, or lines.
+//! Renders reports as grouped bar charts or line charts.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use plotters::style::text_anchor::{HPos, Pos, VPos};
 use super::report::{Cell, Report, wrap};
 
 const SIZE: (u32, u32) = (760, 380);
-/// Told apart by those who see fewer colours, too.
+/// A palette that is distinguishable with colour blindness.
 const COLOURS: [RGBColor; 6] = [
     RGBColor(0, 114, 178),
     RGBColor(230, 159, 0),
@@ -20,22 +20,22 @@ const COLOURS: [RGBColor; 6] = [
     RGBColor(213, 94, 0),
 ];
 const FONT: &str = "sans-serif";
-/// Width of a letter of the labels, about.
+/// Approximate width of a label character, in pixels.
 const LETTER: usize = 6;
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 
-/// The columns of a report that its picture shows. Columns are named.
+/// Selects, by name, the report columns that a chart shows.
 #[derive(Debug)]
 pub(super) struct Chart {
     kind: Kind,
-    /// The column for the groups of bars, or the places of points.
+    /// The columns that label the bar groups or provide the x coordinates.
     across: &'static [&'static str],
-    /// The column whose texts tell series apart, if there is one.
+    /// The column whose values split the rows into series, if any.
     by: Option<&'static str>,
-    /// The columns that are shown.
+    /// The columns to plot.
     values: &'static [&'static str],
-    /// Logarithmic scales.
+    /// Whether to use logarithmic scales.
     log: bool,
 }
 
@@ -46,7 +46,7 @@ enum Kind {
 }
 
 impl Chart {
-    /// Bars for the values of each group of rows.
+    /// Creates a bar chart of `values`, grouped by the `across` columns.
     pub(super) fn bars(across: &'static [&'static str], values: &'static [&'static str]) -> Self {
         Self {
             kind: Kind::Bars,
@@ -57,7 +57,7 @@ impl Chart {
         }
     }
 
-    /// Values along an axis.
+    /// Creates a line chart of `values`, with `across` on the x axis.
     pub(super) fn lines(across: &'static [&'static str], values: &'static [&'static str]) -> Self {
         let kind = Kind::Lines;
         Self {
@@ -66,32 +66,32 @@ impl Chart {
         }
     }
 
-    /// A series for each text in this column.
+    /// Draws a separate series for each distinct value in `column`.
     pub(super) fn by(self, column: &'static str) -> Self {
         let by = Some(column);
         Self { by, ..self }
     }
 
-    /// With logarithmic scales.
+    /// Switches to logarithmic scales.
     pub(super) fn log(self) -> Self {
         Self { log: true, ..self }
     }
 }
 
-/// Values by the number of their group, or of their place along the axis.
+/// A data series. The x value of a point is its group index or its position on the axis.
 struct Series {
     name: String,
     points: Vec<(f64, f64)>,
 }
 
-/// A scale of one axis.
+/// The scale of one axis.
 struct Scale {
     log: bool,
     range: Range<f64>,
 }
 
 impl Scale {
-    /// One on which all of these are.
+    /// Returns a scale that covers all `values`.
     fn of(log: bool, values: impl Iterator<Item = f64> + Clone) -> Self {
         let most = values.clone().fold(f64::MIN, f64::max);
         let values = values.filter(|value| *value > 0.0);
@@ -131,7 +131,7 @@ impl Scale {
         format!("{shown}{sign}")
     }
 
-    /// Most labels along the axis.
+    /// Returns the maximum number of labels on the axis.
     fn labels(&self) -> usize {
         match self.log {
             true => (self.range.end - self.range.start) as usize + 1,
@@ -140,7 +140,7 @@ impl Scale {
     }
 }
 
-/// The picture, as SVG.
+/// Renders the chart of `report` as SVG.
 pub(super) fn draw(report: &Report<'_>) -> Result<String> {
     let mut svg = String::new();
     {
@@ -253,7 +253,7 @@ fn paint(report: &Report<'_>, area: &Area<'_>) -> Result<()> {
     Ok(())
 }
 
-/// The names of the groups, and the series.
+/// Extracts the group names and the data series from `report`.
 fn series(report: &Report<'_>) -> Result<(Vec<String>, Vec<Series>)> {
     let chart = &report.about.chart;
     let across = chart.across.iter().map(|name| column(report, name));

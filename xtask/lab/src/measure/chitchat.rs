@@ -1,4 +1,4 @@
-//! The same work done by `chitchat` and by this store, side by side in one run.
+//! Runs the same workload on `chitchat` and on this store, side by side.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 use xtask::cargo::cargo;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
-/// Until the interval between exchanges is its longest.
+/// Time for the anti-entropy interval to back off to its maximum.
 const SETTLE: Duration = Duration::from_secs(15);
-/// Until the other nodes have acknowledged a change.
+/// Time for the other nodes to acknowledge a change.
 const ACKNOWLEDGED: Duration = Duration::from_millis(100);
 const COLUMNS: [Column; 11] = [
     text("", 24),
@@ -32,22 +32,22 @@ const COLUMNS: [Column; 11] = [
     number("keys, UDP", "B/key,recv", 0),
 ];
 
-/// Nodes of `chitchat` and of this store: bytes while idle, one change, and many keys at once
+/// Compare with `chitchat`: traffic while idle, for a single change, and for a bulk write
 #[derive(Debug, Args)]
 pub(crate) struct Chitchat {
-    /// Numbers of nodes
+    /// Cluster sizes to measure
     #[arg(long, value_delimiter = ',', default_value = "3,10,40")]
     nodes: Vec<usize>,
-    /// Keys that the first node writes
+    /// Number of keys that the first node writes
     #[arg(long, default_value_t = 10_000)]
     keys: usize,
-    /// How long to watch while nothing happens, in seconds
+    /// Duration of the idle measurement, in seconds
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-    /// How long to wait for what follows on a change, in seconds
+    /// How long to keep measuring chitchat's traffic after a change, in seconds
     #[arg(long, default_value_t = 3)]
     settle: u64,
-    /// Keys changed one after the other
+    /// Number of keys to change, one at a time
     #[arg(long, default_value_t = 5)]
     changes: usize,
 }
@@ -145,7 +145,7 @@ impl Chitchat {
     }
 }
 
-/// A number spread over 64 bits, as a text.
+/// Maps `at` to a pseudo-random 64-bit number in hexadecimal.
 fn spread(at: usize) -> String {
     format!("{:016x}", (at as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }

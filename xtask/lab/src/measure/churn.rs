@@ -1,4 +1,4 @@
-//! Memory after keys have come and gone.
+//! Measures memory usage after many keys have been created and deleted.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use xtask::cargo::cargo;
 use xtask::cluster::{Cluster, LOOK, NODES, Settings};
 use xtask::resident;
 
-/// Longest wait until everything is forgotten.
+/// Timeout for all tombstones to be collected.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 const PROCESSES: [Column; 8] = [
@@ -31,20 +31,20 @@ const HEAP: [Column; 4] = [
     number("not freed of empty", "%", 1),
 ];
 
-/// Keys created and deleted on three node processes: their memory before, in between and after.
+/// Measure the memory of three node processes before, during and after creating and deleting keys
 #[derive(Debug, Args)]
 pub(crate) struct Churn {
-    /// Keys
+    /// Total number of keys per round
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Keys that are there at one time: so many are created, deleted, and so on
+    /// Batch size: number of keys that are created before they are deleted again
     #[arg(long, default_value_t = 10_000)]
     at_once: usize,
-    /// How often all of it is done; what stays from one time to the next is lost
+    /// Number of rounds. Growth from one round to the next indicates a leak
     #[arg(long, default_value_t = 2)]
     rounds: usize,
-    /// Instead of processes, three stores of one program that counts what is allocated and not freed: what the
-    /// stores keep, without what the allocator does
+    /// Run three stores in one process and count their live heap bytes, which excludes memory that
+    /// the allocator retains
     #[arg(long)]
     heap: bool,
 }
@@ -88,7 +88,7 @@ impl Churn {
         let processes = (0..NODES.len()).map(|at| Ok(cluster.node(at)?.process.child.id()));
         let processes = processes.collect::<Result<Vec<_>>>()?;
         let memory = || processes.iter().map(resident).collect::<Result<Vec<_>>>();
-        // The first work of a process allocates memory that stays.
+        // Warm up, so that one-time allocations are part of the baseline.
         self.batch(&mut cluster, "warm", 1000)?;
         await_forgotten(&mut cluster)?;
         let before = memory()?;
@@ -138,7 +138,7 @@ impl Churn {
     }
 }
 
-/// Until nothing is left, and nothing is remembered.
+/// Waits until no node has any keys or tombstones left.
 fn await_forgotten(cluster: &mut Cluster) -> Result<()> {
     let began = Instant::now();
     for at in cluster.all() {
@@ -147,7 +147,7 @@ fn await_forgotten(cluster: &mut Cluster) -> Result<()> {
             std::thread::sleep(LOOK);
         }
     }
-    // Time for the last frames of peers, and for buffers.
+    // Let the last frames arrive and buffers drain.
     std::thread::sleep(Duration::from_secs(2));
     Ok(())
 }

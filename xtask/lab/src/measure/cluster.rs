@@ -1,4 +1,4 @@
-//! Nodes of one process, each with its own store and socket.
+//! An in-process cluster in which each node has its own store and socket.
 
 use std::time::Duration;
 
@@ -11,33 +11,33 @@ use super::report::median;
 use super::threads::{addresses, are_equal, identity, name};
 
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How long a node may take to notice that it has something to do.
+/// Time allowed for a node to wake up and handle pending work.
 const TURN: Duration = Duration::from_millis(20);
-/// Nobody writes it.
+/// A key that is never written.
 const NOTHING: Key<PnCounter> = Key::new("nothing");
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Nodes that know each other.
+/// A set of connected nodes.
 #[derive(Default)]
 pub(crate) struct Nodes {
     data: Vec<DistributedData>,
     pub(crate) stores: Vec<Store>,
 }
 
-/// The traffic of all nodes together.
+/// Traffic totals across all nodes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Sent {
-    /// Questions whether contexts are equal.
+    /// Number of digest frames, which ask whether contexts are equal.
     pub(crate) digests: u64,
-    /// Bytes of what replicas handed to the transport.
+    /// Bytes of frames that the replicas passed to the transport.
     pub(crate) frames: u64,
-    /// Bytes of what was handed to it in all, packets of membership too.
+    /// All bytes passed to the transport, including membership packets.
     pub(crate) packets: u64,
-    /// Bytes of UDP datagrams, with what QUIC adds.
+    /// Bytes of UDP datagrams, including QUIC overhead.
     pub(crate) udp: u64,
 }
 
-/// The traffic of all nodes together in a second.
+/// Traffic per second across all nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rates {
     pub(crate) digests: f64,
@@ -58,8 +58,8 @@ impl Sent {
 }
 
 impl Nodes {
-    /// Starts nodes with the default settings that have each other's addresses, without membership, and waits
-    /// until all are connected.
+    /// Starts `count` nodes with default settings and a static peer list instead of membership, and
+    /// waits until all are connected.
     pub(crate) async fn listed(count: usize) -> Result<Self> {
         let addresses = addresses(count)?;
         let mut nodes = Self::default();
@@ -75,7 +75,8 @@ impl Nodes {
         nodes.connected().await
     }
 
-    /// Starts nodes that meet through the first, as those of a service do, and waits until all are connected.
+    /// Starts `count` nodes that join through the first one, as in a real deployment, and waits
+    /// until all are connected.
     pub(crate) async fn members(count: usize, config: StoreConfig) -> Result<Self> {
         let mut nodes = Self::default();
         let mut seed = None;
@@ -114,7 +115,7 @@ impl Nodes {
         Ok(self)
     }
 
-    /// Waits until all have seen the same events. Fails if one then shows another state.
+    /// Waits until all nodes have seen the same events. Fails if their states then differ.
     pub(crate) async fn equal(&self) -> Result<()> {
         self.until("equal", |stores| are_equal(stores)).await
     }
@@ -131,8 +132,8 @@ impl Nodes {
     }
 
     pub(crate) async fn sent(&self) -> Result<Sent> {
-        // A node counts the bytes of its transport when it has something to do. A delete of nothing wakes it if there is a
-        // subscriber.
+        // A node only refreshes its transport counters when it wakes up. Deleting a nonexistent key
+        // wakes it, provided that the key has a subscriber.
         let mut subscribers = Vec::new();
         for store in &self.stores {
             subscribers.push(store.subscribe(&NOTHING)?);
@@ -151,7 +152,7 @@ impl Nodes {
         Ok(sum)
     }
 
-    /// The traffic of a second while nothing happens, watched for so long.
+    /// Measures the idle traffic per second over `span`.
     pub(crate) async fn idle(&self, span: Duration) -> Result<Rates> {
         let (before, began) = (self.sent().await?, Instant::now());
         sleep(span).await;
@@ -168,8 +169,10 @@ impl Nodes {
         })
     }
 
-    /// Makes changes one after the other: the median time until all have one, and what is sent for it until
-    /// `settle` later; frames of the replicas alone, of UDP what is over idle.
+    /// Applies `count` changes one at a time.
+    ///
+    /// Returns three medians: the milliseconds until all nodes have a change, the frame bytes, and
+    /// the UDP bytes in excess of `idle`. Traffic is counted until `settle` after convergence.
     pub(crate) async fn changes(
         &self,
         count: usize,

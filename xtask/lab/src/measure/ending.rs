@@ -1,4 +1,4 @@
-//! Questions between nodes while keys end and counters are deleted all the time.
+//! Measures the requests between nodes while keys continuously expire and counters are deleted.
 
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +16,7 @@ const LIMITS: Keys<PnCounter> = Keys::with_prefix("limit/");
 const CARTS: Keys<PnCounter> = Keys::with_prefix("cart/");
 const LIFE: Duration = Duration::from_secs(2);
 const TURN: Duration = Duration::from_millis(100);
-/// Until the first keys have ended, and are gone.
+/// Warm-up time, until the first keys have expired and been deleted.
 const SETTLE: Duration = Duration::from_secs(10);
 const COLUMNS: [Column; 5] = [
     text("node", 10),
@@ -26,16 +26,16 @@ const COLUMNS: [Column; 5] = [
     number("all frames", "B/s", 0),
 ];
 
-/// Keys that end and counters that are deleted all the time: what each node asks the others before anything is gone for good
+/// Measure the coordination traffic that nodes need to clean up expired keys and deleted counters
 #[derive(Debug, Args)]
 pub(crate) struct Ending {
-    /// Nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Keys that end after two seconds, and as many that are deleted, each second
+    /// Keys written per second with a TTL of two seconds. The same number of other keys is deleted
     #[arg(long, default_value_t = 100)]
     keys: usize,
-    /// How long to watch, in seconds
+    /// Duration of the measurement, in seconds
     #[arg(long, default_value_t = 30)]
     seconds: u64,
 }
@@ -111,7 +111,7 @@ impl Ending {
     }
 }
 
-/// The traffic that each node has sent: by kind, and bytes in all.
+/// Returns the traffic that each store has sent, by frame kind and as total bytes.
 fn sent(stores: &[Store]) -> Result<Vec<(TrafficByKind, u64)>> {
     let counts = stores.iter().map(|store| {
         let counts = store.status()?.replica.counts;

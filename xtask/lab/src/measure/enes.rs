@@ -1,4 +1,4 @@
-//! Traffic of replicas in the experiments of Enes et al.
+//! Measures replication traffic in the experiments of Enes et al.
 
 use anyhow::{Result, anyhow};
 use clap::Args;
@@ -18,11 +18,11 @@ const COLUMNS: [Column; 8] = [
     number("least elements", "", 0),
 ];
 
-/// The experiments of Enes et al. (ICDE 2019) in virtual time: elements and metadata that each node sends, beside the
-/// protocol that was best there.
+/// Run the experiments of Enes et al. (ICDE 2019) in virtual time, and compare the elements and
+/// metadata sent per node with the paper's best protocol
 #[derive(Debug, Args)]
 pub(crate) struct Enes {
-    /// Only those whose name contains this
+    /// Run only experiments whose name contains this string
     #[arg(default_value = "")]
     only: String,
 }

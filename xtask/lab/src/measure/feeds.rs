@@ -1,4 +1,4 @@
-//! Programs that follow changes over HTTP, many at one node.
+//! Measures many HTTP change feeds on one node.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number};
 use super::times::Times;
 
-/// Longest wait until all were told of something.
+/// Timeout for the next notification from any feed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const COLUMNS: [Column; 7] = [
@@ -30,16 +30,17 @@ const COLUMNS: [Column; 7] = [
     number("missed after a break", "", 0),
 ];
 
-/// Programs that follow the changes of a node over HTTP: memory, how long until all are told, and what they miss.
+/// Measure the HTTP change feeds of one node: memory, notification latency and missed changes
 #[derive(Debug, Args)]
 pub(crate) struct Feeds {
-    /// Programs; each needs an open file here and one in the node
+    /// Numbers of clients to measure. Each needs a file descriptor in this process and one in the
+    /// node
     #[arg(long, value_delimiter = ',', default_value = "100,10000")]
     feeds: Vec<usize>,
-    /// Changes that all are told of, one after the other
+    /// Number of sequential changes that every client receives
     #[arg(long, default_value_t = 20)]
     changes: u64,
-    /// Keys that are written while all are away
+    /// Number of keys written while all clients are disconnected
     #[arg(long, default_value_t = 100)]
     away: u64,
 }
@@ -104,7 +105,7 @@ impl Feeds {
             );
         }
 
-        // Programs that end say the last id that they had.
+        // Give the clients time to report their last event id before they are stopped.
         tokio::time::sleep(Duration::from_secs(1)).await;
         all.shutdown().await;
         while let Ok(news) = told.news.try_recv() {
@@ -137,13 +138,14 @@ impl Feeds {
     }
 }
 
-/// A piece of news from a feed.
+/// An item received from a feed.
 enum News {
     Key(Instant, String),
     Id(usize, String),
 }
 
-/// Begins a feed for each id, from there on, and from the start for an empty one.
+/// Opens one feed per entry of `ids`, resuming after that event id. An empty id starts from the
+/// beginning.
 async fn follow(
     address: &str,
     ids: &[String],
@@ -169,7 +171,7 @@ async fn follow(
                 } else {
                     continue;
                 };
-                // Nobody listens any more at the end.
+                // The receiver is dropped at the end of the experiment.
                 let _ = tell.send(news);
             }
             Ok(())
@@ -178,10 +180,10 @@ async fn follow(
     Ok(all)
 }
 
-/// Everything that feeds said.
+/// Collects the items from all feeds.
 struct Told {
     news: UnboundedReceiver<News>,
-    /// The last id of each.
+    /// The last event id of each feed.
     ids: Vec<String>,
 }
 
@@ -196,7 +198,8 @@ impl Told {
         }
     }
 
-    /// Waits until all were told a value of the counter. Returns when each was.
+    /// Waits until every feed has delivered the counter value `value`, and returns the arrival
+    /// times.
     async fn await_value(&mut self, value: u64) -> Result<Vec<Instant>> {
         let value = format!("\"value\":{value},");
         let mut seen = Vec::with_capacity(self.ids.len());
@@ -215,7 +218,7 @@ impl Told {
     }
 }
 
-/// Bytes of memory that the node says it has.
+/// Returns the memory usage in bytes that the node at `address` reports.
 async fn memory(address: &str) -> Result<u64> {
     let mut stream = TcpStream::connect(address).await.context("connecting")?;
     let request = "GET /status.json HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";

@@ -1,4 +1,4 @@
-//! Node processes that each have a network of their own, as on as many machines.
+//! Runs node processes in separate network namespaces, to simulate one machine per node.
 
 mod network;
 
@@ -17,13 +17,13 @@ use self::network::Network;
 use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number};
 
-/// The first nodes are seeds of all others.
+/// Number of nodes that serve as seeds for all others.
 const SEEDS: usize = 3;
-/// How long all may take to meet, or to be equal again.
+/// Timeout for the cluster to form or to converge.
 const PATIENCE: Duration = Duration::from_secs(600);
-/// Between two looks at who is taken for down.
+/// Delay between two polls of the nodes' member lists.
 const LOOK: Duration = Duration::from_millis(500);
-/// Nodes that are asked for that at one time.
+/// Number of nodes that each poll asks for members that are down.
 const WATCHERS: usize = 5;
 
 const COLUMNS: [Column; 8] = [
@@ -37,17 +37,19 @@ const COLUMNS: [Column; 8] = [
     number("equal again", "s", 1),
 ];
 
-/// Processes of dd-node, each in a network namespace: they start at once, a third of them restarts at once, and a third is cut
-/// off while both sides write. Needs Linux, root, and the program `ip`.
+/// Measure a cluster of dd-node processes, each in its own network namespace
+///
+/// All nodes start at once, a third of them restart at once, and a third are partitioned while both
+/// sides write. Requires Linux, root and the `ip` command.
 #[derive(Debug, Args)]
 pub(crate) struct Hosts {
-    /// Nodes
+    /// Cluster sizes to measure
     #[arg(long, value_delimiter = ',', default_value = "30")]
     nodes: Vec<usize>,
-    /// Regions that they are in; 1 for none
+    /// Number of regions to spread the nodes over; 1 disables regions
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     regions: u32,
-    /// How long all write, and how long a third is cut off, in seconds
+    /// Duration of each write phase and of the partition, in seconds
     #[arg(long, default_value_t = 30)]
     seconds: u64,
 }
@@ -122,11 +124,11 @@ struct Cluster {
     program: String,
     regions: usize,
     hosts: Vec<Process>,
-    /// Nodes that another one called down though they ran.
+    /// Running nodes that a peer wrongly reported as down.
     dead: BTreeSet<String>,
 }
 
-/// Says a line to a node, and returns its answer.
+/// Sends the command `line` to a node and returns its response.
 fn ask(host: &mut Process, line: &str) -> Result<String> {
     host.say(line)?;
     let answer = host.line()?;
@@ -152,7 +154,7 @@ impl Cluster {
         for seed in (0..SEEDS).filter(|seed| *seed != at) {
             command.args(["--seed", &format!("{}:7400", self.network.address(seed))]);
         }
-        // They begin the cluster together, and wait for each other as long as it takes.
+        // The nodes bootstrap the cluster together, and wait for each other indefinitely.
         command.args(["--nodes", &self.network.hosts().to_string()]);
         if self.regions > 1 {
             command.args(["--region", &format!("r{}", at % self.regions)]);
@@ -160,11 +162,11 @@ impl Cluster {
         Ok(Process::start(command.stderr(Stdio::null()), Some)?)
     }
 
-    /// Waits until each knows all others as up.
+    /// Waits until every node considers all others up.
     fn await_all(&mut self) -> Result<()> {
         let (all, deadline) = (self.hosts.len(), Instant::now() + PATIENCE);
         for (at, host) in self.hosts.iter_mut().enumerate() {
-            // It says where it listens, once it has joined.
+            // A node prints its listen address once it has joined.
             let first = host
                 .line()
                 .with_context(|| format!("n{at} does not join"))?;
@@ -179,7 +181,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets each node count once a second, for so long.
+    /// Increments a counter on every node once per second, for the duration `span`.
     fn write(&mut self, span: Duration) -> Result<()> {
         let began = Instant::now();
         while began.elapsed() < span {
@@ -192,7 +194,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Looks for so long whom the nodes take for down.
+    /// Records the nodes that are reported as down during `span`.
     fn watch(&mut self, span: Duration) -> Result<()> {
         let began = Instant::now();
         while began.elapsed() < span {
@@ -217,7 +219,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Resident memory of a node, on average.
+    /// Returns the average resident memory per node, in bytes.
     fn memory(&self) -> Result<f64> {
         let mut pages = 0;
         for host in &self.hosts {
@@ -231,7 +233,8 @@ impl Cluster {
         Ok(pages as f64 * 4096.0 / self.hosts.len() as f64)
     }
 
-    /// Stops some nodes at once, and starts them again. Returns the time until all know each other again.
+    /// Restarts `nodes` simultaneously. Returns the time until all nodes consider each other up
+    /// again.
     fn restart(&mut self, nodes: impl Iterator<Item = usize>) -> Result<Duration> {
         let nodes: Vec<usize> = nodes.collect();
         let began = Instant::now();
@@ -264,7 +267,8 @@ impl Cluster {
         bail!("after a restart the nodes do not find each other")
     }
 
-    /// Cuts some nodes off while all write. Returns the time from the end of the cut until all are equal.
+    /// Disconnects `nodes` for `span` while all nodes write. Returns the time from healing to
+    /// convergence.
     fn cut_off(&mut self, nodes: impl Iterator<Item = usize>, span: Duration) -> Result<Duration> {
         let nodes: Vec<usize> = nodes.collect();
         for at in &nodes {

@@ -1,4 +1,4 @@
-//! Traffic between converged nodes while nothing happens, and for one change.
+//! Measures the traffic between converged nodes, while idle and for a single change.
 
 use std::time::Duration;
 
@@ -13,9 +13,10 @@ use super::cluster::Nodes;
 use super::report::{About, Cell, Column, Output, Report, cells, number};
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
-/// After convergence, until the last acknowledgements are over and the interval is its longest.
+/// Time after convergence for the last acknowledgements to arrive and for the anti-entropy interval
+/// to back off to its maximum.
 pub(super) const SETTLE: Duration = Duration::from_secs(20);
-/// Until a change was acknowledged, too.
+/// Time for a change to be acknowledged.
 const ACKNOWLEDGED: Duration = Duration::from_millis(100);
 const COLUMNS: [Column; 10] = [
     number("keys", "", 0),
@@ -30,19 +31,19 @@ const COLUMNS: [Column; 10] = [
     number("change, UDP", "B/receiver", 0),
 ];
 
-/// Bytes among converged nodes while nothing happens, and for one changed key.
+/// Measure the traffic between converged nodes, while idle and for one changed key
 #[derive(Debug, Args)]
 pub(crate) struct Idle {
-    /// Numbers of keys
+    /// Numbers of keys to measure
     #[arg(long, value_delimiter = ',', default_value = "10,1000000")]
     keys: Vec<usize>,
-    /// Numbers of nodes
+    /// Cluster sizes to measure
     #[arg(long, value_delimiter = ',', default_value = "2,10,32")]
     nodes: Vec<usize>,
-    /// How long to watch, in seconds: as long as nodes that are equal are silent, at least
+    /// Duration of the measurement, in seconds. Must cover the longest idle anti-entropy interval
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Keys changed one after the other, each measured by itself
+    /// Number of keys to change, each measured separately
     #[arg(long, default_value_t = 20)]
     changes: usize,
 }
@@ -74,9 +75,9 @@ impl Idle {
         Ok(report)
     }
 
-    /// Refuses a time in which there is nothing to see.
+    /// Rejects a duration that is too short to observe any exchange.
     fn check(&self) -> Result<()> {
-        // Give or take a quarter.
+        // The interval has a jitter of 25%.
         let silent = StoreConfig::default().timing.exchange_idle.mul_f64(1.25);
         ensure!(
             Duration::from_secs(self.seconds) >= silent,
@@ -115,7 +116,8 @@ impl Idle {
     }
 }
 
-/// Starts members of one cluster, and waits until all have the counters that the first wrote.
+/// Starts a cluster of `count` members, writes `keys` counters on the first, and waits for
+/// convergence.
 pub(super) async fn filled(keys: usize, count: usize) -> Result<Nodes> {
     let nodes = Nodes::members(count, StoreConfig::default()).await?;
     for at in 0..keys {

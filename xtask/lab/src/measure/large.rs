@@ -1,4 +1,4 @@
-//! Values of many bytes, and what becomes of small ones while they go their way.
+//! Measures the replication of large values and its effect on concurrent small writes.
 
 use anyhow::Result;
 use clap::Args;
@@ -13,16 +13,17 @@ use super::times::Times;
 
 const LARGE: Keys<LwwRegister<String>> = Keys::with_prefix("large/");
 
-/// A value of 100 MB on three nodes, or several, or over slow wires: time, bytes, and what becomes meanwhile of small writes.
+/// Replicate large values to three nodes, optionally over slow links: time, traffic, and the
+/// latency of concurrent small writes
 #[derive(Debug, Args)]
 pub(crate) struct Large {
-    /// Bytes of the value
+    /// Size of each value in bytes
     #[arg(long, default_value_t = 100_000_000)]
     value: usize,
-    /// Keys that are written at once, with such a value each
+    /// Number of large values written at once
     #[arg(long, default_value_t = 1)]
     keys: usize,
-    /// Bytes a second that the wire between two nodes carries; without it as many as can be
+    /// Bandwidth of each link in bytes per second [default: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u32).range(10_000..))]
     wire: Option<u32>,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! From a write on one node until it is visible on all.
+//! Measures the time from a write on one node until it is visible on the others.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,8 @@ use super::report::{About, Column, Output, Report, cells, number, processors};
 use super::threads::{self, Node};
 use super::times::Times;
 
-/// Each holds when it was written last, in nanoseconds since the experiment began.
+/// Registers that hold the time of their last write, in nanoseconds since the start of the
+/// experiment.
 pub(super) const WRITTEN: Keys<MaxRegister<u64>> = Keys::with_prefix("written/");
 
 const COLUMNS: [Column; 6] = [
@@ -24,16 +25,17 @@ const COLUMNS: [Column; 6] = [
     number("most", "us", 0),
 ];
 
-/// Three nodes, one of which writes at a steady rate: how long until a subscriber on each of the others was told.
+/// Write at a steady rate on one of three nodes, and measure the latency until subscribers on the
+/// others are notified
 #[derive(Debug, Args)]
 pub(crate) struct Latency {
-    /// Writes a second
+    /// Write rates to measure, per second
     #[arg(long, value_delimiter = ',', default_value = "100,1000,10000")]
     rates: Vec<u32>,
-    /// For how long, in seconds
+    /// Duration of each measurement, in seconds
     #[arg(long, default_value_t = 5)]
     seconds: u32,
-    /// Keys that are written in turn
+    /// Number of keys, written round-robin
     #[arg(long, default_value_t = 1000)]
     keys: u32,
 }
@@ -73,7 +75,8 @@ impl Latency {
     }
 }
 
-/// Writes so many times by the first node, so often a second, and notes when each of the others is told.
+/// Performs `count` writes on the first node at `rate` per second, and returns the notification
+/// latencies on the other nodes.
 pub(super) fn measure(
     nodes: &[Node],
     began: Instant,
@@ -92,7 +95,7 @@ pub(super) fn measure(
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
         write(&writer.store, began, at % keys)?;
     }
-    // A last one by which the others know that it is over.
+    // A final sentinel write tells the subscribers to stop.
     write(&writer.store, began, u32::MAX)?;
     let waiting = tokio::runtime::Builder::new_current_thread().build()?;
     let mut all = Vec::new();
@@ -102,14 +105,15 @@ pub(super) fn measure(
     Ok(Times::of(all, start.elapsed()))
 }
 
-/// Writes the time that it is.
+/// Writes the time elapsed since `began` to `key`.
 pub(super) fn write(store: &Store, began: Instant, key: u32) -> Result<()> {
     let now = began.elapsed().as_nanos() as u64;
     store.update(&WRITTEN.key(key.to_string()), |written| written.raise(&now))?;
     Ok(())
 }
 
-/// Notes how long each write took to come, until the last one.
+/// Subscribes to the writes. The returned future collects their latencies until the sentinel
+/// arrives.
 pub(super) fn watch(
     store: Store,
     began: Instant,
@@ -126,7 +130,7 @@ pub(super) fn watch(
             let Some(written) = change.after().get() else {
                 continue;
             };
-            // The value from before.
+            // Skip values from an earlier measurement.
             if written < since {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! The cost of a write that a majority of three has confirmed.
+//! Measures the cost of a write that is confirmed by a majority of three nodes.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use super::threads::{self, Node};
 use super::times::Times;
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
-/// Keys that are written in turn.
+/// Number of keys, written round-robin.
 pub(super) const KEYS: usize = 1000;
-/// Bytes of the frame that goes to and fro.
+/// Size of a ping frame in bytes.
 const PING: usize = 64;
 
 const COLUMNS: [Column; 7] = [
@@ -33,14 +33,14 @@ const COLUMNS: [Column; 7] = [
     number("p99 by first of two", "", 1),
 ];
 
-/// Writes that wait for a majority of three nodes, one at a time and many in flight, beside the round trip
-/// of the transport alone.
+/// Measure majority writes on three nodes, sequential and concurrent, and compare with the bare
+/// transport's round trip
 #[derive(Debug, Args)]
 pub(crate) struct Majority {
-    /// Writes one at a time, and as many frames to and fro
+    /// Number of sequential writes, and of transport round trips
     #[arg(long, default_value_t = 5_000)]
     writes: usize,
-    /// Writes that wait at the same time, in the second part; ten times as many are made there
+    /// Number of concurrent writes in the second phase, which performs ten times as many writes
     #[arg(long, default_value_t = 64)]
     in_flight: usize,
 }
@@ -89,8 +89,9 @@ impl Majority {
     }
 }
 
-/// A frame to so many peers and the first answer, as a task sees it that asks the task which has the
-/// transport: what a write that waits for one of them can't be faster than.
+/// Measures the time from sending a frame to `peers` peers until the first reply, as seen by a task
+/// that goes through the transport's task. This is the lower bound for a write that waits for one
+/// peer.
 fn round_trips(peers: usize, count: usize) -> Result<Times> {
     let addresses = threads::addresses(peers + 1)?;
     let bind = |at: usize| -> Result<QuicTransport> {
@@ -144,7 +145,7 @@ fn round_trips(peers: usize, count: usize) -> Result<Times> {
     })
 }
 
-/// Sends back what comes.
+/// Echoes every frame back to its sender.
 async fn answer(mut transport: QuicTransport) {
     loop {
         let event = poll_fn(|cx| transport.poll_event(cx)).await;
@@ -156,7 +157,8 @@ async fn answer(mut transport: QuicTransport) {
     }
 }
 
-/// For each question sends a frame to all peers; the first answer to it is its answer.
+/// For each request from `asked`, sends a frame to all `peers` and completes the request on the
+/// first reply.
 async fn drive(
     mut transport: QuicTransport,
     peers: Vec<NodeId>,
@@ -182,7 +184,7 @@ async fn drive(
         };
         match event {
             TransportEvent::Frame { frame, .. } if frame.starts_with(&round.to_be_bytes()) => {
-                // The caller is gone, or this is the second answer.
+                // Do nothing if the caller is gone or this is the second reply.
                 let _ = waiting.take().map(|waiting| waiting.send(()));
             }
             TransportEvent::Disconnected { reason, .. } => bail!("{reason}"),
@@ -191,16 +193,17 @@ async fn drive(
     }
 }
 
-/// Times of so many writes by the first node, and the bytes of each to a peer.
+/// Performs `writes` majority writes on the first node. Returns their latencies and the bytes per
+/// write and peer.
 pub(super) fn measure(nodes: &[Node], writes: usize, in_flight: usize) -> Result<(Times, f64)> {
     let [writer, ..] = nodes else {
         bail!("no nodes")
     };
-    write(writer, writes / 10, in_flight)?; // warm
+    write(writer, writes / 10, in_flight)?; // Warm up.
     std::thread::sleep(Duration::from_millis(100));
     let before = bytes(nodes)?;
     let times = write(writer, writes, in_flight)?;
-    // The last acknowledgement.
+    // Wait for the last acknowledgement.
     std::thread::sleep(Duration::from_millis(100));
     let bytes = bytes(nodes)? - before;
     Ok((

@@ -1,4 +1,4 @@
-//! Memory of keys and elements.
+//! Measures the memory usage of keys and elements.
 
 use std::process::Stdio;
 
@@ -17,11 +17,11 @@ const COLUMNS: [Column; 4] = [
     number("over its name", "B", 1),
 ];
 
-/// Bytes that a store has allocated for each counter, register and element: fresh, after many changes, and after
-/// all were deleted.
+/// Measure heap bytes per counter, register and set element: when new, after many updates, and
+/// after deletion
 #[derive(Debug, Args)]
 pub(crate) struct Memory {
-    /// Keys, and elements
+    /// Number of keys or elements of each kind
     #[arg(long, default_value_t = 1_000_000)]
     items: usize,
 }
@@ -52,7 +52,8 @@ impl Memory {
     }
 }
 
-/// The allocations of each kind of item, in bytes each, and the length of its name: counted by a program of its own.
+/// Runs the `items-heap` binary. Returns each kind of item with its heap bytes per item and the
+/// length of its name.
 pub(super) fn heap(items: usize) -> Result<Vec<(String, f64, u32)>> {
     let output = cargo()
         .args(["run", "--release", "--quiet", "--package", "lab"])

@@ -1,4 +1,4 @@
-//! `cargo xtask experiment`: measurements, as tables, JSON, CSV and pictures.
+//! `cargo xtask experiment`: measurements, reported as tables, JSON, CSV and charts.
 
 mod bootstrap;
 mod budget;
@@ -35,7 +35,7 @@ use clap::{Args, Subcommand};
 
 use report::Output;
 
-/// Measures the store over QUIC on loopback, all nodes in this process.
+/// Run a performance experiment. Most run all nodes in this process, over QUIC on loopback
 #[derive(Debug, Args)]
 pub(crate) struct Experiment {
     #[command(flatten)]
@@ -46,31 +46,33 @@ pub(crate) struct Experiment {
 
 #[derive(Debug, Subcommand)]
 enum Which {
-    /// Bytes between two converged nodes while nothing happens, and for one changed key
+    /// Measure the traffic between converged nodes, while idle and for one changed key
     Idle(idle::Idle),
     Chitchat(chitchat::Chitchat),
     Redis(redis::Redis),
     RedisServer(redis_server::RedisServer),
     RedisWaits(redis_waits::RedisWaits),
     Pekko(pekko::Pekko),
-    /// 10 000 keys of sets of 10 on one of three nodes: until all have all, and one change after
+    /// Write 10,000 sets of 10 elements on one of three nodes: time to converge, and latency of a
+    /// later change
     Original(original::Original),
     Memory(memory::Memory),
     Throughput(throughput::Throughput),
-    /// Writes confirmed by a majority of three, beside the transport's own round trip
+    /// Measure majority writes on three nodes, compared with the bare transport's round trip
     Majority(majority::Majority),
-    /// The experiments of Enes et al.: elements and metadata that each node sends
+    /// Run the experiments of Enes et al.: elements and metadata sent per node
     Enes(enes::Enes),
     Feeds(feeds::Feeds),
     Hosts(hosts::Hosts),
-    /// From a write on one of three nodes until subscribers on the others were told
+    /// Measure the latency from a write on one of three nodes to subscribers on the others
     Latency(latency::Latency),
-    /// An empty node joins two full ones
+    /// Measure the initial sync of an empty node that joins two populated ones
     Bootstrap(bootstrap::Bootstrap),
     Large(large::Large),
-    /// Two replicas that were parted while one changed some of many keys: bytes and time to be equal again
+    /// Measure the traffic and time for two replicas with many keys to converge after a partition
     Partition(partition::Partition),
-    /// Keys created and deleted on three node processes: their memory before, in between and after
+    /// Measure the memory of three node processes before, during and after creating and deleting
+    /// keys
     Churn(churn::Churn),
     Disk(disk::Disk),
     Budget(budget::Budget),
@@ -109,7 +111,7 @@ impl Experiment {
     }
 }
 
-/// For experiments that are one task.
+/// Runs an async experiment on a new multi-threaded runtime.
 fn block_on<T>(task: impl Future<Output = Result<T>>) -> Result<T> {
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.enable_all().build()?.block_on(task)

@@ -1,4 +1,4 @@
-//! The case of `actor-ts`, from which this project starts: many sets on one of three nodes.
+//! The motivating workload from `actor-ts`: many sets, written on one of three nodes.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use super::times::Times;
 
 const SETS: Keys<OrSet<String>> = Keys::with_prefix("set/");
 
-/// Keys of small sets on one of three nodes: until all have all, and one change after.
+/// Write many small sets on one of three nodes: time to converge, and latency of a later change
 #[derive(Debug, Args)]
 pub(crate) struct Original {
-    /// Number of keys
+    /// Number of sets
     #[arg(long, default_value_t = 10_000)]
     pub(super) keys: usize,
-    /// Elements of each set
+    /// Number of elements per set
     #[arg(long, default_value_t = 10)]
     pub(super) elements: usize,
-    /// Sets changed one after the other at the end
+    /// Number of sets to change afterwards, one at a time
     #[arg(long, default_value_t = 100)]
     pub(super) changes: usize,
 }
 
-/// Figures of one run.
+/// The results of one run.
 pub(super) struct Measured {
     written: Duration,
-    /// From the first write until all nodes had all sets.
+    /// Time from the first write until all nodes had all sets.
     pub(super) all: Duration,
     sent: Sent,
-    /// From each change until subscribers on both others were told.
+    /// Time from each change until the subscribers on both other nodes were notified.
     pub(super) changes: Times,
 }
 
@@ -88,7 +88,7 @@ impl Original {
                     set.insert(&format!("element-{element}"));
                 }
             })?;
-            // Others get a turn.
+            // Let other tasks run.
             if at % 64 == 63 {
                 tokio::task::yield_now().await;
             }

@@ -1,4 +1,4 @@
-//! The cost of two replicas to be equal again after a partition.
+//! Measures the cost for two replicas to converge after a network partition.
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
@@ -17,17 +17,21 @@ const COLUMNS: [Column; 7] = [
     number("work of both", "ms", 1),
 ];
 
-/// Two replicas with many keys are parted, one changes some keys, and they meet again: bytes and time, where events
-/// tell what is lacking, and where a removal was forgotten, so that it takes a reconciliation.
+/// Measure the traffic and time for two replicas with many keys to converge after a partition
+///
+/// One replica changes some keys during the partition. The experiment covers both a normal sync of
+/// the missing events and a reconciliation, which is needed when a tombstone has already been
+/// collected.
 #[derive(Debug, Args)]
 pub(crate) struct Partition {
-    /// Keys
+    /// Number of keys
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Keys changed while apart, each number by itself: some, and no more than there are
+    /// Numbers of keys to change during the partition, each measured separately. Each must be
+    /// between 1 and `--keys`
     #[arg(long, value_delimiter = ',', default_value = "1,100,10000,100000")]
     changed: Vec<usize>,
-    /// How often each key was written again before, on average, in no order
+    /// Average number of times each key is overwritten beforehand, in random order
     #[arg(long, default_value_t = 0)]
     history: usize,
 }
@@ -65,7 +69,7 @@ impl Partition {
         Ok(report)
     }
 
-    /// Refuses numbers of changed keys that can't be.
+    /// Checks that every `--changed` value is between 1 and the number of keys.
     fn check(&self) -> Result<()> {
         for changed in &self.changed {
             ensure!(

@@ -1,4 +1,4 @@
-//! The same work done by Apache Pekko Distributed Data and by this store, side by side in one run.
+//! Runs the same workload on Apache Pekko Distributed Data and on this store, side by side.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -15,18 +15,19 @@ use super::threads::{self, Node};
 use super::{idle, latency, majority};
 
 const NODES: usize = 3;
-/// Elements of each set.
+/// Number of elements per set.
 const ELEMENTS: usize = 10;
-/// Sets that are changed, each once.
+/// Number of sets that are changed, once each.
 const CHANGES: usize = 40;
-/// Majority writes that wait at the same time, in the second part; ten times as many are made there.
+/// Number of concurrent majority writes in the second phase, which performs ten times as many
+/// writes.
 const IN_FLIGHT: usize = 64;
-/// Writes a second in the last part, and for how many seconds.
+/// Writes per second in the last phase (and, below, its duration in seconds).
 const RATE: u32 = 1000;
 const SPAN: u32 = 2;
-/// Until Pekko, which gossips every two seconds, has sent its last changes.
+/// Time for Pekko, which gossips every two seconds, to send its last changes.
 const SETTLE: Duration = Duration::from_secs(3);
-/// The oldest Java that the Java program is compiled for.
+/// The minimum Java version, which the Java benchmark is compiled for.
 const JAVA: u32 = 17;
 const COLUMNS: [Column; 5] = [
     text("", 55),
@@ -36,25 +37,27 @@ const COLUMNS: [Column; 5] = [
     number("times better", "", 1),
 ];
 
-/// Pekko Distributed Data and this store, three nodes each: sets, a change, idle bytes, majority writes, subscribers
+/// Compare with Pekko Distributed Data on three nodes: bulk writes, a single change, idle traffic,
+/// majority writes and subscriber latency
 #[derive(Debug, Args)]
 pub(crate) struct Pekko {
-    /// Sets, and counters of idle nodes; half as many majority writes are made one at a time
+    /// Number of sets, and of counters on the idle nodes. Half as many sequential majority writes
+    /// are made
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     keys: u32,
-    /// How long idle nodes are watched, in seconds
+    /// Duration of the idle measurement, in seconds
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(5..=3600))]
     seconds: u32,
-    /// How often sets and majority writes are measured; the median counts
+    /// Number of rounds for sets and majority writes. The median is reported
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// A setting of Pekko instead of its default, as
-    /// pekko.cluster.distributed-data.notify-subscribers-interval=10ms; may be given again
+    /// Override a Pekko setting, for example
+    /// pekko.cluster.distributed-data.notify-subscribers-interval=10ms. Can be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = setting)]
     settings: Vec<String>,
 }
 
-/// This store's figures, in the units of the table.
+/// The results for this store, in the units of the table.
 struct Ours {
     sets: f64,
     change: f64,
@@ -87,7 +90,8 @@ impl Pekko {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?;
-        // They come to rest while the others are measured, which they don't disturb: they say next to nothing.
+        // Let the idle cluster settle during the other measurements. It sends too little to affect
+        // them.
         let resting = runtime.block_on(idle::filled(keys as usize, NODES))?;
         let filled = Instant::now();
         let ours = self.ours()?;
@@ -106,7 +110,7 @@ impl Pekko {
         row("sets", &sets, "s", ours.sets)?;
         let change = "one set changed, until both others are told, p50";
         row("change", change, "ms", ours.change)?;
-        // Both are watched at the same time.
+        // Measure both idle clusters concurrently.
         std::thread::sleep(idle::SETTLE.saturating_sub(filled.elapsed()));
         let rates = runtime.block_on(resting.idle(Duration::from_secs(seconds.into())))?;
         runtime.block_on(resting.stop())?;
@@ -170,7 +174,7 @@ impl Pekko {
     }
 }
 
-/// A figure as a cell, with digits after the point only if it is small.
+/// Converts `figure` to a cell. Only values below 100 keep their decimals.
 fn shown(figure: f64) -> Cell {
     match figure < 100.0 {
         true => Cell::Real(figure),
@@ -178,10 +182,10 @@ fn shown(figure: f64) -> Cell {
     }
 }
 
-/// The Java program, which ends with this.
+/// The Java benchmark process, which is killed on drop.
 struct Java {
     process: Process,
-    /// Pekko's.
+    /// The Pekko version.
     version: String,
 }
 
@@ -207,7 +211,7 @@ impl Java {
             .arg("-jar")
             .arg(program)
             .args(experiment.settings.iter().map(|one| format!("-D{one}")))
-            // Logs of the nodes go here.
+            // The nodes write their logs to the working directory.
             .current_dir(program.parent().context("finding the logs")?)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
@@ -219,7 +223,7 @@ impl Java {
         Ok(started)
     }
 
-    /// The next figure, which has this name.
+    /// Reads the next result, which must be labelled `name`.
     fn figure(&mut self, name: &str) -> Result<f64> {
         let answer = self.answer(name)?;
         let figure = answer.parse().ok().filter(|figure: &f64| *figure > 0.0);
@@ -237,7 +241,7 @@ impl Java {
     }
 }
 
-/// Builds the Java program, and says where it is.
+/// Builds the Java benchmark and returns the path of its JAR file.
 fn build() -> Result<PathBuf> {
     check(|program, version| {
         let output = Command::new(program).arg(version).output().ok()?;
@@ -260,8 +264,8 @@ fn build() -> Result<PathBuf> {
     Ok(root.join("target/pekko/bench.jar"))
 }
 
-/// Refuses to begin without the programs that are needed. `ask` calls a program with an option, and returns what it
-/// prints if it is there.
+/// Checks that the required tools are installed. `ask` runs a program with one option and returns
+/// its output, or `None` if the program is missing.
 fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
     let java = ask("java", "-version").and_then(|said| java_version(&said));
     let needed = [
@@ -290,14 +294,14 @@ fn check(ask: impl Fn(&str, &str) -> Option<String>) -> Result<()> {
     Ok(())
 }
 
-/// The first number of a Java's version: 17 of `openjdk version "17.0.15" 2025-04-15`.
+/// Parses the major Java version, such as 17 from `openjdk version "17.0.15" 2025-04-15`.
 fn java_version(said: &str) -> Option<u32> {
     let (_, version) = said.split_once("version \"")?;
     let digits = version.split(|sign: char| !sign.is_ascii_digit()).next()?;
     digits.parse().ok()
 }
 
-/// Checks that a setting has a name and a value.
+/// Checks that `text` has the form `pekko.NAME=VALUE`.
 fn setting(text: &str) -> Result<String, String> {
     match text.split_once('=') {
         Some((name, _)) if name.starts_with("pekko.") => Ok(text.to_owned()),

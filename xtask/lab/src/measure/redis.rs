@@ -1,4 +1,5 @@
-//! Redis, which a service could use instead, on the same machine, beside the store in the process.
+//! Compares the in-process store with a Redis server on the same machine, which an application
+//! could use instead.
 
 use std::time::Instant;
 
@@ -15,7 +16,7 @@ use super::report::{About, Cell, Column, Output, Report, cells, median, number, 
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter:");
 const SET: Key<OrSet<String>> = Key::new("set");
-/// Commands that are sent before the first is answered.
+/// Pipeline depth: the number of commands sent before the first reply is read.
 const PIPELINE: usize = 16;
 const COLUMNS: [Column; 7] = [
     text("", 36),
@@ -27,16 +28,17 @@ const COLUMNS: [Column; 7] = [
     number("this store, memory", "B", 1),
 ];
 
-/// Redis over a Unix socket and this store in the process: reads, writes and memory of counters and of a set
+/// Compare the in-process store with Redis over a Unix socket: reads, writes and memory for
+/// counters and a set
 #[derive(Debug, Args)]
 pub(crate) struct Redis {
-    /// Counters, and members of the set
+    /// Number of counters, and of set members
     #[arg(long, default_value_t = 100_000)]
     items: usize,
-    /// Calls of each kind, one at a time; ten times as many are pipelined
+    /// Number of unpipelined calls of each kind. Pipelined runs make ten times as many
     #[arg(long, default_value_t = 100_000)]
     calls: usize,
-    /// How often each is measured; the median counts
+    /// Number of rounds. The median is reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
 }
@@ -124,9 +126,9 @@ impl Redis {
         Ok(report)
     }
 
-    /// Calls a second, of each kind.
+    /// Measures this store's calls per second for each kind of call.
     fn ours(&self) -> Result<[f64; 4]> {
-        // Its tasks go on while this thread calls.
+        // Use worker threads, so that the store's tasks keep running while this thread makes calls.
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?;
@@ -178,7 +180,7 @@ impl Redis {
         Ok(calls as f64 / began.elapsed().as_secs_f64())
     }
 
-    /// Calls a second, as Redis' own program measures them.
+    /// Measures the calls per second for `command` with `redis-benchmark`.
     fn benchmark(&self, socket: &str, command: &str, pipeline: usize) -> Result<f64> {
         let calls = if pipeline > 1 {
             10 * self.calls
@@ -203,7 +205,8 @@ fn element(at: usize) -> String {
     format!("element:{at:012}")
 }
 
-/// Has Redis call a command once for each number.
+/// Runs `command` in Redis for each number below `count`, with the format string `name` as its
+/// argument.
 fn fill(server: &Server, command: &str, name: &str, count: usize) -> Result<()> {
     let words = command.split(' ').map(|word| format!("'{word}'"));
     let call = words.collect::<Vec<_>>().join(",");

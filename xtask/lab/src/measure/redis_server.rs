@@ -1,4 +1,4 @@
-//! Nodes that serve clients of Redis, beside Redis, as its own program measures both.
+//! Compares the Redis-compatible server with Redis, using `redis-benchmark`.
 
 use anyhow::Result;
 use clap::Args;
@@ -7,16 +7,16 @@ use super::chart::Chart;
 use super::redis_client::{Programs, ask, calls_a_second, start, version};
 use super::report::{About, Column, Output, Report, cells, median, number, text};
 
-/// As `redis-benchmark` calls them, and a script.
+/// The `redis-benchmark` test names, plus a script call.
 const CALLS: [&str; 9] = [
     "set", "get", "incr", "sadd", "hset", "lpush", "zadd", "mset", SCRIPT,
 ];
 const SCRIPT: &str = "evalsha";
-/// The text of that script. Each call is about another key.
+/// The source of the benchmark script. Each call uses a random key.
 const TEXT: &str = "return redis.call('INCR', KEYS[1])";
-/// Commands that are sent before the first is answered.
+/// Pipeline depth: the number of commands sent before the first reply is read.
 const PIPELINE: usize = 16;
-/// Milliseconds in which other nodes may catch up after a run.
+/// Timeout in milliseconds for the other nodes to catch up after a run.
 const CATCH_UP: &str = "5000";
 const COLUMNS: [Column; 10] = [
     text("", 16),
@@ -31,22 +31,22 @@ const COLUMNS: [Column; 10] = [
     number("one of three, of that", "", 2),
 ];
 
-/// redis-benchmark on a node, on one of three that replicate, and on Redis, in turns
+/// Run redis-benchmark alternately against a single node, one of three replicating nodes, and Redis
 #[derive(Debug, Args)]
 pub(crate) struct RedisServer {
-    /// Calls of each kind, by 50 clients; ten times as many are pipelined
+    /// Number of calls of each kind, made by 50 clients. Pipelined runs make ten times as many
     #[arg(long, default_value_t = 50_000)]
     calls: usize,
-    /// Keys and members that calls are about
+    /// Number of distinct keys and members
     #[arg(long, default_value_t = 100_000)]
     items: usize,
-    /// How often each is measured; the medians count
+    /// Number of rounds. The median is reported
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Only these calls, such as `set,incr`
+    /// Run only these commands, for example `set,incr`
     #[arg(long, value_delimiter = ',', value_name = "CALLS")]
     only: Vec<String>,
-    /// Leaves out the three nodes, and calls that are sent one at a time
+    /// Skip the three-node cluster and the unpipelined runs
     #[arg(long)]
     short: bool,
     #[command(flatten)]
@@ -102,7 +102,8 @@ impl RedisServer {
                     for (rates, (address, peers)) in rates.iter_mut().zip(servers) {
                         if let Some(address) = address {
                             rates.push(self.benchmark(address, (call, &digest), *pipeline)?);
-                            // Peers that are still at work would take the cores from the next one.
+                            // Wait for replication, so that busy peers do not take CPU time from
+                            // the next run.
                             ask(address, &["WAIT", peers, CATCH_UP])?;
                         }
                     }
@@ -134,7 +135,7 @@ impl RedisServer {
         Ok(report)
     }
 
-    /// Calls a second, of a call or of the script with a digest.
+    /// Measures the calls per second for `call`. `digest` identifies the script for `EVALSHA`.
     fn benchmark(
         &self,
         address: &str,

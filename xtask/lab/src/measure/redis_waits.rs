@@ -1,5 +1,5 @@
-//! How long a client of Redis waits while others change a large sorted set, make calls about much at one time, and while many
-//! keys end at one time.
+//! Measures the latency of one Redis client while other clients update a large sorted set or run
+//! bulk commands, and while many keys expire at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
@@ -22,35 +22,39 @@ const COLUMNS: [Column; 6] = [
     number("p99", "ms", 2),
     number("at most", "ms", 1),
 ];
-/// Between two calls of the client that waits.
+/// Delay between two calls of the measured client.
 const PAUSE: Duration = Duration::from_micros(200);
-/// Pairs of a key and its deadline that are sent in one go.
+/// Number of `SET` commands with a deadline per pipelined batch.
 const BATCH: usize = 1000;
-/// Keys are set so long before they end, and are watched for so long from shortly before.
+/// The keys expire `SET_IN` after we start setting them. Latency is measured for `ENDING`, from
+/// shortly before they expire.
 const SET_IN: Duration = Duration::from_secs(10);
 const ENDING: Duration = Duration::from_secs(3);
-/// Bytes of the long string, and calls that append to it.
+/// Size of the long string in bytes (and, below, the number of appends to it).
 const STRING: usize = 10_000_000;
 const APPENDS: usize = 20;
 
-/// GET of one client while another one changes and ranks a sorted set in turn, deletes and renames much, appends to a long
-/// string, and while many keys end at one time, beside Redis
+/// Compare GET latency with Redis while the server is busy
+///
+/// Another client alternately updates and ranks a sorted set, deletes and renames large amounts of
+/// data, and appends to a long string. Finally, many keys expire at once.
 #[derive(Debug, Args)]
 pub(crate) struct RedisWaits {
-    /// Members of the sorted set, and fields of the hash that is renamed and deleted
+    /// Number of members in the sorted set, and of fields in the hash that is renamed and deleted
     #[arg(long, default_value_t = 100_000)]
     members: usize,
-    /// Keys that FLUSHALL deletes, and that end at one time
+    /// Number of keys that FLUSHALL deletes, and of keys that expire at once
     #[arg(long, default_value_t = 200_000)]
     keys: usize,
-    /// How long each kind of call goes on, in seconds
+    /// Duration of each workload, in seconds
     #[arg(long, default_value_t = 2)]
     seconds: u64,
     #[command(flatten)]
     programs: Programs,
 }
 
-/// Calls in turn, with a random member in the place of `{}`, and a number that grows in that of `#`.
+/// Workloads, each a list of commands that is run in a loop. `{}` is replaced by a random member
+/// and `#` by an increasing number.
 const CALLS: [(&str, &[&str]); 5] = [
     (
         "ZINCRBY, ZREVRANK",
@@ -122,7 +126,7 @@ impl RedisWaits {
             fill(&mut client, "ZADD window", self.members, timed)?;
             let (mut random, mut next) = (Rng::new(1), self.members);
             for (what, calls) in CALLS {
-                // The order of members is made at the first call.
+                // Warm up, because the first call builds the sorted order of the members.
                 calls
                     .iter()
                     .try_for_each(|one| call(&mut client, &filled(one, 0, next)))?;
@@ -186,13 +190,14 @@ fn filled(call: &str, member: usize, next: usize) -> String {
 }
 
 struct Found {
-    /// Calls a second of the work.
+    /// Calls per second made by the background workload.
     rate: f64,
-    /// Milliseconds, in order.
+    /// `GET` latencies in milliseconds, sorted.
     waits: Vec<f64>,
 }
 
-/// Reads a key again and again while other work is done, which returns the number of its calls.
+/// Measures the latency of repeated `GET` calls while `work` runs. `work` returns the number of
+/// calls that it made.
 fn measure(address: &str, work: &mut dyn FnMut() -> Result<usize>) -> Result<Found> {
     let (mut client, is_over) = (connect(address)?, AtomicBool::new(false));
     scope(|threads| {

@@ -1,5 +1,5 @@
-//! The report of an experiment: rows of cells under columns with units, shown as a table, as JSON, as CSV and as a
-//! picture.
+//! Experiment reports: rows of cells in columns with units, rendered as a table, JSON, CSV and a
+//! chart.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -12,18 +12,18 @@ use serde_json::{Value, json};
 
 use super::chart::{self, Chart};
 
-/// Columns of text on a terminal.
+/// Width in characters at which terminal output is wrapped.
 const LINE: usize = 110;
-/// Longest line in the head of a column of numbers.
+/// Width in characters of a numeric column and its header.
 const HEAD: usize = 11;
 
-/// Where results go.
+/// Output options.
 #[derive(Debug, Args)]
 pub(super) struct Output {
-    /// Prints one JSON object and no table
+    /// Print a JSON object instead of a table
     #[arg(long, global = true)]
     json: bool,
-    /// Where the CSV file and the picture are put
+    /// Output directory for the CSV file and the chart
     #[arg(
         long,
         global = true,
@@ -33,7 +33,7 @@ pub(super) struct Output {
     out: PathBuf,
 }
 
-/// The content of a column.
+/// The name, unit and format of a column.
 #[derive(Debug)]
 pub(super) struct Column {
     pub(super) name: &'static str,
@@ -43,35 +43,35 @@ pub(super) struct Column {
 
 #[derive(Debug)]
 enum Shape {
-    /// As wide as its texts are.
+    /// Text, with the given column width.
     Text(usize),
-    /// With so many digits after the point.
+    /// A number, with the given number of decimal places.
     Number(usize),
 }
 
-/// A column of texts that are at most so wide.
+/// Creates a text column that is `width` characters wide.
 pub(super) const fn text(name: &'static str, width: usize) -> Column {
     let (unit, shape) = ("", Shape::Text(width));
     Column { name, unit, shape }
 }
 
-/// A column of numbers, shown with so many digits after the point.
+/// Creates a numeric column that is printed with `digits` decimal places.
 pub(super) const fn number(name: &'static str, unit: &'static str, digits: usize) -> Column {
     let shape = Shape::Number(digits);
     Column { name, unit, shape }
 }
 
-/// One value of a row.
+/// A single value in a row.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Cell {
-    /// Not measured, or without a meaning here.
+    /// Not measured or not applicable.
     None,
     Text(String),
     Count(u64),
     Real(f64),
 }
 
-/// A row of what can become cells.
+/// Builds a row from values that convert to [`Cell`].
 macro_rules! cells {
     ($($cell:expr),* $(,)?) => { vec![$($crate::measure::report::Cell::from($cell)),*] };
 }
@@ -110,7 +110,7 @@ impl Cell {
         }
     }
 
-    /// As precise as it was measured.
+    /// Formats the cell with full precision.
     pub(super) fn plain(&self) -> String {
         match self {
             Cell::None => String::new(),
@@ -141,17 +141,17 @@ impl Cell {
     }
 }
 
-/// The introduction of an experiment.
+/// The description and layout of a report.
 #[derive(Debug)]
 pub(super) struct About {
     pub(super) title: String,
-    /// The counted quantity, and its layer.
+    /// Explains what is measured, and at which layer.
     pub(super) counted: String,
     pub(super) columns: &'static [Column],
     pub(super) chart: Chart,
 }
 
-/// The measurements so far.
+/// The results that an experiment has collected so far.
 #[derive(Debug)]
 pub(super) struct Report<'a> {
     pub(super) about: About,
@@ -161,7 +161,7 @@ pub(super) struct Report<'a> {
 }
 
 impl Output {
-    /// Begins a report, and prints the head of its table.
+    /// Starts a report and prints the table header, unless the output is JSON.
     pub(super) fn begin(&self, about: About) -> Report<'_> {
         let report = Report {
             about,
@@ -177,7 +177,7 @@ impl Output {
 }
 
 impl Report<'_> {
-    /// Adds a row, and prints it.
+    /// Adds a row and prints it, unless the output is JSON.
     pub(super) fn row(&mut self, cells: Vec<Cell>) -> Result<()> {
         let columns = self.about.columns.len();
         ensure!(cells.len() == columns, "{cells:?} for {columns} columns");
@@ -195,7 +195,7 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// Adds the rows that another program prints, each a JSON array on a line.
+    /// Runs `command` and adds each line of its output, a JSON array, as a row.
     pub(super) fn rows_of(&mut self, command: &mut Command) -> Result<()> {
         let shown = format!("{command:?}");
         let mut child = command
@@ -215,7 +215,7 @@ impl Report<'_> {
         Ok(())
     }
 
-    /// Says something about the rows.
+    /// Sets the note that is printed below the table.
     pub(super) fn note(&mut self, note: &str) {
         self.note = note.to_owned();
     }
@@ -229,7 +229,7 @@ impl Report<'_> {
         let lines = names.iter().map(Vec::len).max().unwrap_or(0);
         for at in 0..lines {
             let line = |names: &Vec<String>| {
-                // The last lines stand next to the numbers.
+                // Align the headers at the bottom, directly above the numbers.
                 let from = lines - names.len();
                 let line = at.checked_sub(from).and_then(|at| names.get(at));
                 line.cloned().unwrap_or_default()
@@ -238,7 +238,7 @@ impl Report<'_> {
         }
     }
 
-    /// Writes the files, and prints what is not printed yet.
+    /// Prints the remaining output and writes the CSV and SVG files.
     pub(super) fn finish(&self, name: &str) -> Result<()> {
         let folder = &self.output.out;
         let write = |extension: &str, text: String| -> Result<()> {
@@ -291,7 +291,7 @@ impl Report<'_> {
 }
 
 impl Column {
-    /// Its name with its unit.
+    /// Returns the column's name with its unit.
     pub(super) fn title(&self) -> String {
         match self.unit {
             "" => self.name.to_owned(),
@@ -320,7 +320,7 @@ fn print_line<'a>(cells: impl Iterator<Item = (&'a Column, String)>) {
     println!("{}", line.trim_end());
 }
 
-/// Lines of whole words that are at most so wide, if the words are.
+/// Wraps `text` into lines of at most `width` bytes. Longer words are not split.
 pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
@@ -335,12 +335,12 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// How many threads can run at a time.
+/// Returns the number of threads that can run in parallel.
 pub(super) fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// The one in the middle.
+/// Returns the median, or the default value if `of` is empty.
 pub(super) fn median<T: Copy + Default + PartialOrd>(mut of: Vec<T>) -> T {
     of.sort_by(|a, b| a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal));
     of.get(of.len() / 2).copied().unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The costs of wide clusters, in one table.
+//! Measures the costs of clusters with many nodes, in a single table.
 
 use std::time::Duration;
 
@@ -11,19 +11,22 @@ use super::report::{About, Column, Output, Report, cells, number, text};
 
 const COLUMNS: [Column; 3] = [text("of", 68), number("measured", "", 2), text("unit", 8)];
 
-/// How long packets take between readers, at least and at most.
+/// Minimum and maximum packet delay between read replicas.
 const DELAYS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(150));
-/// Members that feed readers.
+/// Number of members that feed the read replicas.
 const MEMBERS: usize = 5;
 
-/// Many nodes in virtual time: what each sends while they write and when they start, how long a write takes to many readers and
-/// to all regions, and what a region receives that was cut off.
+/// Simulate large clusters in virtual time
+///
+/// Measures the traffic per node during writes and startup, the write latency to many read replicas
+/// and to all regions, and the catch-up traffic of a partitioned region.
 #[derive(Debug, Args)]
 pub(crate) struct Scale {
-    /// Members that write. Twice as many are spread over regions, and ten times as many read
+    /// Number of writing members. The region test uses twice as many nodes, and the read replica
+    /// test ten times as many
     #[arg(long, default_value_t = 500)]
     nodes: usize,
-    /// How long a region is cut off, in hours
+    /// Duration of the region's partition, in hours
     #[arg(long, default_value_t = 25, value_parser = clap::value_parser!(u32).range(1..))]
     hours: u32,
 }

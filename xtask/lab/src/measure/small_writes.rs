@@ -1,4 +1,4 @@
-//! Small writes while something large is under way.
+//! Measures the latency of small writes during a large transfer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,12 +26,12 @@ pub(super) const COLUMNS: [Column; 9] = [
 
 #[derive(Debug, Args)]
 pub(super) struct SmallWrites {
-    /// Small writes a second
+    /// Number of small writes per second
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(super) rate: u32,
 }
 
-/// Small writes of one experiment: their times count from one beginning.
+/// The small writes of one experiment. All their timestamps are relative to `began`.
 pub(super) struct Begun {
     rate: u32,
     began: Instant,
@@ -47,7 +47,8 @@ impl SmallWrites {
 }
 
 impl Begun {
-    /// Those of one node, as another sees them, while something is done; and how long that took.
+    /// Runs `act` while measuring the latency of small writes from `writer` to `reader`. The result
+    /// also holds the duration of `act`.
     pub(super) fn meanwhile(
         &self,
         (writer, reader): (&Node, &Node),
@@ -84,7 +85,7 @@ impl Begun {
         Ok(Times::of(times.context("the watcher panicked")??, took))
     }
 
-    /// As [`meanwhile`](Self::meanwhile), while nothing else happens.
+    /// Like [`meanwhile`](Self::meanwhile), but without any other load.
     pub(super) fn alone(&self, nodes: (&Node, &Node)) -> Result<Times> {
         self.meanwhile(nodes, || {
             std::thread::sleep(Duration::from_secs(2));
@@ -93,7 +94,7 @@ impl Begun {
     }
 }
 
-/// The row of their times; the columns of the kind of work are free.
+/// Builds a report row from `times`, leaving the columns about the large transfer empty.
 pub(super) fn row(what: &str, times: &Times) -> Vec<Cell> {
     let micros = [50.0, 99.0, 100.0].map(|percent| Cell::from(times.micros(percent)));
     let mut row = cells![what, times.count()];

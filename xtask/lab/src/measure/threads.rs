@@ -1,4 +1,4 @@
-//! Nodes of one process, each with a runtime and a thread of its own, as if they were alone.
+//! In-process nodes that each have their own runtime and thread, to approximate separate processes.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -13,25 +13,25 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 
-/// How long anything may take.
+/// Timeout for any wait.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// A node with its thread.
+/// A node and the thread that runs it.
 pub(super) struct Node {
     pub(super) store: Store,
-    /// The runtime's handle: tasks on it are in the node's own process, as it were.
+    /// The node's runtime. Tasks spawned on it behave like application code in the node's process.
     pub(super) runtime: Handle,
     stop: oneshot::Sender<()>,
     thread: JoinHandle<Result<()>>,
 }
 
-/// As many free addresses, so that everyone can be told everyone's.
+/// Picks `count` free addresses up front, so that every node can be given a full peer list.
 pub(super) fn addresses(count: usize) -> std::io::Result<Vec<SocketAddr>> {
     (0..count).map(|_| dd_testkit::free_address()).collect()
 }
 
-/// As many free addresses, each with a relay in front of it, which carries so many bytes a second from or to each
-/// other node, or as many as can be.
+/// Picks `count` free addresses and puts a relay in front of each. `rate` limits the bytes per
+/// second to and from each other node; `None` means unlimited.
 pub(super) fn relays(count: usize, rate: Option<u32>) -> std::io::Result<Vec<(SocketAddr, Relay)>> {
     let addresses = addresses(count)?;
     let relay = |listen: &SocketAddr| {
@@ -46,7 +46,7 @@ pub(super) fn relays(count: usize, rate: Option<u32>) -> std::io::Result<Vec<(So
     addresses.iter().map(relay).collect()
 }
 
-/// The identity of a node of experiments.
+/// Returns a development identity for node `at`.
 pub(super) fn identity(at: usize) -> Result<Identity> {
     let (cluster, node) = ("bench".parse()?, name(at).parse()?);
     Ok(Identity::dev(&cluster, &node, "loopback")?)
@@ -56,7 +56,7 @@ pub(super) fn name(at: usize) -> String {
     format!("n{at}")
 }
 
-/// Starts nodes with the default settings, and waits until all are connected.
+/// Starts `count` nodes with default settings and waits until all are connected.
 pub(super) fn start(count: usize) -> Result<Vec<Node>> {
     let addresses = addresses(count)?;
     let nodes: Vec<Node> = (0..count)
@@ -71,7 +71,7 @@ pub(super) fn start(count: usize) -> Result<Vec<Node>> {
     Ok(nodes)
 }
 
-/// Waits until something holds.
+/// Polls until `holds` returns `true`. `what` describes the condition in the timeout error.
 pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
     let deadline = Instant::now() + PATIENCE;
     while !holds()? {
@@ -83,14 +83,15 @@ pub(super) fn until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Resu
     Ok(())
 }
 
-/// Waits until all have seen the same, and demands that they hold the same then.
+/// Waits until all `nodes` have seen the same events. Fails if their states then differ.
 pub(super) fn equal<'a>(nodes: impl IntoIterator<Item = &'a Node> + Clone) -> Result<()> {
     until("the nodes are equal", || {
         are_equal(nodes.clone().into_iter().map(|node| &node.store))
     })
 }
 
-/// Returns true if all have seen the same events. Fails if one then shows another state.
+/// Returns whether all `stores` have seen the same events. Fails if they have, but their
+/// fingerprints differ.
 pub(super) fn are_equal<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Result<bool> {
     let all = stores.into_iter().map(|store| Ok(store.status()?.replica));
     let all = all.collect::<Result<Vec<_>>>()?;
@@ -106,7 +107,7 @@ pub(super) fn are_equal<'a>(stores: impl IntoIterator<Item = &'a Store>) -> Resu
 }
 
 impl Node {
-    /// Starts one node of these addresses, with the default settings.
+    /// Starts a node on `addresses[at]` with default settings and the other addresses as peers.
     pub(super) fn start(at: usize, addresses: &[SocketAddr]) -> Result<Self> {
         Self::start_with(at, addresses, StoreConfig::default())
     }
@@ -123,7 +124,7 @@ impl Node {
         Self::start_as(Cluster::join(config), settings)
     }
 
-    /// Starts a node that is a cluster by itself, with a folder or without.
+    /// Starts a single-node cluster, with `folder` as its data directory if given.
     pub(super) fn alone(folder: Option<&Path>) -> Result<Self> {
         let mut config = ClusterConfig::new(dd_testkit::free_address()?).identity(identity(0)?);
         if let Some(folder) = folder {
@@ -132,7 +133,7 @@ impl Node {
         Self::start_as(Cluster::bootstrap(config), StoreConfig::default())
     }
 
-    /// Starts one node that others reach through a relay.
+    /// Starts node `at`, which its peers reach through a relay.
     pub(super) fn start_behind(
         at: usize,
         relays: &[(SocketAddr, Relay)],
@@ -148,7 +149,7 @@ impl Node {
         Self::start_as(Cluster::join(config), settings)
     }
 
-    /// Waits until everything is on disk.
+    /// Waits until all writes are on disk.
     pub(super) fn persist(&self) -> Result<()> {
         let waiting = Builder::new_current_thread().build()?;
         Ok(waiting.block_on(self.store.persisted())?)
@@ -166,7 +167,7 @@ impl Node {
                 let data = DistributedData::new();
                 let cluster = joining.await?;
                 let store = data.start(&cluster, settings).await?;
-                // The caller waits for it, or is gone.
+                // Sending only fails if the caller is gone.
                 let _ = started.send((store, Handle::current()));
                 let _ = stopped.await;
                 Ok(data.stop().await?)
@@ -181,7 +182,7 @@ impl Node {
         })
     }
 
-    /// Stops it.
+    /// Stops the node and joins its thread.
     pub(super) fn stop(self) -> Result<()> {
         let _ = self.stop.send(());
         match self.thread.join() {

@@ -1,4 +1,5 @@
-//! Calls a second of one store, and events a second that a replica takes in.
+//! Measures the calls per second of a single store, and the events per second that a replica can
+//! merge.
 
 use std::collections::HashMap;
 use std::hint::black_box;
@@ -17,7 +18,7 @@ use super::report::{About, Cell, Column, Output, Report, cells, number, text};
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
 const SET: Key<OrSet<u64>> = Key::new("set");
-/// Elements of the set.
+/// Number of elements in the set.
 const ELEMENTS: usize = 100_000;
 const COLUMNS: [Column; 6] = [
     text("", 44),
@@ -28,20 +29,20 @@ const COLUMNS: [Column; 6] = [
     number("sending", "M/s", 3),
 ];
 
-/// Local updates and reads of a store, beside a hash map of the standard library in the same run, and the merge of
-/// another's events into many keys.
+/// Measure local updates and reads against the standard `HashMap`, and the merging of remote events
+/// into many keys
 #[derive(Debug, Args)]
 pub(crate) struct Throughput {
-    /// Counters
+    /// Number of counters
     #[arg(long, default_value_t = 1_000_000)]
     keys: usize,
-    /// Calls of each kind
+    /// Number of calls of each kind
     #[arg(long, default_value_t = 1_000_000)]
     calls: usize,
-    /// Events of each kind that are merged
+    /// Number of events of each kind to merge
     #[arg(long, default_value_t = 100_000)]
     events: usize,
-    /// Bytes of data in a frame between replicas; by default as between stores
+    /// Payload bytes per frame between replicas. The default is the size that stores use
     #[arg(long, default_value_t = CHUNK)]
     chunk: usize,
 }
@@ -172,7 +173,8 @@ impl Throughput {
     }
 }
 
-/// Reads of the set from when it is about to be deleted until it is: millions a second, and the longest in milliseconds.
+/// Reads the set from another thread while it is being deleted. Returns the rate in millions of
+/// reads per second, and the longest read in milliseconds.
 fn while_deleted(store: &Store) -> Result<(f64, f64)> {
     let gone = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -199,7 +201,7 @@ fn while_deleted(store: &Store) -> Result<(f64, f64)> {
     })
 }
 
-/// Millions of calls a second.
+/// Invokes `call` `calls` times and returns the rate in millions per second.
 fn of_calls(calls: usize, mut call: impl FnMut(usize) -> Result<()>) -> Result<f64> {
     let began = Instant::now();
     (0..calls).try_for_each(&mut call)?;
@@ -214,7 +216,7 @@ fn counter(at: usize) -> Key<PnCounter> {
     COUNTERS.key(name(at))
 }
 
-/// Numbers that come in no order.
+/// Maps `n` to a pseudo-random number.
 fn spread(n: usize) -> u64 {
     (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

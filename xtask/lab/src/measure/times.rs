@@ -1,8 +1,8 @@
-//! Times of many calls.
+//! Latency statistics.
 
 use std::time::Duration;
 
-/// Times of many calls, and what they took together.
+/// The latencies of many calls, and the total elapsed time.
 pub(super) struct Times {
     sorted: Vec<Duration>,
     all: Duration,
@@ -18,14 +18,14 @@ impl Times {
         self.sorted.len()
     }
 
-    /// The time that so many of a hundred do not exceed, in microseconds.
+    /// Returns the latency at the percentile `percent`, in microseconds.
     pub(super) fn micros(&self, percent: f64) -> f64 {
         let at = (self.sorted.len() as f64 * percent / 100.0) as usize;
         let at = at.min(self.sorted.len().saturating_sub(1));
         self.sorted.get(at).map_or(0.0, |t| t.as_secs_f64() * 1e6)
     }
 
-    /// The time of all together.
+    /// Returns the total elapsed time.
     pub(super) fn span(&self) -> Duration {
         self.all
     }

@@ -1,8 +1,9 @@
-//! `cargo xtask sabotage`: rules left out of the real code, one at a time; the simulator has to find
-//! each, or a test where the simulator can't.
+//! `cargo xtask sabotage`: disables rules in the real code, one at a time. The simulator must
+//! detect each missing rule, or a test must where the simulator cannot.
 //!
-//! The code asks for each rule by its name, as in `holds!("takeover")`. One build serves for all: it leaves out the rule that
-//! `DD_LEFT_OUT` names when it runs. All other builds follow all rules, at no cost.
+//! The code guards each rule by name, as in `holds!("takeover")`. A single special build covers all
+//! rules: at run time it disables the one that `DD_LEFT_OUT` names. Other builds always follow
+//! every rule, with no overhead.
 
 mod mutants;
 
@@ -19,17 +20,17 @@ use xtask::cargo::root;
 use crate::check::seeds;
 use mutants::{FoundBy, MUTANTS, Mutant};
 
-/// Leaves rules of replication out of the real code, one at a time, and demands that the simulator
-/// finds each.
+/// Disable replication rules one at a time, and check that the simulator or a test detects each
 #[derive(Debug, Args)]
 pub(crate) struct Sabotage {
-    /// The seeds that each is given at most, as FROM..TO
+    /// Range of seeds to try for each rule, as FROM..TO
     #[arg(long, default_value = "0..10000", value_parser = seeds::parse)]
     seeds: Range<u64>,
-    /// Failing seeds after which a mutant is left; with 1 it is enough that it is found at all
+    /// Move on to the next rule after this many failing seeds. Use 1 to check only that it is
+    /// detected
     #[arg(long, default_value_t = 20)]
     enough: usize,
-    /// These only; without it all
+    /// Rules to disable [default: all]
     #[arg(value_name = "NAME")]
     names: Vec<String>,
 }
@@ -75,7 +76,8 @@ impl Sabotage {
         self.names.iter().map(find).collect()
     }
 
-    /// In how many runs of how many the mutant was found.
+    /// Runs the check for `mutant`. Returns the number of runs that detected it and the total
+    /// number of runs.
     fn try_one(&self, mutant: &Mutant) -> Result<(usize, u64)> {
         let outcome = match mutant.found_by {
             FoundBy::Simulator => self.simulate(mutant, &[]),
@@ -110,7 +112,8 @@ impl Sabotage {
     }
 }
 
-/// Cargo for the build in which rules can be left out, which has a folder of its own, with one that is.
+/// Returns a cargo command that builds with switchable rules, in a separate target directory, and
+/// disables the rule of `mutant`.
 fn cargo_without(mutant: &Mutant) -> Command {
     let mut cargo = xtask::cargo::cargo();
     cargo
@@ -121,7 +124,8 @@ fn cargo_without(mutant: &Mutant) -> Command {
     cargo
 }
 
-/// Returns whether a test fails, as one run of one. `target`: so that the other tests of the package need not be compiled.
+/// Runs the test `name` and reports it as a single run, which counts as a detection if the test
+/// fails. `target` selects the test binary, to avoid compiling the package's other tests.
 fn test(mutant: &Mutant, package: &str, target: &[&str], name: &str) -> Result<(usize, u64)> {
     let output = cargo_without(mutant)
         .args(["test", "--quiet", "--no-fail-fast", "--package", package])

@@ -1,36 +1,37 @@
-//! The rules of replication that a build can leave out, and what notices that.
+//! The replication rules that can be disabled, each with the check that detects its absence.
 //!
-//! The code asks for each by its name where it is followed: `holds!("takeover")`.
+//! The code refers to a rule by name at the place that implements it: `holds!("takeover")`.
 
 use std::fmt;
 
 use FoundBy::{Budgets, Deadlines, Disks, Machines, Simulator, Test, UnitTest};
 
-/// A rule that is left out.
+/// A rule to disable.
 #[derive(Debug)]
 pub(super) struct Mutant {
     pub(super) name: &'static str,
-    /// The rule in words.
+    /// A description of the rule.
     pub(super) what: &'static str,
-    /// The check that finds it.
+    /// The check that must fail without the rule.
     pub(super) found_by: FoundBy,
 }
 
-/// A check that notices that a rule is left out.
+/// A check that detects a disabled rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FoundBy {
     Simulator,
-    /// The simulator, with disks that fail in every run.
+    /// The simulator, with disk faults in every run.
     Disks,
-    /// The simulator of the lives of keys.
+    /// The key expiry simulator.
     Deadlines,
-    /// The simulator of machines that misbehave: its named histories.
+    /// The named histories of the faulty-machine simulator.
     Machines,
-    /// The same simulator, with clients who buy tickets.
+    /// The faulty-machine simulator, with clients that buy tickets.
     Budgets,
-    /// A test in the folder `tests` of a package, by its name, for rules that no run of the simulator can show, or hardly any.
+    /// An integration test, given as package and test name. Used for rules that the simulator
+    /// rarely or never exercises.
     Test(&'static str, &'static str),
-    /// The same, in the folder `src`.
+    /// A unit test, given as package and test name.
     UnitTest(&'static str, &'static str),
 }
 
@@ -206,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    /// The text of all sources in a folder of a package.
+    /// Concatenates all Rust source files under `folder` in `package`.
     fn read(package: &str, folder: &str) -> String {
         let mut folders = vec![xtask::cargo::root().join(package).join(folder)];
         let mut all = String::new();

@@ -1,4 +1,5 @@
-//! Many keys: bytes on disk, the time of a start, and waits while a base is written.
+//! Measures a store with many keys: disk usage, startup time, and `persisted` latency while a
+//! snapshot file is written.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,11 +15,11 @@ use crate::measure::threads::Node;
 use crate::measure::times::Times;
 
 const VALUES: Keys<LwwRegister<String>> = Keys::with_prefix("value/");
-/// Bytes of a value.
+/// Size of a value in bytes.
 const VALUE: usize = 100;
-/// Commits in which as many values are written as there are keys.
+/// Number of commits over which one write per key is spread.
 const COMMITS: usize = 50;
-/// How long callers wait for the disk while nothing else happens.
+/// Duration of the baseline measurement of `persisted` latency.
 const QUIET: Duration = Duration::from_secs(2);
 
 pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
@@ -31,7 +32,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         set(&node, at, 0)?;
     }
     node.persist()?;
-    // The first commit was far longer than the base of an empty store.
+    // The first commit was much larger than the empty store's snapshot, so this one compacts.
     set(&node, 0, 1)?;
     node.persist()?;
     let base = size(folder)?;
@@ -40,7 +41,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
     let (node, took) = start(folder, keys)?;
     row("a start after compaction", "s", took, None)?;
 
-    // A little less than has the next commit write a base.
+    // Grow the write-ahead log to just below the size that triggers a new snapshot.
     let mut state = 1;
     let mut written = 0;
     while size(folder)? < base * 1.45 {
@@ -79,7 +80,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
             for at in 0..keys.div_ceil(10) {
                 set(&node, at, at)?;
             }
-            // Two more commits: the second one writes the base.
+            // This takes two more commits, and the second one writes the snapshot.
             let before = newest(folder)?;
             waits(&node, |_| Ok(newest(folder)? > before))
         })();
@@ -123,7 +124,8 @@ fn start(folder: &Path, keys: usize) -> Result<(Node, f64)> {
     Ok((node, took))
 }
 
-/// One caller that writes and waits for the disk, again and again, until it is enough.
+/// Repeatedly writes and waits for the disk until `is_enough` returns `true`. Returns the
+/// latencies.
 fn waits(node: &Node, is_enough: impl Fn(Instant) -> Result<bool>) -> Result<Times> {
     let (began, mut times) = (Instant::now(), Vec::new());
     while !is_enough(began)? {
@@ -135,17 +137,17 @@ fn waits(node: &Node, is_enough: impl Fn(Instant) -> Result<bool>) -> Result<Tim
     Ok(Times::of(times, began.elapsed()))
 }
 
-/// Megabytes of all files.
+/// Returns the total size of the files in `folder`, in megabytes.
 fn size(folder: &Path) -> Result<f64> {
     let mut sum = 0;
     for file in std::fs::read_dir(folder)? {
-        // One that is gone by now takes no room.
+        // The file may have been deleted in the meantime.
         sum += file?.metadata().map_or(0, |metadata| metadata.len());
     }
     Ok(sum as f64 / 1e6)
 }
 
-/// The name of the file that counts.
+/// Returns the name of the current data file.
 fn newest(folder: &Path) -> Result<Option<std::ffi::OsString>> {
     let mut names = Vec::new();
     for file in std::fs::read_dir(folder)? {

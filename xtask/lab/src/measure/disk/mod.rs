@@ -1,4 +1,5 @@
-//! The cost of a folder: for those that write, for those that wait for the disk, at a start and in bytes.
+//! Measures the cost of persistence: update overhead, `persisted` latency, startup time and disk
+//! usage.
 
 mod large;
 mod updates;
@@ -17,10 +18,12 @@ const COLUMNS: [Column; 5] = [
     number("ratio", "", 2),
 ];
 
-/// Stores with folders: updates, and with many keys starts, bytes, and waits for the disk
+/// Measure a persistent store with many keys: update cost, startup time, disk usage and fsync
+/// latency
 #[derive(Debug, Args)]
 pub(crate) struct Disk {
-    /// Keys with a value of 100 bytes each: fewer are no work for a new base
+    /// Number of keys, each with a 100-byte value. The minimum keeps snapshots large enough to
+    /// measure
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(300_000..))]
     keys: u32,
 }
@@ -56,5 +59,5 @@ impl Disk {
     }
 }
 
-/// Adds a line: what it is, its unit, the value here, and the one that it is compared with.
+/// A callback that adds a report row: description, unit, measured value and baseline.
 type Row<'r> = &'r mut dyn FnMut(&str, &str, f64, Option<f64>) -> Result<()>;

@@ -1,4 +1,5 @@
-//! CPU of a thread that updates, with and without a folder, and of the thread that writes to disk.
+//! Measures the CPU time of updates with and without a data directory, and that of the disk writer
+//! thread.
 
 use std::fs::{read_dir, read_to_string};
 use std::path::Path;
@@ -12,9 +13,9 @@ use crate::measure::report::median;
 use crate::measure::threads::Node;
 
 const COUNTERS: Keys<PnCounter> = Keys::with_prefix("counter/");
-/// Both stores have their turns so often; the median counts.
+/// Number of rounds, alternating between the two stores. The median is reported.
 const ROUNDS: usize = 5;
-/// Threads of a runtime for calls that block: with one node the disk's alone.
+/// The name of tokio's blocking threads. With a single node, only the disk writer uses them.
 const DISK: &str = "tokio-rt-worker";
 
 pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
@@ -25,7 +26,7 @@ pub(super) fn measure(keys: usize, row: Row<'_>) -> Result<()> {
         for at in 0..keys {
             raise(&node.store, at)?;
         }
-        // Also the base that follows the first commit.
+        // Persist twice, so that the snapshot after the first commit is written too.
         for _ in 0..2 {
             raise(&node.store, 0)?;
             persist(node, &kept)?;
@@ -68,7 +69,7 @@ fn raise(store: &Store, at: usize) -> Result<()> {
     Ok(store.update(&COUNTERS.key(at), |counter| counter.add(1))?)
 }
 
-/// Waits for the disk, if it is the node that has one.
+/// Waits for the disk if `node` is the persistent node `kept`.
 fn persist(node: &Node, kept: &Node) -> Result<()> {
     match std::ptr::eq(node, kept) {
         true => node.persist(),
@@ -76,7 +77,7 @@ fn persist(node: &Node, kept: &Node) -> Result<()> {
     }
 }
 
-/// A number that looks random.
+/// Returns the next pseudo-random number.
 pub(super) fn next(state: &mut u64) -> usize {
     *state = state
         .wrapping_mul(6_364_136_223_846_793_005)
@@ -84,7 +85,7 @@ pub(super) fn next(state: &mut u64) -> usize {
     (*state >> 33) as usize
 }
 
-/// Microseconds that a thread has run.
+/// Returns the CPU time in microseconds of the thread with the `/proc` directory `thread`.
 fn cpu(thread: &Path) -> Result<f64> {
     let text = read_to_string(thread.join("schedstat")).context("CPU by thread needs Linux")?;
     let nanos = text.split(' ').next().context("an empty schedstat")?;
@@ -95,7 +96,7 @@ fn disk_cpu() -> Result<f64> {
     let mut sum = 0.0;
     for thread in read_dir("/proc/self/task").context("threads are listed by Linux")? {
         let thread = thread?.path();
-        // Others may end meanwhile.
+        // Ignore read errors, because other threads may exit while we iterate.
         if read_to_string(thread.join("comm")).is_ok_and(|name| name.trim() == DISK) {
             sum += cpu(&thread)?;
         }

@@ -1,4 +1,4 @@
-//! Network namespaces that are connected by a bridge, with the program `ip` of iproute2.
+//! Network namespaces connected by a bridge, managed with iproute2's `ip` command.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -6,14 +6,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-/// A host has a namespace and an address. All are gone when this is dropped.
+/// A network with one namespace and one address per host. Dropping it deletes the namespaces.
 pub(super) struct Network {
-    /// Before the names of its namespaces, so that two runs don't meet.
+    /// Prefix of the namespace names, so that concurrent runs do not collide.
     prefix: String,
     hosts: usize,
 }
 
-/// Does some things that `ip` can do, one in a line; in a namespace if one is named.
+/// Runs a batch of `ip` commands, one per line, optionally inside `namespace`.
 fn ip(namespace: Option<&str>, lines: &str) -> Result<()> {
     let mut command = Command::new("ip");
     if let Some(namespace) = namespace {
@@ -73,7 +73,7 @@ impl Network {
         Ipv4Addr::new(10, 77, high, low)
     }
 
-    /// Takes a host's cable out, or puts it back.
+    /// Takes the link of host `at` down, or brings it back up.
     pub(super) fn cut(&self, at: usize, is_cut: bool) -> Result<()> {
         let state = if is_cut { "down" } else { "up" };
         ip(Some(&self.hub()), &format!("link set v{at} {state}\n"))
@@ -84,7 +84,7 @@ impl Drop for Network {
     fn drop(&mut self) {
         let names = (0..self.hosts).map(|at| self.name(at)).chain([self.hub()]);
         for name in names {
-            // One that was not made can't go, which is fine.
+            // Ignore errors, because the namespace may never have been created.
             let mut gone = Command::new("ip");
             let _ = gone
                 .args(["netns", "del", &name])
