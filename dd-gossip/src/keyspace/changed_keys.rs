@@ -1,35 +1,36 @@
-//! Which keys changed, until somebody asks.
+//! Accumulates changed keys until the caller takes them.
 
 use std::collections::BTreeMap;
 
 use crdt_core::Name;
 
-/// Changes that are noted until they are asked for, at most; beyond it, if more than half are of different keys, "all"
-/// have changed.
+/// Maximum number of buffered entries. Beyond it, entries for the same key are merged. If more than
+/// half remain, we report that all keys have changed.
 const MAX_CHANGED: usize = 65_536;
 
-/// Changes for which room is kept.
+/// Buffer capacity, in entries, that is retained after the changes are taken.
 const ROOM: usize = 64;
 
-/// Keys that changed.
+/// A set of changed keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Changed {
-    /// These, each with the number of changes (updates, or units that came in).
+    /// The keys that changed, each with its number of changes (local updates or received units).
     Keys(BTreeMap<Name, u64>),
-    /// So many that they were not kept apart.
+    /// Too many keys changed to track them individually.
     All,
 }
 
-/// Notes changes as they come, which is all that a write waits for, and puts them together when asked.
+/// A buffer of changes. Recording only appends, which keeps writes fast. Entries are aggregated
+/// when they are taken.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
-    /// In the order in which they came, a key more than once perhaps.
+    /// Keys and change counts in arrival order. A key may appear more than once.
     keys: Vec<(Name, u64)>,
     all: bool,
 }
 
 impl Changes {
-    /// Counts one change of a key.
+    /// Records one change to `key`.
     pub(crate) fn note(&mut self, key: Name) {
         if self.all {
             return;
@@ -58,13 +59,13 @@ impl Changes {
             return Changed::All;
         }
         self.add_up();
-        // A map is built faster from keys in order.
+        // `add_up` sorted the keys, which makes building the map faster.
         let keys = self.keys.drain(..).collect();
         self.keys.shrink_to(ROOM);
         Changed::Keys(keys)
     }
 
-    /// Counts the changes of each key together.
+    /// Sorts the entries and merges those with the same key, summing their counts.
     fn add_up(&mut self) {
         self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.keys.dedup_by(|(key, count), (before, sum)| {
@@ -74,7 +75,7 @@ impl Changes {
         });
     }
 
-    /// Makes room again. Where that gives back less than half, all have changed.
+    /// Compacts the buffer. If that frees less than half of it, marks all keys as changed.
     fn put_together(&mut self) {
         self.add_up();
         if self.keys.len() > MAX_CHANGED / 2 {
@@ -96,7 +97,7 @@ mod tests {
     fn changes_are_counted_for_each_key_however_they_come() {
         let mut changes = Changes::default();
         assert!(changes.is_empty());
-        // Far more than are kept, of few keys.
+        // Far more changes than the buffer holds, but only a few distinct keys.
         for n in 0..4 * MAX_CHANGED {
             changes.note(key(n % 3));
             assert!(changes.keys.len() <= MAX_CHANGED);

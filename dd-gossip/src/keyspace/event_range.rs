@@ -1,9 +1,9 @@
-//! Ranges of events and their fingerprints: how two replicas find where what is live differs, at the cost of
-//! what differs.
+//! Event ranges and their fingerprints. Two replicas use them to find the differences between their
+//! live events, at a cost that depends on the size of the difference.
 //!
-//! Range-based set reconciliation (Meyer, *Range-Based Set Reconciliation*, 2022) over the order of events,
-//! not of keys: of a dot that both have seen, whether it is live says everything, and the sums over
-//! ranges of numbers come with the index.
+//! This is range-based set reconciliation (Meyer, *Range-Based Set Reconciliation*, 2022), ordered
+//! by event instead of by key. For a dot that both replicas have seen, they only need to compare
+//! whether it is live, and the index already provides sums over ranges of sequence numbers.
 
 mod codec;
 
@@ -17,43 +17,44 @@ use crate::rng::{mix, unmix};
 
 pub(crate) use codec::{decode, encode};
 
-/// Ranges of one question, at most.
+/// Maximum number of ranges in one request.
 pub(crate) const MAX_COMPARED: usize = 4096;
 
-/// Origins of which it is tried whether one event of theirs is all in which a range differs, at most.
+/// Maximum number of origins to test for being the source of a single differing event in a range.
 const MAX_TRIED: usize = 64;
 
-/// Live events of ranges of one question among which two are looked for, at most.
+/// Maximum number of live events per request to search for a pair of differing events.
 pub(crate) const MAX_PAIRED: u64 = 1 << 18;
 
-/// In a set of numbers with a range for every so many live events, or fewer, the events are looked at one by one.
+/// Threshold for summing events individually instead of by range: we do so if the seen sequence
+/// numbers have more than one gap per `MANY_GAPS` live events.
 const MANY_GAPS: u64 = 16;
 
-/// The events from `first` up to and without `end`, in the order of origins and numbers.
+/// The half-open range of events `first..end`, ordered by origin and then by sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     first: Dot,
     end: Dot,
 }
 
-/// A fingerprint of a range: what is live in it, summed up.
+/// The fingerprint of a range: a sum over the hashes of its live events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Print(Sums);
 
-/// The verdict on a peer's fingerprint of a range, beside the live events here.
+/// The result of comparing a peer's range fingerprint with our live events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// The same is live there.
+    /// The peer has the same live events.
     Same,
-    /// The same, but for this one, or these two in order.
+    /// The peer has the same live events except for these one or two, given in ascending order.
     Without(Dot, Option<Dot>),
-    /// The same, and one that is dead here.
+    /// The peer has the same live events, plus one that is dead locally.
     OneMore,
     Differs,
 }
 
 impl Range {
-    /// All events that there can be.
+    /// The range that covers all possible events.
     pub(crate) const ALL: Self = Self {
         first: Dot::new(ReplicaId::new(0, 0), 0),
         end: Dot::new(ReplicaId::new(u64::MAX, u64::MAX), u64::MAX),
@@ -67,7 +68,7 @@ impl Range {
         self.first <= dot && dot < self.end
     }
 
-    /// The numbers of an origin, from the first up to and without the second.
+    /// Returns the half-open range of sequence numbers that this range covers for `origin`.
     fn of(&self, origin: ReplicaId) -> (u64, u64) {
         let from = if origin == self.first.replica {
             self.first.seq
@@ -82,7 +83,8 @@ impl Range {
         (from, to)
     }
 
-    /// Each origin of which something is live in this range, with what and its numbers.
+    /// Iterates over the origins in this range that have live events, yielding each origin's live
+    /// sequence numbers and its bounds within the range.
     fn live<'a>(
         &self,
         index: &'a LiveEvents,
@@ -93,8 +95,10 @@ impl Range {
         origins.map(move |(origin, places)| (origin, places, range.of(origin)))
     }
 
-    /// A fingerprint of what is live here, of that which `seen` has. Equal where and only where the same is live with the
-    /// same cuts, but for one chance in 2^64.
+    /// Computes the fingerprint of the live events in this range that `seen` contains.
+    ///
+    /// Two fingerprints are equal exactly if the live events and their cuts are equal, apart from a
+    /// collision probability of 2^-64.
     pub(crate) fn print(&self, index: &LiveEvents, seen: &Context) -> Print {
         let mut print = Print::default();
         for (origin, places, numbers) in self.live(index) {
@@ -110,11 +114,15 @@ impl Range {
         print
     }
 
-    /// Judges a peer's fingerprint of this range. `seen` is the peer's context, `here` the one of this replica. The
-    /// verdict that the two differ in one event is wrong by one chance in 2^96 for each candidate, live here or, if its
-    /// origin is not sealed, dead; the verdict on two events, by as much for each pair of live events. Candidates are
-    /// taken from origins with live events, pairs from at most `looks` live events; `looks` goes down by the events
-    /// looked at.
+    /// Compares the peer's fingerprint `print` of this range with ours. `seen` is the peer's
+    /// context and `here` is the local one.
+    ///
+    /// A verdict that names one differing event is wrong with probability 2^-96 per candidate. The
+    /// candidates are the locally live events and, for unsealed origins, the dead ones. A verdict
+    /// that names two events has the same error probability per pair of live events.
+    ///
+    /// Only origins with live events are considered. The search for pairs examines at most `looks`
+    /// live events, and subtracts the number that it examined from `looks`.
     pub(crate) fn judge(
         &self,
         index: &LiveEvents,
@@ -140,7 +148,8 @@ impl Range {
             if let Some(dot) = known(differs).filter(is_live) {
                 return Verdict::Without(dot, None);
             }
-            // All numbers of a sealed origin count as seen: too many could be the one.
+            // Skip sealed origins: all their sequence numbers count as seen, so there would be too
+            // many candidates.
             let one_more = known(print.0.minus(own.0)).filter(|_| !here.is_sealed(origin));
             if one_more.is_some_and(|dot| !is_live(&dot)) {
                 return Verdict::OneMore;
@@ -156,7 +165,7 @@ impl Range {
         Verdict::Differs
     }
 
-    /// The parts of the range before and behind one of its events.
+    /// Returns the parts of this range before and after `dot`, which must lie within it.
     fn around(&self, dot: Dot) -> [Self; 2] {
         let behind = Dot::new(dot.replica, dot.seq + 1);
         [
@@ -168,7 +177,7 @@ impl Range {
         ]
     }
 
-    /// Adds to `kept` what `seen` has here of origins of which anything is live, without some events, which ascend.
+    /// Like [`keep`](Self::keep), but skips the events in `gone`, which must be in ascending order.
     pub(crate) fn keep_without(
         &self,
         gone: impl IntoIterator<Item = Dot>,
@@ -185,8 +194,8 @@ impl Range {
         rest.keep(index, seen, kept);
     }
 
-    /// About how many numbers it takes to say what is live here, of that which `seen` has: one for each
-    /// run of numbers.
+    /// Estimates the cost of listing the live events in this range, as the number of runs of
+    /// consecutive sequence numbers. Only origins that appear in `seen` count.
     pub(crate) fn weight(&self, index: &LiveEvents, seen: &Context) -> u64 {
         let runs = |(origin, places, numbers): (_, &Numbers, _)| {
             seen.get(origin)?;
@@ -194,13 +203,13 @@ impl Range {
             let before = places.sum_below(numbers.0).count;
             let first = places.nth(before)?;
             let last = places.nth((before + count).checked_sub(1)?)?;
-            // Where more are live than not, each that is not ends a run at most.
+            // If most events are live, use the dead ones as the bound: each ends at most one run.
             (count > 0).then(|| count.min(last - first + 2 - count))
         };
         self.live(index).filter_map(runs).sum()
     }
 
-    /// This range in parts of about as many live dots each, `parts` at most.
+    /// Splits this range into at most `parts` subranges with roughly equal numbers of live dots.
     pub(crate) fn split(&self, index: &LiveEvents, parts: u64) -> Vec<Self> {
         let count: u64 = self
             .live(index)
@@ -228,7 +237,7 @@ impl Range {
         out
     }
 
-    /// The first dot at or behind `from` that is live here, of those that `seen` has.
+    /// Returns the first live dot in this range, at or after `from`, that `seen` contains.
     pub(crate) fn next_live(&self, index: &LiveEvents, seen: &Context, from: Dot) -> Option<Dot> {
         let rest = Self {
             first: from.max(self.first),
@@ -242,7 +251,7 @@ impl Range {
         })
     }
 
-    /// Adds to `kept` what `seen` has here of origins of which anything is live.
+    /// Adds to `kept` the events of `seen` in this range, for all origins that have live events.
     pub(crate) fn keep(&self, index: &LiveEvents, seen: &Context, kept: &mut Context) {
         for (origin, _, numbers) in self.live(index) {
             for (from, to) in clipped(seen.get(origin), numbers) {
@@ -252,7 +261,8 @@ impl Range {
     }
 }
 
-/// By what an origin's sums count in a print: odd numbers, so that it can be undone.
+/// A per-origin multiplier for the sums in a fingerprint. It is odd, so that the multiplication can
+/// be inverted.
 struct Key(u64);
 
 impl Key {
@@ -261,7 +271,8 @@ impl Key {
         Self(mix(mix((id >> 64) as u64) ^ id as u64) | 1)
     }
 
-    /// The inverse, by Newton's method: each step doubles the number of correct low bits, which are three at first.
+    /// Computes the multiplicative inverse modulo 2^64 by Newton's method. The initial guess has
+    /// three correct low bits, and each step doubles that number.
     fn inverse(&self) -> Self {
         let odd = self.0;
         let better =
@@ -277,7 +288,8 @@ impl Key {
     }
 }
 
-/// Over what is live between two numbers of an origin and in a set, with its cuts. O(log n) for each range of the set.
+/// Sums the live events of `origin` that are in both `numbers` and `seqs`, including their cuts.
+/// Takes O(log n) per range of `seqs`.
 fn by_sums(
     index: &LiveEvents,
     (origin, places): (ReplicaId, &Numbers),
@@ -294,7 +306,7 @@ fn by_sums(
     census
 }
 
-/// As [`by_sums`], in steps that are short, one for each event and range.
+/// Computes the same result as [`by_sums`], with one cheap step per event and per range.
 fn one_by_one(
     index: &LiveEvents,
     (origin, places): (ReplicaId, &Numbers),
@@ -318,7 +330,8 @@ fn one_by_one(
     census
 }
 
-/// The numbers of two live events, the lesser first, of which these are the sums. Each says which the other would be.
+/// Finds two live events that add up to `sums` and returns their sequence numbers in ascending
+/// order. One pass is enough, because each candidate determines its partner.
 fn two_of(sums: Sums, places: &Numbers, (from, to): (u64, u64)) -> Option<(u64, u64)> {
     let other = |one: u64| unmix(sums.hashes.wrapping_sub(mix(one)));
     let are_two = |one: u64, two: u64| {
@@ -339,7 +352,7 @@ fn of_numbers(places: &Numbers, (from, to): (u64, u64)) -> EventSums {
     places.sum_below(to).minus(places.sum_below(from))
 }
 
-/// The parts of a set of numbers between two, each up to and without its second.
+/// Returns the ranges of `seqs` clipped to `from..to`, as half-open ranges.
 fn clipped(seqs: Option<&Seqs>, (from, to): (u64, u64)) -> impl Iterator<Item = (u64, u64)> {
     let ranges = seqs
         .into_iter()
@@ -356,7 +369,7 @@ mod tests {
     use crate::rng::Rng;
     use crdt_core::codec::{Reader, Writer};
 
-    /// Some of the first events of three origins are live.
+    /// Makes about `share` percent of the first 200 events of three origins live.
     fn some(rng: &mut Rng, share: usize) -> Events {
         let mut events = Events::new();
         for origin in 1..=3 {
@@ -467,7 +480,8 @@ mod tests {
                     other.insert(dot, 0);
                 }
             }
-            // The other has nothing of what only this one has seen, and this one does not count what it has not seen.
+            // The peer's fingerprint omits events that only we have seen, and ours omits events
+            // that we have not seen.
             let print = range.print(&gathered(&other), &both);
             let mut mine = events.clone();
             for dot in live(Range::ALL, &index, &seen) {
@@ -481,7 +495,7 @@ mod tests {
             let expected = match *differ {
                 [] => Verdict::Same,
                 [dot] if is_live(&dot) => Verdict::Without(dot, None),
-                // Events of origins without live events are not looked for.
+                // Origins without live events are not searched.
                 [dot] if has_live(&mine, dot.replica) => Verdict::OneMore,
                 [a, b] if a.replica == b.replica && differ.iter().all(is_live) => {
                     Verdict::Without(a, Some(b))
@@ -522,7 +536,8 @@ mod tests {
         );
     }
 
-    /// The hash of a cut may be that of a number, and of a sealed origin any number counts as seen.
+    /// The hash of a cut can equal the hash of a valid sequence number, and for a sealed origin
+    /// every sequence number counts as seen.
     #[test]
     fn a_cut_that_is_not_known_is_no_event_that_is_dead_here() {
         let replica = ReplicaId::new(1, 7);

@@ -1,10 +1,11 @@
-//! Counts of events, with sums of hashes of their numbers: enough to tell which single event two sets differ in.
+//! Event counts and sums of hashed sequence numbers. If two sets differ in a single event, the sums
+//! identify it.
 
 use crdt_core::{Dot, Group, Measure};
 
 use crate::rng::mix;
 
-/// How many events, and sums of hashes of their numbers.
+/// The size of a set of events, and the sums of their hashed sequence numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EventSums {
     pub(crate) count: u64,
@@ -12,14 +13,15 @@ pub(crate) struct EventSums {
 }
 
 impl EventSums {
-    /// The sums of one event, by its number.
+    /// Returns the sums for the single event with sequence number `seq`.
     pub(crate) const fn of_event(seq: u64) -> Self {
         let (count, sums) = (1, Sums::of(mix(seq)));
         Self { count, sums }
     }
 }
 
-/// A sum of hashes, and one of parts of their squares: what the first says of a single hash the second confirms.
+/// A sum of hashes, and a sum of the upper 32 bits of their wrapping squares. The second sum
+/// verifies whether the first one consists of a single hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sums {
     pub(crate) hashes: u64,
@@ -36,7 +38,7 @@ impl Sums {
 impl<V> Measure<(Dot, u64), V> for EventSums {
     fn of((dot, cut): &(Dot, u64), _: &V) -> Self {
         let (count, mut sums) = (1, Sums::of(mix(mix(dot.seq) ^ cut)));
-        // So that none looks like a single event.
+        // Offset the check sum, so that a cut is never mistaken for a single event.
         sums.squares = sums.squares.wrapping_add(1);
         Self { count, sums }
     }

@@ -1,7 +1,9 @@
-//! Hashes that replicas compare: of a context, and of everything live.
+//! The hashes that replicas compare: the context hash, and the fingerprint of all live events.
 //!
-//! Another hash is a change of the protocol and of the files. A replica whose fingerprint differs from those of two peers with an
-//! equal context takes itself for damaged (`replica/scrub.rs`), and so does the reader of a file (`disk/reader.rs`).
+//! Changing a hash function changes both the wire protocol and the file format. A replica considers
+//! itself corrupt if its fingerprint differs from those of two peers with the same context
+//! (`replica/scrub.rs`). Reading a file also treats a fingerprint mismatch as corruption
+//! (`disk/reader.rs`).
 
 use std::hash::Hasher;
 
@@ -13,10 +15,11 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::ClusterId;
 
-/// Bytes of the context of a small cluster.
+/// Initial buffer size in bytes, enough for the encoded context of a small cluster.
 const ROOM: usize = 256;
 
-/// Keyed by the cluster's name, so that they mean nothing elsewhere and are the same on every node.
+/// Hash functions keyed by the cluster name. Their results are the same on every node, and
+/// meaningless in other clusters.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hashes {
     key: (u64, u64),
@@ -30,15 +33,17 @@ impl Hashes {
         }
     }
 
-    /// Equal contexts, equal hash.
+    /// Hashes `context`. Equal contexts have equal hashes.
     pub(crate) fn context(&self, context: &Context) -> u128 {
         let mut w = Writer::with_room(ROOM);
         context.encode(&mut w);
         hash(self.key, &w.finish())
     }
 
-    /// A hash of a context in which a sum stands for its seals: a push is not to take longer for each node that ever wrote. The
-    /// same as of [`context`](Self::context) where nothing is sealed.
+    /// Hashes `context` with its seals replaced by their sum, so that the cost of a push does not
+    /// grow with the number of nodes that have ever written.
+    ///
+    /// Without seals, this equals the low 64 bits of [`context`](Self::context).
     pub(crate) fn context_by_sum(&self, context: &Context) -> u64 {
         let mut w = Writer::with_room(ROOM);
         context.unsealed().encode(&mut w);
@@ -48,13 +53,15 @@ impl Hashes {
         hash(self.key, &w.finish()) as u64
     }
 
-    /// The share of one live dot in the fingerprint: a sum, so that it is kept incrementally. `w` is room for it.
+    /// Returns the contribution of one live dot to the fingerprint, using `w` as scratch space. The
+    /// fingerprint is the sum of these contributions, so it can be updated incrementally.
     pub(crate) fn entry(&self, path: &[Name], entry: EntryRef<'_>, w: &mut Writer) -> u128 {
         write_place(path, w);
         self.entry_behind(entry, w)
     }
 
-    /// As [`entry`](Self::entry), for a path that [`write_place`] wrote, which then stands there alone again.
+    /// Like [`entry`](Self::entry), but `w` must already hold the path from [`write_place`]. On
+    /// return, `w` again holds only that path.
     pub(crate) fn entry_behind(&self, entry: EntryRef<'_>, w: &mut Writer) -> u128 {
         let place = w.written().len();
         w.raw(&entry.dot.replica.to_bytes());
@@ -82,13 +89,14 @@ impl Hashes {
         sum
     }
 
-    /// A hash against accidents alone, because members trust each other's statements. SipHash, the hash of contexts, takes
-    /// three times as long.
+    /// Hashes `bytes` with a non-cryptographic hash. Members trust each other, so it only has to
+    /// detect accidental differences. SipHash, which we use for contexts, takes three times as
+    /// long.
     fn sum(&self, bytes: &[u8]) -> u128 {
         xxh3_128_with_seed(bytes, self.key.0)
     }
 
-    /// Which pair of processes a frame is between, and in which direction.
+    /// Returns a hash that binds a frame to its sending and receiving process, in that order.
     pub(crate) fn binding(&self, from: u64, to: u64) -> u64 {
         let mut both = [0; 16];
         both[..8].copy_from_slice(&from.to_be_bytes());
@@ -97,7 +105,7 @@ impl Hashes {
     }
 }
 
-/// Writes what all dots at a path have in common.
+/// Clears `w` and writes `path`, the hash input prefix that all dots at this path share.
 pub(crate) fn write_place(path: &[Name], w: &mut Writer) {
     w.clear();
     w.count(path.len());

@@ -1,4 +1,4 @@
-//! The fingerprint and the changed keys of a key space, which follow each of its changes.
+//! Observes every change to a key space, to maintain its fingerprint and the list of changed keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,25 +9,27 @@ use crdt_core::{Context, Dot, Name, ReplicaId};
 use crate::keyspace::fingerprint::{Hashes, write_place};
 use crate::keyspace::key_names::DEADLINE;
 
-/// Keys for which room is kept.
+/// Capacity, in keys, that the key buffer retains.
 const ROOM: usize = 64;
 
-/// Replaced writes that are named, at most: where there are more between two commits to disk, the rest is not.
+/// Maximum number of replaced writes to track between two disk commits. Further ones are not
+/// recorded.
 const MAX_REPLACED: usize = 65_536;
 
-/// Follows a store.
+/// The change observer of a dot store.
 #[derive(Clone, Debug)]
 pub(crate) struct Followed {
     pub(crate) hashes: Hashes,
-    /// Bytes to hash.
+    /// Scratch buffer for hash input.
     room: Writer,
-    /// The keys of the changes that were not taken yet, mostly one after the other. Each says whether something came where nothing
-    /// was: the key may have a value of one more shape then.
+    /// The keys of the changes that have not been taken yet. Changes to one key are usually
+    /// consecutive. The flag is set if an entry was added without replacing another, in which case
+    /// the key may have gained a shape.
     pub(crate) keys: Vec<(Name, bool)>,
-    /// Those of them whose deadline changed.
+    /// The changed keys whose expiry record changed.
     pub(crate) ends: BTreeSet<Name>,
-    /// Writes that others replaced or removed: the key, the replica that wrote, and its last event there. None if nobody asks
-    /// for them.
+    /// Writes that were removed, or overwritten by another replica. Maps the key and the writer to
+    /// the writer's last affected sequence number. `None` if tracking is disabled.
     replaced: Option<BTreeMap<(Name, ReplicaId), u64>>,
 }
 
@@ -42,7 +44,7 @@ impl Followed {
         }
     }
 
-    /// Notes replaced writes from now on.
+    /// Enables tracking of replaced writes.
     pub(crate) fn note_replaced(&mut self) {
         self.replaced.get_or_insert_default();
     }
@@ -51,21 +53,21 @@ impl Followed {
         self.replaced.is_some()
     }
 
-    /// The replaced writes that are not among some events.
+    /// Returns the replaced writes that `events` does not contain.
     pub(crate) fn replaced_beyond(&self, events: &Context) -> Vec<(Name, ReplicaId)> {
         let all = self.replaced.iter().flatten();
         let beyond = all.filter(|((_, by), seq)| !events.contains(Dot::new(*by, **seq)));
         beyond.map(|(write, _)| write.clone()).collect()
     }
 
-    /// Forgets the replaced writes that are among some events.
+    /// Stops tracking the replaced writes that `events` contains.
     pub(crate) fn forget_replaced(&mut self, events: &Context) {
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| !events.contains(Dot::new(*by, *seq)));
         }
     }
 
-    /// Drops repeated keys, and room that is rarely needed.
+    /// Deduplicates `keys` and releases excess capacity.
     pub(crate) fn keep_each_key_once(&mut self) {
         if self.keys.len() > 1 {
             self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
@@ -78,7 +80,8 @@ impl Followed {
         }
     }
 
-    /// A transaction was undone, after which these events are there.
+    /// Discards the changes of a transaction that was rolled back. `events` is the context after
+    /// the rollback.
     pub(crate) fn forget(&mut self, events: &Context) {
         self.keys.clear();
         self.ends.clear();

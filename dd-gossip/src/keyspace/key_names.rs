@@ -1,33 +1,34 @@
-//! Names of keys: those that are the store's own, and those of users.
+//! Reserved key names, and helpers to tell them from user keys.
 
 use std::ops::Bound;
 
 use crdt_core::Name;
 use crdt_core::kernel::Node;
 
-/// The shape under which the end of a key stands: see [`lifetime`](crate::keyspace::lifetime).
+/// The shape that holds a key's expiry record; see [`lifetime`](crate::keyspace::lifetime).
 pub(crate) const DEADLINE: &[u8] = b"deadline";
-/// For how long the keys that begin with a prefix last, in milliseconds.
+/// The key that holds the idle timeout of each key prefix, in milliseconds.
 pub(crate) const IDLE: &[u8] = b"\0idle";
-/// A word of this key says that keys of the store have deadlines, so that nodes follow the lives of keys.
+/// A marker key. An expiry record on it signals that the store has keys with deadlines, which makes
+/// nodes track key expiry.
 pub(crate) const DEADLINES: &[u8] = b"\0deadlines";
-/// Where the families are kept. Keys that begin so are the store's own.
+/// The key that holds the prefixes of owned keys. All keys that start with this name are reserved.
 pub(crate) const FAMILIES: &[u8] = b"\0owned";
-/// How many [gaps](crate::replica) the memory of the cluster has had.
+/// The key that counts the [gaps](crate::replica) in the cluster's memory.
 pub(crate) const GAPS: &[u8] = b"\0gaps";
-/// Where the members are listed that have no memory left.
+/// The key that lists the members that are out of memory.
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
-/// Where the [profiles](crate::replica) of the nodes are kept.
+/// The key that holds the nodes' [profiles](crate::replica).
 pub(crate) const PROFILES: &[u8] = b"\0profiles";
-/// Before all keys that a user names, behind all that are the store's own.
+/// A bound that sorts after all internal keys and before all user keys.
 pub(crate) const FIRST: &[u8] = &[0, 0xff];
 
-/// Returns true if a key is the store's own, and no user can name it.
+/// Returns whether `key` is reserved for internal use and therefore not available to users.
 pub fn is_reserved(key: &[u8]) -> bool {
     key.first() == Some(&0)
 }
 
-/// Up to `limit` keys that begin with `prefix` and come after `after`, in order.
+/// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
 pub(crate) fn keys_of(root: &Node, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
     let from = match after {
         Some(after) if after >= prefix => Bound::Excluded(after),

@@ -1,8 +1,9 @@
-//! The replicated key space: one dot store for all keys, with what is derived from it.
+//! The replicated key space: a single dot store for all keys, plus the state derived from it.
 //!
-//! A key is the first component of a path, the shape of a value the second; so two shapes under one
-//! key are siblings, and a delete of the key acts on all. Everything derived (fingerprint, changed
-//! keys) follows the store's changes, so the store's memory layout is its own affair.
+//! The first component of a path is the key, and the second is the value's shape. Two shapes under
+//! one key are therefore siblings, and deleting the key removes both. Derived state (the
+//! fingerprint and the changed keys) is updated by observing the store's changes, so it does not
+//! depend on the store's memory layout.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +21,7 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::keyspace::stale_view::{LONG, Shown, StaleViews, is_large};
 use crate::keyspace::values::{Moment, Values};
 
-/// Keys with values of several shapes that are kept until somebody asks, at most.
+/// Maximum number of keys with conflicting shapes to remember until they are taken.
 const MAX_CONFLICTS: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -29,22 +30,23 @@ pub(crate) struct KeySpace {
     followed: Followed,
     context_hash: Option<u128>,
     changes: Changes,
-    /// Keys that got values of several shapes since somebody asked.
+    /// Keys that have gained values of several shapes since the last `take_conflicts`.
     conflicts: BTreeSet<Name>,
-    /// Changed keys that begin with one of these are listed in `watched_changes` too.
+    /// Changed keys with one of these prefixes are also added to `watched_changes`.
     watched_prefixes: Vec<Name>,
     watched_changes: BTreeSet<Name>,
     stale_views: StaleViews,
-    /// The time at which stale views are taken. Once a key has had a deadline, changes of all that have one are noted.
+    /// The read time for stale views. Once any key has had a deadline, changes to keys with an
+    /// expiry record are also added to `watched_changes`.
     moment: Moment,
     pub(crate) paths: Paths,
-    /// Counts changes that events can't express: reconciliations, and tombstones that were dropped early. After each the
-    /// disk needs a new base.
+    /// Counts changes that cannot be expressed as events: reconciliations, and tombstones that were
+    /// dropped early. Each of them requires a new snapshot file.
     rewrites: u64,
 }
 
 impl KeySpace {
-    /// Builds a key space from a saved store, and sums up what is live.
+    /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
         let mut followed = Followed::new(hashes);
         store.sum_up(&mut followed);
@@ -76,7 +78,7 @@ impl KeySpace {
         &mut self.followed
     }
 
-    /// Sets the time by which readers of stale views see what is over.
+    /// Sets the time that stale views use to decide which keys have expired.
     pub(crate) fn set_moment(&mut self, moment: Moment) {
         self.moment = moment;
     }
@@ -93,23 +95,26 @@ impl KeySpace {
         &self.stale_views
     }
 
-    /// Shares the stale views of the replica that this one replaces, so that its readers continue here.
+    /// Adopts the `stale_views` of the replica that this one replaces, so that existing readers
+    /// keep working.
     pub(crate) fn take_stale_views_over(&mut self, stale_views: &StaleViews) {
         self.stale_views = stale_views.clone();
     }
 
-    /// Shows readers the present state as long as the returned guard lives. Call it before a long step.
+    /// Publishes the current state as the stale view until the returned guard is dropped. Call this
+    /// before a long step.
     pub(crate) fn show(&self) -> Shown {
         self.stale_views.show(self.store(), self.moment)
     }
 
-    /// As `show`, but only if the value at `path` is large.
+    /// Like `show`, but only if the value at `path` is large.
     pub(crate) fn show_if_large(&self, path: &[Name]) -> Option<Shown> {
         let large = is_large(self.store().root().get(path));
         large.then(|| self.show())
     }
 
-    /// As `show`, if [readers want it](StaleViews::is_wanted) while a message of so many bytes is taken in.
+    /// Like `show`, but only if [readers need a view](StaleViews::is_wanted) while a message of
+    /// size `bytes` is applied.
     pub(crate) fn show_for(&self, bytes: usize) -> Option<Shown> {
         self.stale_views.is_wanted(bytes).then(|| self.show())
     }
@@ -118,7 +123,7 @@ impl KeySpace {
         &self.store
     }
 
-    /// Number of keys of users, also of those whose deadline has passed.
+    /// Returns the number of user keys, including expired ones.
     pub(crate) fn key_count(&self) -> usize {
         Values::new(Some(self.store.root().as_ref()), Moment::default()).len()
     }
@@ -127,8 +132,8 @@ impl KeySpace {
         self.store.context()
     }
 
-    /// From now on pushes find new events by their places. That makes each write a little dearer, so a node that has no peers
-    /// does without.
+    /// Starts recording the paths of new events, so that pushes can find them directly. This makes
+    /// every write slightly more expensive, so nodes without peers leave it off.
     pub(crate) fn keep_recent_places(&mut self) {
         self.store.keep_recent_places();
     }
@@ -141,7 +146,7 @@ impl KeySpace {
         self.store.sum()
     }
 
-    /// Recomputes the fingerprint from all live events, to check the stored one.
+    /// Recomputes the fingerprint from all live events, to verify the stored one.
     pub(crate) fn recompute_fingerprint(&self) -> u128 {
         let mut store = self.store.clone();
         store.sum_up(&mut Followed::new(self.followed.hashes));
@@ -155,7 +160,7 @@ impl KeySpace {
             .get_or_insert_with(|| hashes.context(context))
     }
 
-    /// The keys that changed since this was asked last.
+    /// Returns the keys that changed since the last call.
     pub(crate) fn take_changed(&mut self) -> Changed {
         self.changes.take()
     }
@@ -164,7 +169,7 @@ impl KeySpace {
         self.changes.forget();
     }
 
-    /// The keys that got values of several shapes since they were taken last.
+    /// Returns the keys that have gained values of several shapes since the last `take_conflicts`.
     pub(crate) fn conflicts(&self) -> &BTreeSet<Name> {
         &self.conflicts
     }
@@ -177,7 +182,7 @@ impl KeySpace {
         !self.changes.is_empty()
     }
 
-    /// Lists changes of keys with these prefixes from now on.
+    /// Sets the key prefixes whose changes `take_watched` reports.
     pub(crate) fn watch_prefixes(&mut self, prefixes: Vec<Name>) {
         self.watched_prefixes = prefixes;
     }
@@ -186,12 +191,12 @@ impl KeySpace {
         !self.watched_changes.is_empty()
     }
 
-    /// The changed keys with watched prefixes since the last call.
+    /// Returns the watched keys that changed since the last call.
     pub(crate) fn take_watched(&mut self) -> BTreeSet<Name> {
         std::mem::take(&mut self.watched_changes)
     }
 
-    /// Runs a local update.
+    /// Runs `update` as a local transaction.
     pub(crate) fn transact<R, E: From<EditError>>(
         &mut self,
         replica: ReplicaId,
@@ -208,10 +213,11 @@ impl KeySpace {
         done
     }
 
-    /// `events`: those of the unit.
+    /// Applies a received `unit`. `events` must be the events of that unit.
     pub(crate) fn apply(&mut self, unit: &Unit, events: &[Dot]) {
         let root = self.store().root();
-        // Types write at leaves, so only a removal without a value takes much away. For as many events as a push has, their bytes decide.
+        // Data types write at leaves, so only a removal without a value can delete a large subtree.
+        // For push-sized units, the byte count decides instead (see `show_for`).
         let kills_many = |(path, _): (&Path, _)| is_large(root.get(path));
         let long = events.len() > 4 * LONG || unit.removals().any(kills_many);
         let _shown = long.then(|| self.show());
@@ -224,27 +230,28 @@ impl KeySpace {
         self.context_hash = None;
     }
 
-    /// Seals incarnations of a node; see [`Context::seal`].
+    /// Seals a node's incarnations up to `last`; see [`Context::seal`].
     pub(crate) fn seal(&mut self, last: ReplicaId, digest: u64) {
         self.store.seal(last, digest);
         self.context_hash = None;
     }
 
-    /// Returns true if this replica has seen the same events as each seal that only `other` has.
+    /// Returns whether every seal that only `other` has covers exactly the events that we have
+    /// seen.
     pub(crate) fn may_take_over_seals(&self, other: &Context) -> bool {
         let own = self.context();
         let same = |(last, digest)| own.is_sealed(last) || own.digest_up_to(last) == digest;
         other.seals().iter().all(same)
     }
 
-    /// Seals what another has sealed, where the same was seen here.
+    /// Adopts those seals of `other` for which we have seen the same events.
     pub(crate) fn adopt_seals(&mut self, other: &Context) {
         if self.store.adopt_seals(other) {
             self.context_hash = None;
         }
     }
 
-    /// The live events here that a sender has seen, and of which it did not say that they live.
+    /// Returns our live events that the sender has `seen` but did not list as live in `comparison`.
     fn unnamed(&self, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
         let kept = comparison.kept();
         self.store
@@ -266,7 +273,7 @@ impl KeySpace {
         self.note_changed();
     }
 
-    /// Forgets some tombstones; see [`DotStore::forget_some`].
+    /// Garbage-collects a batch of tombstones; see [`DotStore::forget_some`].
     pub(crate) fn forget(
         &mut self,
         from: &[Name],
@@ -276,7 +283,7 @@ impl KeySpace {
         self.store.forget_some(from, effort, stable)
     }
 
-    /// Forgets tombstones of overwrites; see [`DotStore::forget_overwrites`].
+    /// Garbage-collects the tombstones of overwrites; see [`DotStore::forget_overwrites`].
     pub(crate) fn forget_overwrites(
         &mut self,
         from: &[Name],
@@ -286,7 +293,7 @@ impl KeySpace {
         self.store.forget_overwrites(from, effort, may_go)
     }
 
-    /// Forgets some atomic groups; see [`DotStore::forget_some_atomic_groups`].
+    /// Garbage-collects a batch of atomic groups; see [`DotStore::forget_some_atomic_groups`].
     pub(crate) fn forget_atomic_groups(
         &mut self,
         from: Option<Dot>,
@@ -296,7 +303,7 @@ impl KeySpace {
         self.store.forget_some_atomic_groups(from, most, stable)
     }
 
-    /// The value of one shape under a key.
+    /// Returns the value of `shape` under `key`.
     pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<NodeRef<'_>> {
         let root = self.store().root();
         root.children()
@@ -305,7 +312,7 @@ impl KeySpace {
             .get(shape.name().as_bytes())
     }
 
-    /// The shapes that have a value under a key, in order.
+    /// Returns the shapes that have a value under `key`, in order.
     pub(crate) fn shapes(&self, key: &[u8]) -> Vec<Shape> {
         let node = self.store().root().children().get(key);
         let names = node
@@ -321,19 +328,19 @@ impl KeySpace {
         node.is_some_and(|place| place.children().len() > 1) && self.shapes(key).len() > 1
     }
 
-    /// The keys that have something of a shape. O(keys).
+    /// Returns the keys that have an entry for `shape`. Scans all keys.
     pub(crate) fn keys_with(&self, shape: &[u8]) -> Vec<Name> {
         let all = self.store().root().children().iter();
         let with = all.filter(|(_, node)| node.children().contains(shape));
         with.map(|(key, _)| Name::new(key)).collect()
     }
 
-    /// See [`keys_of`].
+    /// Lists keys by prefix; see [`keys_of`].
     pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         keys_of(self.store().root(), prefix, after, limit)
     }
 
-    /// Counts one change for each key that changed.
+    /// Drains the keys that the observer collected and records one change for each.
     fn note_changed(&mut self) {
         self.context_hash = None;
         if !self.followed.ends.is_empty() {
@@ -357,7 +364,7 @@ impl KeySpace {
         }
     }
 
-    /// Tells that a key shows something else, although nothing was written.
+    /// Reports `key` as changed when its visible value changed without a write.
     pub(crate) fn note_change(&mut self, key: Name) {
         self.changes.note(key);
     }
@@ -368,7 +375,7 @@ impl KeySpace {
         self.store.sum_up(&mut Followed::new(wrong));
     }
 
-    /// Leaves one live event out of the context.
+    /// Injects corruption by removing the live event `dot` from the context.
     #[cfg(test)]
     pub(crate) fn plant_unseen(&mut self, dot: Dot) {
         let one = Context::from_iter([dot]);

@@ -1,7 +1,8 @@
-//! The end of a key: the deadline that stands beside its values, and the clock by which it passes.
+//! Key expiry: how a deadline is stored next to a key's values, and the clock that it refers to.
 //!
-//! A key has at most one *word* about its end: a time, or [`NEVER`]. The word stands under the key as a value of a shape of
-//! its own. The newest one counts, for the whole key. Without a value it counts for nothing.
+//! A key has at most one *expiry record* (`word` in identifiers), which is either a deadline or
+//! [`NEVER`]. The record is stored under the key as a value with a dedicated shape. The newest
+//! record wins and applies to the whole key. It has no effect while the key has no value.
 
 use std::sync::Arc;
 
@@ -10,37 +11,39 @@ use crdt_core::{Crdt, LwwRegister, LwwRegisterEdit, Name, holds};
 
 use crate::keyspace::key_names::DEADLINE;
 
-/// The word that a key does not end. It overrules earlier deadlines that have not arrived yet. Nodes that don't know it read a
-/// time in 292 million years.
+/// The expiry record of a key that does not expire. It overrides earlier deadlines that we have not
+/// received yet. Nodes that do not know this value read it as a deadline 292 million years away.
 pub(crate) const NEVER: u64 = i64::MAX as u64;
 
-/// The word that another node has deleted an owned key: its owner would write that again otherwise.
+/// The expiry record that marks an owned key as deleted by another node. Without it, the owner
+/// would write the key again.
 pub(crate) const TAKEN: u64 = 0;
 
-/// The newest word among what stands under a key.
+/// Returns the newest expiry record among a key's children `places`.
 pub(crate) fn word_of(places: ChildrenRef<'_>) -> Option<u64> {
     let place = places.get(DEADLINE)?;
     LwwRegister::<u64>::view(Some(place)).get().ok()?
 }
 
-/// The deadline among what stands under a key.
+/// Returns the deadline among a key's children `places`, or `None` if the key does not expire.
 pub(crate) fn deadline_of(places: ChildrenRef<'_>) -> Option<u64> {
     word_of(places).filter(|at| *at < NEVER)
 }
 
-/// Returns true if a value stands under a key, and not its word alone.
+/// Returns whether a key's children `places` include a value, and not just an expiry record.
 pub(crate) fn has_value(places: ChildrenRef<'_>) -> bool {
     places.iter().any(|(shape, _)| shape != DEADLINE)
 }
 
-/// Writes the word of a key.
+/// Sets the expiry record of `key` to `word`.
 pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], word: u64) {
     let place = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
     let mut register: LwwRegisterEdit<'_, u64> = LwwRegister::edit(place);
     register.set(&word);
 }
 
-/// Writes the word of a key once more, under its old time: later words of others count.
+/// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
+/// other replicas still win.
 pub(crate) fn repeat_word(tx: &mut Transaction<'_>, key: &[u8]) {
     let path = [Name::new(key), Name::new(DEADLINE)];
     let entries = tx.node(&path).into_iter().flat_map(NodeRef::entries);
@@ -48,15 +51,17 @@ pub(crate) fn repeat_word(tx: &mut Transaction<'_>, key: &[u8]) {
         ValueRef::Bytes(word) => Some(word),
         _ => None,
     });
-    // They begin with their times.
+    // Each encoded record starts with its timestamp, so the greatest is the newest.
     let newest = words.max().map(Arc::from);
     if let Some(word) = newest {
         tx.at(&path).write(Value::Bytes(word));
     }
 }
 
-/// Removes the values of a key. A deadline stays: what others write at the same time ends by it. "Never" goes, because it
-/// would overrule their deadlines. Returns whether there was a value.
+/// Removes the values of `key` and returns whether there were any.
+///
+/// A deadline is kept, so that it also expires concurrent writes. A [`NEVER`] record is removed,
+/// because it would override the deadlines of those writes.
 pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
     let key = Name::new(key);
     let Some(place) = tx.node(std::slice::from_ref(&key)) else {
@@ -81,21 +86,21 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
     !values.is_empty()
 }
 
-/// The clock that all members reckon with: how far it is ahead of the own one, in milliseconds.
+/// The cluster clock that all members share, as an offset from the local clock in milliseconds.
 ///
-/// Deadlines are kept by this clock. Callers state and read times by their own one.
+/// Deadlines are stored in cluster time. Callers pass and receive local time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MembersClock {
     pub(crate) ahead: i64,
 }
 
 impl MembersClock {
-    /// A time of the own clock, as the members reckon.
+    /// Converts the local time `own` to cluster time.
     pub(crate) fn to_members(self, own: u64) -> u64 {
         own.saturating_add_signed(self.ahead).min(NEVER - 1)
     }
 
-    /// A time as the members reckon, by the own clock.
+    /// Converts the cluster time `at` to local time.
     pub(crate) fn to_own(self, at: u64) -> u64 {
         at.saturating_sub_signed(self.ahead)
     }

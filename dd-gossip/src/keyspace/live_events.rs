@@ -1,5 +1,7 @@
-//! The numbers of all live events, by origin: what two replicas compare that catch up by a reconciliation. They are gathered
-//! when one begins, from a snapshot, so that writes need not follow them.
+//! An index of the sequence numbers of all live events, grouped by origin.
+//!
+//! Two replicas compare these during a reconciliation. The index is built from a snapshot when the
+//! reconciliation starts, so writes do not have to maintain it.
 
 use std::collections::BTreeMap;
 
@@ -8,22 +10,22 @@ use crdt_core::{Context, CowMap, Dot, Group, Path, ReplicaId};
 
 use crate::keyspace::event_sums::{EventSums, Sums};
 
-/// For every so many events there is a sum over those before.
+/// Number of events between two stored prefix sums.
 const STEP: usize = 64;
 
-/// The live events of a store. Cloning costs as much as gathering them.
+/// The live events of a store. Cloning this is as expensive as building it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveEvents {
     origins: BTreeMap<ReplicaId, Numbers>,
-    /// Runs that have a cut, each with the last event that was cut, and where it is.
+    /// Counter runs that have a cut. Maps the run's dot and its last cut event to its path.
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 
-/// The numbers of an origin's live events, in order.
+/// The sorted sequence numbers of one origin's live events.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Numbers {
     all: Vec<u64>,
-    /// The sums over what comes before each [`STEP`] of them.
+    /// Prefix sums: entry `i` covers the first `i * STEP` events.
     sums: Vec<Sums>,
 }
 
@@ -40,7 +42,7 @@ impl LiveEvents {
         live.finish()
     }
 
-    /// The origins from this one on, with their events.
+    /// Iterates over `origin` and all greater origins, with their live events.
     pub(crate) fn from(&self, origin: ReplicaId) -> impl Iterator<Item = (ReplicaId, &Numbers)> {
         let origins = self.origins.range(origin..);
         origins.map(|(origin, numbers)| (*origin, numbers))
@@ -51,7 +53,7 @@ impl LiveEvents {
         numbers.is_some_and(|numbers| numbers.contains(dot.seq))
     }
 
-    /// Returns true if all of these events live.
+    /// Returns whether all of `events` are live.
     pub(crate) fn has_all(&self, events: &Context) -> bool {
         events.iter().all(|(origin, seqs)| {
             let numbers = self.origins.get(&origin);
@@ -62,13 +64,13 @@ impl LiveEvents {
         })
     }
 
-    /// Runs that have a cut, each with the last event that was cut, and where it is.
+    /// Returns the counter runs that have a cut, as a map from (dot, last cut event) to path.
     pub(crate) fn cuts(&self) -> &CowMap<(Dot, u64), Path, EventSums> {
         &self.cuts
     }
 }
 
-/// Events that are gathered, mostly many of one origin in a row.
+/// A builder for [`LiveEvents`], optimized for consecutive events from the same origin.
 #[derive(Default)]
 struct Gathered {
     origins: BTreeMap<ReplicaId, Vec<u64>>,
@@ -121,25 +123,25 @@ impl Numbers {
         self.all.binary_search(&seq).is_ok()
     }
 
-    /// How many there are from one number to another.
+    /// Counts the sequence numbers in `first..=last`.
     fn count(&self, first: u64, last: u64) -> u64 {
         let before = |end: u64| self.all.partition_point(|own| *own < end);
         (before(last.saturating_add(1)) - before(first)) as u64
     }
 
-    /// Those from one on.
+    /// Iterates over the sequence numbers from `seq` upwards.
     pub(crate) fn from(&self, seq: u64) -> impl Iterator<Item = u64> {
         let first = self.all.partition_point(|own| *own < seq);
         self.all[first..].iter().copied()
     }
 
-    /// The first between two, without the second, for which `is` says yes.
+    /// Returns the first sequence number in `from..to` that satisfies `is`.
     pub(crate) fn find(&self, (from, to): (u64, u64), is: impl Fn(u64) -> bool) -> Option<u64> {
         let mut here = self.from(from).take_while(|seq| *seq < to);
         here.find(|seq| is(*seq))
     }
 
-    /// Over those below one.
+    /// Returns the count and sums of the sequence numbers below `seq`.
     pub(crate) fn sum_below(&self, seq: u64) -> EventSums {
         let end = self.all.partition_point(|own| *own < seq);
         let step = end / STEP;
@@ -166,7 +168,7 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// Live events as a test makes them, each with its cut.
+    /// Live events for tests, each with its cut.
     pub(crate) type Events = BTreeMap<Dot, u64>;
 
     pub(crate) fn live(events: &Events) -> LiveEvents {

@@ -1,4 +1,4 @@
-//! The key space of one replica: the store of all keys, and everything that is derived from it.
+//! A replica's key space: the dot store that holds all keys, and the state derived from it.
 
 pub(crate) mod changed_keys;
 pub(crate) mod event_range;

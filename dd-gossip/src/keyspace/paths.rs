@@ -1,16 +1,17 @@
-//! The paths of values.
+//! Construction of value paths.
 
 use std::any::TypeId;
 use std::sync::Arc;
 
 use crdt_core::{Crdt, Name, Path, Shape};
 
-/// Makes the paths of values. The next one is mostly of the same type as the last, and takes its place.
+/// Builds value paths. Consecutive calls usually have the same type, so the last path is cached and
+/// its allocation reused.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Paths(Option<(TypeId, Path)>);
 
 impl Paths {
-    /// Where the value of type `T` stands under a key.
+    /// Returns the path of the value of type `T` under `key`.
     pub(crate) fn of<T: Crdt>(&mut self, key: &[u8]) -> Path {
         let (of, key) = (TypeId::of::<T>(), Name::new(key));
         let mut path = match self.0.take() {

@@ -1,4 +1,4 @@
-//! Snapshots of a key space.
+//! Point-in-time snapshots of a key space.
 
 use std::sync::{Arc, OnceLock};
 
@@ -6,7 +6,7 @@ use crdt_core::kernel::DotStore;
 
 use crate::keyspace::live_events::LiveEvents;
 
-/// A frozen view of the key space. O(1) to take.
+/// An immutable view of the key space. Taking one is O(1).
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
     pub(crate) store: DotStore,
@@ -19,13 +19,13 @@ impl Snapshot {
         Self { store, live }
     }
 
-    /// The context and the floor alone.
+    /// Returns a snapshot that contains only the context and the floor.
     pub(crate) fn without_values(&self) -> Self {
         let (context, floor) = (self.store.context().clone(), self.store.floor().clone());
         Self::of(DotStore::with(context, floor))
     }
 
-    /// The live events by their numbers. O(n) for whoever asks first.
+    /// Returns the index of live events. The first call builds it, in O(n).
     pub(crate) fn live(&self) -> &LiveEvents {
         self.live.get_or_init(|| LiveEvents::of(&self.store))
     }

@@ -1,9 +1,13 @@
-//! The stale view: the state that readers see during a long write step.
+//! Stale views, which let readers proceed during a long write step.
 //!
-//! A replica is driven under its user's lock, and most steps take some tenths of a millisecond. Those of unbounded size
-//! put what was there before where readers find it without that lock, and take it back at their end: a reconciliation
-//! that is committed, a large value that is deleted, a large message that is made or taken in, a look for what ranges
-//! differ in.
+//! The caller drives a replica under a lock, and most steps hold it for well under a millisecond. A
+//! step of unbounded size first publishes the previous state, which readers can access without the
+//! lock, and withdraws it when it finishes. The long steps are:
+//!
+//! * committing a reconciliation,
+//! * deleting a large value,
+//! * building or applying a large message,
+//! * searching event ranges for differences.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -12,57 +16,62 @@ use crdt_core::{Context, Name, Shape};
 
 use crate::keyspace::values::{Moment, Values};
 
-/// A step that does something to more events than this is a long one.
+/// Number of affected events above which a step counts as long.
 pub(crate) const LONG: usize = 1024;
 
-/// A message of more bytes may take some tenths of a millisecond to take in: so many have a hundred small writes.
+/// Message size in bytes, about a hundred small writes, above which applying a message can take a
+/// few tenths of a millisecond.
 const MEDIUM: usize = 4 * 1024;
-/// A message of more bytes may take several milliseconds.
+/// Message size in bytes above which applying a message can take several milliseconds.
 pub(crate) const LARGE: usize = 256 * 1024;
-/// Steps for medium messages that are shown after a reader has asked for a view.
+/// Number of medium messages for which a view is published after a reader has requested one.
 const WANTED: u32 = 4096;
 
-/// Where the replica that it was asked of, and whoever is reset in the place of that, puts a view before a long
-/// step. Clones are the same place.
+/// The slot in which a replica publishes a view before a long step.
+///
+/// The slot stays valid when the replica is reset. Clones share the same slot.
 #[derive(Clone, Debug, Default)]
 pub struct StaleViews(Arc<Mutex<Place>>);
 
 #[derive(Debug, Default)]
 struct Place {
     view: Option<View>,
-    /// How many long steps are under way, one within the other: what is shown is from before the first.
+    /// Nesting depth of the long steps in progress. `view` dates from before the outermost one.
     steps: usize,
-    /// Views that somebody still read when their steps were over.
+    /// Views that were still being read when their step finished.
     over: Vec<View>,
-    /// How many more steps for medium messages are shown.
+    /// Remaining number of medium messages for which to publish a view.
     wanted: u32,
     #[cfg(test)]
     shown: usize,
 }
 
-/// Everything as it was before a long step, and as it still is for whoever reads during that.
+/// The state from before a long step, which readers see while the step is running.
 #[derive(Clone, Debug)]
 pub struct View {
     root: Arc<Node>,
     context: Context,
-    /// When it was taken.
+    /// The time at which the view was taken.
     moment: Moment,
 }
 
-/// Views that are kept for those who read them, at most. Of more, whoever reads one last frees what nobody else holds.
+/// Maximum number of retired views that are kept until their readers finish. Beyond this limit, the
+/// last reader of a view has to free its unshared data.
 const MAX_OVER: usize = 16;
 
 impl StaleViews {
-    /// The view to read from; `None` while there is no long step.
+    /// Returns the current view, or `None` if no long step is in progress.
     pub fn view(&self) -> Option<View> {
         let mut place = self.place();
         place.wanted = WANTED;
         place.view.clone()
     }
 
-    /// Returns true if readers are to have a view while a message of so many bytes is taken in. Each block that it changes is
-    /// copied then, which takes as long as the change. So for a medium one they have it only if a reader has found the replica
-    /// locked lately. Otherwise readers wait for this one message.
+    /// Returns whether to publish a view while a message of size `bytes` is applied.
+    ///
+    /// With a view, every modified block must be copied, which takes as long as the change itself.
+    /// We therefore only publish one for a medium message if a reader has recently found the
+    /// replica locked. Otherwise readers wait for this one message.
     pub(crate) fn is_wanted(&self, bytes: usize) -> bool {
         if bytes <= MEDIUM || bytes > LARGE {
             return bytes > LARGE;
@@ -71,7 +80,7 @@ impl StaleViews {
         std::mem::replace(wanted, wanted.saturating_sub(1)) > 0
     }
 
-    /// A long step begins. It lasts as long as what this returns.
+    /// Starts a long step, which lasts until the returned guard is dropped.
     pub(crate) fn show(&self, store: &DotStore, moment: Moment) -> Shown {
         let mut place = self.place();
         place.steps += 1;
@@ -90,8 +99,10 @@ impl StaleViews {
         self.place().shown
     }
 
-    /// Frees the views whose readers are done. For whoever drives the replica, without its lock: to give the memory of
-    /// what was deleted back takes as long as that was large, and no reader is to do it.
+    /// Frees the retired views that no longer have readers.
+    ///
+    /// The task that drives the replica should call this without holding the replica lock. Freeing
+    /// deleted data takes time proportional to its size, and readers should not bear that cost.
     pub fn sweep(&self) {
         let mut place = self.place();
         if place.over.is_empty() {
@@ -109,7 +120,7 @@ impl StaleViews {
     }
 }
 
-/// Takes the view back at its end.
+/// A guard that withdraws the view when the outermost long step ends.
 #[derive(Debug)]
 pub(crate) struct Shown(StaleViews);
 
@@ -122,7 +133,8 @@ impl Drop for Shown {
         } else {
             None
         };
-        // Nobody gets another one of it while the place is locked.
+        // The reference count is safe to check: `view()` cannot hand out a clone while we hold the
+        // lock.
         let is_read = |view: &View| Arc::strong_count(&view.root) > 1;
         let view = match view {
             Some(view) if is_read(&view) && place.over.len() < MAX_OVER => {
@@ -131,7 +143,8 @@ impl Drop for Shown {
             }
             view => view,
         };
-        // Values without another reference are freed here, outside of the lock.
+        // Release the lock first, because dropping the view frees all values that only it
+        // references.
         drop(place);
         drop(view);
     }
@@ -152,17 +165,18 @@ impl View {
         &self.context
     }
 
-    /// As [`Replica::value`](crate::Replica::value), without what is [over](crate::Replica::is_over) by a wall clock.
+    /// Like [`Replica::value`](crate::Replica::value), but hides keys that have
+    /// [expired](crate::Replica::is_over) by the wall-clock time `wall`.
     pub fn value(&self, key: &[u8], shape: &Shape, wall: u64) -> Option<NodeRef<'_>> {
         self.values(wall).value(key, shape)
     }
 
-    /// All values, by a wall clock in milliseconds since 1970.
+    /// Returns all values as of the wall-clock time `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
         let moment = Moment {
             wall: match self.moment.wall {
                 0 => 0,
-                // Zero is for a store without deadlines.
+                // Zero is reserved for stores without deadlines.
                 _ => self.moment.clock.to_members(wall).max(1),
             },
             ..self.moment
@@ -170,14 +184,15 @@ impl View {
         Values::new(Some(Node::as_ref(&self.root)), moment)
     }
 
-    /// As [`Replica::keys`](crate::Replica::keys).
+    /// Lists the keys of this view, like [`Replica::keys`](crate::Replica::keys).
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let values = Values::new(Some(Node::as_ref(&self.root)), self.moment);
         values.page(prefix, after, limit)
     }
 }
 
-/// Whether there are many events at and under a place, so that something done to all of them takes long.
+/// Returns whether the subtree `place` has at least [`LONG`] events, which makes processing all of
+/// them a long step.
 pub(crate) fn is_large(place: Option<NodeRef<'_>>) -> bool {
     place.is_some_and(|place| !place.is_small() && place.count_up_to(LONG) == LONG)
 }
@@ -200,7 +215,7 @@ mod tests {
         }
         stale_views.sweep();
         assert_eq!(stale_views.place().over.len(), 0);
-        // One that nobody read is not kept.
+        // A view without readers is not retained.
         drop(stale_views.show(&store, Moment::default()));
         assert_eq!(stale_views.place().over.len(), 0);
     }

@@ -1,4 +1,4 @@
-//! The values of a state, to read: as a replica has them, as its stale view does, or a transaction under way.
+//! Read access to the values of a replica, a stale view or a running transaction.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,34 +9,38 @@ use crdt_core::{Crdt, Name, Shape};
 use crate::keyspace::key_names::{DEADLINE, FIRST};
 use crate::keyspace::lifetime::{MembersClock, deadline_of, has_value};
 
-/// Characters behind the part of a key that it has in common with its kind, as in `cart/ann` and `session:8f3a`.
+/// Characters that end a key prefix, as in `cart/ann` and `session:8f3a`.
 const SEPARATORS: &[u8] = b"/:|-._";
-/// Keys that [`Values::prefixes`] looks at for each prefix that it may return. Names without a common part take as many.
+/// Number of keys that [`Values::prefixes`] may examine per requested prefix. Keys without a shared
+/// prefix use up this budget too.
 const LOOKS: usize = 8;
 
-/// The values of one moment, without those whose deadline has passed. Copied freely.
+/// A read-only view of all values at one point in time, excluding expired keys. Cheap to copy.
 ///
 /// [`Replica::values`](crate::Replica::values), [`View::values`](crate::View::values) and
-/// [`Transaction::values`](crate::Transaction::values) give them, so that what reads them is written once.
+/// [`Transaction::values`](crate::Transaction::values) all return this type, so the same code can
+/// read from any of them.
 #[derive(Clone, Copy, Debug)]
 pub struct Values<'a> {
     keys: ChildrenRef<'a>,
     moment: Moment,
-    /// The keys with a deadline that a transaction has changed, and whether each was hidden before.
+    /// The keys with a deadline that the transaction has changed, and whether each was hidden
+    /// before it.
     touched: Option<&'a BTreeMap<Name, bool>>,
 }
 
-/// The time at which values are read.
+/// The time at which values are read, with the state needed to hide expired keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Moment {
-    /// By the [clock of the members](MembersClock), in milliseconds since 1970; zero if no key has a deadline.
+    /// [Cluster time](MembersClock) in milliseconds since the Unix epoch, or zero if no key has a
+    /// deadline.
     pub(crate) wall: u64,
     pub(crate) clock: MembersClock,
-    /// Number of keys that stand in the tree and show nothing.
+    /// Number of keys that are in the tree but have no visible value.
     pub(crate) hidden: usize,
 }
 
-/// The values under one key of [`Values`].
+/// The values under a single key, returned by [`Values::key`].
 #[derive(Clone, Copy, Debug)]
 pub struct KeyValues<'a> {
     places: ChildrenRef<'a>,
@@ -59,13 +63,13 @@ impl<'a> Values<'a> {
         Self { touched, ..self }
     }
 
-    /// Returns true if a value is to be seen among what stands under a key.
+    /// Returns whether a key with the children `places` has a visible value.
     fn shows(self, places: ChildrenRef<'_>) -> bool {
         let is_over = || deadline_of(places).is_some_and(|at| at <= self.moment.wall);
         self.moment.wall == 0 || has_value(places) && !is_over()
     }
 
-    /// The values under a key, to be asked for more than one thing.
+    /// Looks up `key`. Use this to read several of its properties with a single lookup.
     #[inline]
     pub fn key(self, key: &[u8]) -> Option<KeyValues<'a>> {
         let places = self.keys.get(key)?.children();
@@ -79,29 +83,29 @@ impl<'a> Values<'a> {
         (!is_over && has_value(places)).then_some(KeyValues { places, deadline })
     }
 
-    /// The tree of one shape under a key.
+    /// Returns the tree of `shape` under `key`.
     pub fn value(self, key: &[u8], shape: &Shape) -> Option<NodeRef<'a>> {
         self.key(key)?.value(shape)
     }
 
-    /// The value of type `T` under a key; of a key that is not there the empty value.
+    /// Returns the value of type `T` under `key`, or the empty value if there is none.
     pub fn view<T: Crdt>(self, key: &[u8]) -> T::View<'a> {
         T::view(self.value(key, &Shape::of::<T>()))
     }
 
-    /// The shapes that have a value under a key, in order.
+    /// Iterates over the shapes that have a value under `key`, in order.
     pub fn shapes(self, key: &[u8]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         self.key(key).into_iter().flat_map(KeyValues::shapes)
     }
 
-    /// When what stands under a key ends, in milliseconds since 1970.
+    /// Returns the time at which `key` expires, in milliseconds since the Unix epoch.
     pub fn deadline(self, key: &[u8]) -> Option<u64> {
         self.key(key)?.deadline
     }
 
-    /// The keys of users from a bound on, in order, that have a value.
+    /// Iterates in order over the user keys that have a value, starting at `from`.
     pub fn keys(self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        // The store's own keys are the first.
+        // Skip the internal keys, which sort first.
         let from = match from {
             Bound::Included(key) | Bound::Excluded(key) if key > FIRST => from,
             _ => Bound::Excluded(FIRST),
@@ -111,7 +115,7 @@ impl<'a> Values<'a> {
         shown.map(|(key, _)| key)
     }
 
-    /// Up to `limit` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
     pub(crate) fn page(self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let from = match after {
             Some(after) if after >= prefix => Bound::Excluded(after),
@@ -121,7 +125,7 @@ impl<'a> Values<'a> {
         keys.take(limit).map(Name::new).collect()
     }
 
-    /// Number of keys, as [`keys`](Self::keys) lists them.
+    /// Returns the number of keys that [`keys`](Self::keys) lists.
     pub fn len(self) -> usize {
         let all = self.keys.len().saturating_sub(self.own());
         let (mut hidden, touched) = (self.moment.hidden, self.touched.into_iter().flatten());
@@ -133,20 +137,24 @@ impl<'a> Values<'a> {
         all.saturating_sub(hidden)
     }
 
-    /// Number of keys of the store's own. There are a handful.
+    /// Counts the internal keys, of which there are only a few.
     fn own(self) -> usize {
         let own = self.keys.iter().take_while(|(key, _)| *key <= FIRST);
         own.count()
     }
 
-    /// The key with so many before it, counting those that show nothing too; it may be one of these. O(log n).
+    /// Returns the user key at index `n`, in O(log n). Keys without a visible value are counted,
+    /// and may be returned.
     pub fn nth(self, n: usize) -> Option<&'a [u8]> {
         let (key, _) = self.keys.nth(self.own() + n)?;
         Some(key)
     }
 
-    /// The beginnings that several keys have in common up to the first separator, in order, `most` at most, each with the number
-    /// of its keys. Counts those that show nothing too. O(log n) for each.
+    /// Returns up to `most` prefixes that several keys share, in order, each with its number of
+    /// keys.
+    ///
+    /// A prefix extends up to and including the first separator. The counts include keys without a
+    /// visible value. Takes O(log n) per prefix.
     pub fn prefixes(self, most: usize) -> Vec<(Name, usize)> {
         let (mut found, mut at) = (Vec::new(), self.own());
         for _ in 0..most * LOOKS {
@@ -167,7 +175,8 @@ impl<'a> Values<'a> {
         found
     }
 
-    /// The place behind the last key that begins with a prefix, as that at `first` does.
+    /// Returns the index after the last key that starts with `prefix`. The key at index `first`
+    /// must have that prefix.
     fn behind(self, prefix: &[u8], first: usize) -> usize {
         let begins_so = |at: usize| {
             let key = self.keys.nth(at);
@@ -189,35 +198,36 @@ impl<'a> Values<'a> {
         next
     }
 
-    /// Returns true if there are no keys.
+    /// Returns whether there are no visible user keys.
     pub fn is_empty(self) -> bool {
         self.keys(Bound::Unbounded).next().is_none()
     }
 }
 
 impl<'a> KeyValues<'a> {
-    /// The tree of one shape.
+    /// Returns the tree of `shape`.
     pub fn value(self, shape: &Shape) -> Option<NodeRef<'a>> {
         self.places.get(shape.name())
     }
 
-    /// The tree of the shape with this name.
+    /// Returns the tree of the shape whose name is `shape`.
     pub fn place(self, shape: &[u8]) -> Option<NodeRef<'a>> {
         self.places.get(shape)
     }
 
-    /// The shapes that have a value, in order.
+    /// Iterates over the shapes that have a value, in order.
     pub fn shapes(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let names = self.places.iter().map(|(name, _)| name);
         names.filter(|name| *name != DEADLINE)
     }
 
-    /// When it ends, in milliseconds since 1970.
+    /// Returns the time at which the key expires, in milliseconds since the Unix epoch.
     pub fn deadline(self) -> Option<u64> {
         self.deadline
     }
 
-    /// Returns true if the same is to be seen under both keys until the same time, whichever events wrote it.
+    /// Returns whether both keys have the same values and deadline, regardless of which events
+    /// wrote them.
     pub fn is_same_as(self, other: KeyValues<'_>) -> bool {
         let place = |shape| self.place(shape).zip(other.place(shape));
         let is_same = |shape| place(shape).is_some_and(|(own, other)| own.has_same_values(other));

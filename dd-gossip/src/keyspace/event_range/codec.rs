@@ -1,4 +1,4 @@
-//! How ranges and their fingerprints are written.
+//! Wire encoding of event ranges and their fingerprints.
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Dot, ReplicaId};
@@ -6,16 +6,16 @@ use crdt_core::{Dot, ReplicaId};
 use super::{MAX_COMPARED, Print, Range};
 use crate::keyspace::event_sums::Sums;
 
-/// It does not begin where the one before ends, nor in the same origin.
+/// Flag: the range starts in a different origin than the one in which the previous range ended.
 const FIRST: u8 = 0b1;
-/// It ends in another origin than it begins in.
+/// Flag: the range starts and ends in different origins.
 const ORIGIN: u8 = 0b10;
-/// It has all that comes behind its beginning.
+/// Flag: the range has no upper bound.
 const REST: u8 = 0b100;
-/// It does not begin where the one before ends, but in the same origin.
+/// Flag: the range starts after a gap, in the origin in which the previous range ended.
 const SKIPS: u8 = 0b1000;
 
-/// Writes ranges that ascend, each with a fingerprint.
+/// Encodes `ranges`, which must be in ascending order, with their fingerprints.
 pub(crate) fn encode(ranges: &[(Range, Print)], w: &mut Writer) {
     w.count(ranges.len());
     let mut at = Range::ALL.first;
