@@ -1,10 +1,16 @@
-//! Runs the simulator over a range of seeds and prints as JSON how many runs failed:
+//! Runs the simulator over a range of seeds and prints the number of failed runs as JSON.
 //!
-//!     cargo run --release -p dd-testkit --example simulate -- 0..1000 20
+//! ```text
+//! cargo run --release -p dd-testkit --example simulate -- 0..1000 20
+//! ```
 //!
-//! The second number ends it after so many failures. With `disks` behind it all processes have disks that fail; with `deadlines`
-//! it plays the lives of keys instead, with `machines` nodes on machines that misbehave: the named histories first;
-//! with `budgets` a sale of tickets at such nodes.
+//! The second argument is the number of failures after which to stop. An optional third argument
+//! selects a mode:
+//!
+//! * `disks`: every process has a faulty disk.
+//! * `deadlines`: runs key expiry histories instead.
+//! * `machines`: runs nodes on misbehaving machines, starting with the named histories.
+//! * `budgets`: runs a ticket sale on such nodes.
 
 use std::process::ExitCode;
 
@@ -39,7 +45,7 @@ fn main() -> ExitCode {
                 two_majorities += outcome.as_ref().map_or(0, |tally| tally.two_majorities);
             });
             let mut counts = count(outcomes, stop);
-            // Nothing is promised in these.
+            // Budgets give no guarantees in runs with two majorities.
             counts["two_majorities"] = json!(two_majorities);
             println!("{counts}");
             return ExitCode::SUCCESS;
@@ -65,7 +71,7 @@ fn main() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Plays one history after the other, until so many have failed.
+/// Consumes `outcomes` until `stop` of them have failed, and returns a JSON summary.
 fn count<T, E: ToString>(outcomes: impl Iterator<Item = Result<T, E>>, stop: usize) -> Value {
     let mut runs = 0;
     let failures = outcomes.inspect(|_| runs += 1).filter_map(Result::err);

@@ -1,4 +1,4 @@
-//! A disk in memory that fails and crashes on demand.
+//! An in-memory disk with fault and crash injection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -9,14 +9,15 @@ use dd_gossip::Files;
 
 use crate::rng::Rng;
 
-/// Files in memory for a `DiskLog`. Clones are the same disk, so a test keeps one.
+/// In-memory storage for a `DiskLog`. Clones share the same disk, so a test can keep a handle.
 ///
-/// Data that was not synced may be lost or wrong after a [crash](Self::crash). As on Linux, data of a sync that failed can
-/// still be read, the next sync succeeds without it, and a loss of power takes it.
+/// Unsynced data may be lost or corrupted by a [crash](Self::crash). A failed fsync behaves as on
+/// Linux: the data stays readable, the next fsync succeeds without writing it, and a power failure
+/// loses it.
 #[derive(Clone, Debug, Default)]
 pub struct FaultyDisk(Arc<Mutex<Disk>>);
 
-/// The faults that a disk has had.
+/// Counts of the faults that have occurred on a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[allow(missing_docs, reason = "the names say what was counted")]
 pub struct DiskFaults {
@@ -28,9 +29,9 @@ pub struct DiskFaults {
     pub failed_truncations: u64,
     pub failed_renames: u64,
     pub failed_removals: u64,
-    /// Appends and syncs that found no room.
+    /// Appends and syncs that failed because the disk was full.
     pub full: u64,
-    /// Files that had less than the system showed, because a sync had failed.
+    /// Files whose contents on disk differed from the page cache because of a failed sync.
     pub hollow_files: u64,
 }
 
@@ -39,33 +40,34 @@ struct Disk {
     files: BTreeMap<String, File>,
     faults: DiskFaults,
     calls: u64,
-    /// Calls that fail, by their numbers.
+    /// Numbers of the calls that will fail.
     failing: BTreeSet<u64>,
-    /// Bytes that fit, if that is limited.
+    /// Capacity in bytes, if limited.
     room: Option<u64>,
-    /// Appends always find room, and syncs may not.
+    /// Whether a full disk is reported by syncs instead of appends.
     finds_room_late: bool,
-    /// The system has no call that lets it read files anew.
+    /// Whether to simulate an OS that cannot drop its page cache.
     keeps_cache: bool,
-    /// Files get their new names, and that is an error each time.
+    /// Whether every rename returns an error after taking effect.
     fails_after_renaming: bool,
 }
 
-/// A file as the system shows it, and as the disk has it.
+/// A file's contents in the page cache (`bytes`) and on disk (`disk`).
 #[derive(Clone, Debug, Default)]
 struct File {
     bytes: Vec<u8>,
     disk: Vec<u8>,
-    /// From here on the next sync writes. Everything before counts as written, also what a sync failed to write.
+    /// Offset at which the next sync starts. Earlier bytes count as written, even if their sync
+    /// failed.
     synced: usize,
-    /// Former content of the disk, which a loss of power brings back: the file was cut, and not synced since.
+    /// Disk contents before an unsynced truncation. A power failure may restore them.
     uncut: Option<Vec<u8>>,
-    /// The name that a loss of power gives back: renaming failed halfway, and the file was not synced since.
+    /// Name before a half-failed rename. A power failure may restore it until the file is synced.
     former_name: Option<String>,
 }
 
 impl File {
-    /// A file of which the disk has everything.
+    /// Creates a fully synced file.
     fn durable(bytes: Vec<u8>) -> Self {
         Self {
             disk: bytes.clone(),
@@ -75,7 +77,7 @@ impl File {
         }
     }
 
-    /// Writes a part of what is to be written.
+    /// Copies the range `part` from the cache to the disk.
     fn write(&mut self, part: Range<usize>) {
         if self.disk.len() < part.end {
             self.disk.resize(part.end, 0);
@@ -89,7 +91,7 @@ impl File {
         (self.uncut, self.former_name) = (None, None);
     }
 
-    /// Nothing, a half or all of it gets to the disk, and the system takes all for written.
+    /// Writes none, half or all of the pending data, but marks all of it as written.
     fn fail_to_sync(&mut self, choice: u64) {
         let (from, to) = (self.synced, self.bytes.len());
         let middle = from.midpoint(to);
@@ -105,7 +107,7 @@ impl File {
         self.synced = self.synced.min(length);
     }
 
-    /// Shows what the disk has, but for what is still to be written. Returns true if that is something else.
+    /// Reloads the synced part of the file from disk. Returns true if it differed from the cache.
     fn drop_cached(&mut self) -> bool {
         let mut disk = self.disk.clone();
         disk.resize(self.synced, 0);
@@ -116,7 +118,7 @@ impl File {
 }
 
 impl FaultyDisk {
-    /// An empty disk without faults.
+    /// Creates an empty disk with no faults scheduled.
     pub fn new() -> Self {
         Self::default()
     }
@@ -125,47 +127,48 @@ impl FaultyDisk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The number of calls so far that change something.
+    /// Returns the number of mutating calls so far.
     pub fn calls(&self) -> u64 {
         self.lock().calls
     }
 
-    /// Lets a call fail, by its number.
+    /// Makes mutating call number `call` fail, as counted by [`calls`](Self::calls).
     pub fn fail_at(&self, call: u64) {
         self.lock().failing.insert(call);
     }
 
-    /// Lets all calls succeed that were to fail.
+    /// Cancels all failures scheduled with [`fail_at`](Self::fail_at).
     pub fn repair(&self) {
         self.lock().failing.clear();
     }
 
-    /// Limits the bytes of all files together; `None` for no limit.
+    /// Limits the total size of all files to `bytes`, or removes the limit if `None`.
     pub fn set_room(&self, bytes: Option<u64>) {
         self.lock().room = bytes;
     }
 
-    /// Lets a full disk be noticed by syncs alone, as some file systems do.
+    /// Sets whether a full disk is only reported on sync, as on some file systems.
     pub fn find_room_late(&self, late: bool) {
         self.lock().finds_room_late = late;
     }
 
-    /// Lets the system go on to show what it has in memory, as those do that have no call to read files anew.
+    /// Ignores requests to drop cached data, like an OS that has no such system call.
     pub fn keep_cache(&self) {
         self.lock().keeps_cache = true;
     }
 
-    /// Lets all renames fail after they were done, as where a folder can't be synced.
+    /// Sets whether renames return an error after taking effect, as when the directory cannot be
+    /// synced.
     pub fn fail_after_renaming(&self, fail: bool) {
         self.lock().fails_after_renaming = fail;
     }
 
-    /// The faults so far.
+    /// Returns the counts of faults so far.
     pub fn faults(&self) -> DiskFaults {
         self.lock().faults
     }
 
-    /// The power fails: of data that was not synced a part is left, sometimes with a wrong bit.
+    /// Simulates a power failure. Only part of the unsynced data survives, possibly corrupted.
     pub fn crash(&self, rng: &mut Rng) {
         let disk = &mut *self.lock();
         for (name, mut file) in std::mem::take(&mut disk.files) {
@@ -189,7 +192,7 @@ impl FaultyDisk {
                 disk.faults.flipped_bits += 1;
             }
             if left > 0 && rng.chance(30) {
-                // A page that was not written, before one that was.
+                // Simulate an unwritten page followed by a written one.
                 let hole = file.synced + rng.below(left);
                 let end = file.bytes.len().min(hole + 1 + rng.below(left));
                 file.bytes[hole..end].fill(0);
@@ -203,7 +206,7 @@ impl FaultyDisk {
         }
     }
 
-    /// The names of all files, and their contents.
+    /// Returns the contents of all files, by name.
     pub fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let disk = self.lock();
         let files = disk.files.iter();
@@ -212,7 +215,8 @@ impl FaultyDisk {
             .collect()
     }
 
-    /// Flips a bit of data that was synced. Returns false if there is none.
+    /// Flips a random bit of synced data. Returns false if there is no file, or the chosen file has
+    /// no synced data.
     pub fn damage(&self, rng: &mut Rng) -> bool {
         let disk = &mut *self.lock();
         let files = disk.files.len();
@@ -229,7 +233,7 @@ impl FaultyDisk {
         true
     }
 
-    /// Puts old files there instead of all that there are.
+    /// Replaces all files with `files`, as when restoring a backup.
     pub fn put_back(&self, files: BTreeMap<String, Vec<u8>>) {
         self.lock().files.clear();
         for (name, bytes) in files {
@@ -237,7 +241,7 @@ impl FaultyDisk {
         }
     }
 
-    /// Puts a file there, as if it had always been so.
+    /// Creates or replaces the file `name`, already synced.
     pub fn put(&self, name: &str, bytes: Vec<u8>) {
         let file = File::durable(bytes);
         self.lock().files.insert(name.to_owned(), file);
@@ -245,7 +249,7 @@ impl FaultyDisk {
 }
 
 impl Disk {
-    /// Counts a call that changes something, and fails if it is to.
+    /// Counts a mutating call, and returns an error if it is scheduled to fail.
     fn call(&mut self, failures: fn(&mut DiskFaults) -> &mut u64) -> io::Result<()> {
         self.calls += 1;
         if self.failing.remove(&self.calls) {
@@ -284,7 +288,7 @@ impl Files for FaultyDisk {
         let used: usize = disk.files.values().map(|file| file.bytes.len()).sum();
         let room = disk.room.filter(|_| !disk.finds_room_late);
         let left = room.map(|room| room.saturating_sub(used as u64) as usize);
-        // As real ones do, it takes what fits before it fails.
+        // Like a real disk, write as much as fits before failing.
         let fits = left.map_or(bytes.len(), |left| left.min(bytes.len()));
         let result = disk.call(|faults| &mut faults.failed_appends);
         let taken = if result.is_ok() { fits } else { fits / 2 };
@@ -339,7 +343,7 @@ impl Files for FaultyDisk {
 
     fn rename(&mut self, file: &str, to: &str) -> io::Result<()> {
         let mut disk = self.lock();
-        // One that fails may have done it: the folder could not be synced.
+        // A failed rename may still take effect, if only the directory sync failed.
         let mut result = disk.call(|faults| &mut faults.failed_renames);
         if result.is_err() && disk.calls.is_multiple_of(2) {
             return result;

@@ -1,30 +1,33 @@
-//! Tests for services and transports that are built on `dd-extension` and `dd-gossip`, and the checks of this store.
+//! Test utilities for applications and transports built on `dd-extension` and `dd-gossip`.
 //!
-//! | you want | begin with |
+//! | To | Use |
 //! | --- | --- |
-//! | to test a service without sockets | [`MemoryNetwork`] |
-//! | to cut and slow down real connections | [`Relay`], [`free_address`] |
-//! | to test a folder on a disk that fails | [`FaultyDisk`] |
-//! | to test a transport of your own | [`transport_suite`] |
-//! | to check another implementation of the types | [`vectors`] |
+//! | test an application without sockets | [`MemoryNetwork`] |
+//! | partition or throttle real connections | [`Relay`], [`free_address`] |
+//! | test a data directory on a failing disk | [`FaultyDisk`] |
+//! | test a custom transport | [`transport_suite`] |
+//! | check another implementation of the data types | [`vectors`] |
 //!
-//! All other modules check and measure this store alone, and may change with any version:
+//! # Internal modules
 //!
-//! | module | what it does |
+//! The simulators, models and workloads below are internal and have no stable API. They exist to
+//! verify and measure the store itself, and may change in any release.
+//!
+//! | Module | Purpose |
 //! | --- | --- |
-//! | [`oracle`] | says what a replica must show, from the events that it has seen |
-//! | [`sim`] | plays random histories with faults, and asks the oracle after every step |
-//! | [`exhaust`] | tries every order of a few events |
-//! | [`deadlines`] | plays the lives of one key, and compares with what users mean |
-//! | [`model`] | has arguments about majorities and seals that no test of the code can make |
-//! | [`enes`], [`members`], [`merging`], [`partition`], [`readers`], [`regions`], [`wide`] | are workloads of experiments |
+//! | [`oracle`] | Computes a replica's expected state from the events it has seen |
+//! | [`sim`] | Runs random histories with faults, checking against the oracle after every step |
+//! | [`exhaust`] | Explores every interleaving of a few events |
+//! | [`deadlines`] | Checks the expiry of a single key against what clients intended |
+//! | [`model`] | Abstract models of quorums and sealing, for properties that tests of the code cannot show |
+//! | [`enes`], [`members`], [`merging`], [`partition`], [`readers`], [`regions`], [`wide`] | Workloads for experiments |
 
 mod faulty_disk;
 mod measure;
-// For the tests of this workspace, which start node programs.
+// Only for this workspace's tests, which spawn `dd-node` processes.
 #[doc(hidden)]
 pub mod process;
-// For the same tests.
+// Only for this workspace's tests.
 #[doc(hidden)]
 pub mod redis;
 mod rng;

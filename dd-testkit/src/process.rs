@@ -1,4 +1,4 @@
-//! Programs that run beside this one, and conversations with them by lines.
+//! Spawns child processes and talks to them line by line.
 
 use std::ffi::OsStr;
 use std::io::{self, BufRead, BufReader, ErrorKind, Write};
@@ -7,34 +7,34 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
-/// Longest wait for a line, or for an end.
+/// Timeout when waiting for a line of output or for the process to exit.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks at whether a program has ended.
+/// Interval between checks for process exit.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// A program that runs, or ran. It is killed when it is dropped.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Process {
-    /// Without its standard output.
+    /// The child. Its stdout has been taken to feed `lines`.
     pub child: Child,
-    /// The lines that it has printed, which [`line`](Self::line) takes.
+    /// Lines of output that [`line`](Self::line) has not consumed yet.
     pub lines: Receiver<String>,
 }
 
 impl Process {
-    /// Starts a program. Each line that it prints goes through `hear` at once, which may keep it from
-    /// [`line`](Self::line).
+    /// Spawns `command`. Each line of output is passed to `hear` immediately, which can return
+    /// `None` to hide it from [`line`](Self::line).
     ///
     /// # Errors
     ///
-    /// The program can't be started.
+    /// Fails if the process cannot be spawned.
     pub fn start(
         command: &mut Command,
         mut hear: impl FnMut(String) -> Option<String> + Send + 'static,
     ) -> io::Result<Self> {
         let mut child = command.spawn()?;
         let (line, lines) = channel();
-        // A thread reads, so that the wait for a line can end.
+        // Read on a separate thread, so that waiting for a line can time out.
         if let Some(output) = child.stdout.take() {
             spawn(move || {
                 let said = BufReader::new(output).lines().map_while(Result::ok);
@@ -45,21 +45,21 @@ impl Process {
         Ok(Self { child, lines })
     }
 
-    /// Gives the program a line.
+    /// Writes `line` to the process's stdin.
     ///
     /// # Errors
     ///
-    /// The program, or its standard input, is gone.
+    /// Fails if the process has exited or its stdin is closed.
     pub fn say(&mut self, line: &str) -> io::Result<()> {
         let input = self.child.stdin.as_mut().ok_or(ErrorKind::BrokenPipe)?;
         input.write_all(format!("{line}\n").as_bytes())
     }
 
-    /// The next line that it prints.
+    /// Waits for the next line of output.
     ///
     /// # Errors
     ///
-    /// The program has ended, or prints nothing for a minute.
+    /// Fails if the process has exited or prints nothing for a minute.
     pub fn line(&mut self) -> io::Result<String> {
         let line = self.lines.recv_timeout(PATIENCE);
         line.map_err(|error| match error {
@@ -68,11 +68,11 @@ impl Process {
         })
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit.
     ///
     /// # Errors
     ///
-    /// The program still runs after a minute.
+    /// Fails if it is still running after a minute.
     pub fn end(&mut self) -> io::Result<ExitStatus> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
@@ -84,11 +84,11 @@ impl Process {
         Err(ErrorKind::TimedOut.into())
     }
 
-    /// Kills it. Returns the lines that nobody has waited for.
+    /// Kills the process and returns its unread output.
     ///
     /// # Errors
     ///
-    /// The system does not let it be killed.
+    /// Fails if the OS refuses to kill the process.
     pub fn kill(&mut self) -> io::Result<Vec<String>> {
         self.child.kill()?;
         self.child.wait()?;
@@ -98,13 +98,13 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Fails if it has ended, which is fine.
+        // An error here means that the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// The node program, without the options that the environment has for other nodes.
+/// Builds a command for the node binary, without any `DD_NODE_*` variables from the environment.
 pub fn node_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (variable, _) in std::env::vars_os() {
@@ -116,13 +116,13 @@ pub fn node_command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Sends a signal, such as `TERM`, to the process with this id.
+/// Sends `signal`, such as `TERM`, to the process with the id `process`.
 ///
 /// # Errors
 ///
-/// There is no such process or signal.
+/// Fails if the process or the signal does not exist.
 pub fn signal(process: u32, signal: &str) -> io::Result<()> {
-    // Every shell has `kill`; not every system has a program of that name.
+    // Use the shell builtin, because not every system has a `kill` binary.
     let mut shell = Command::new("sh");
     shell.args(["-c", "kill -s \"$0\" \"$1\"", signal, &process.to_string()]);
     match shell.status()?.success() {

@@ -1,4 +1,4 @@
-//! A real Redis to compare with, and a client that shows replies as they are on the wire.
+//! A real Redis server for comparison tests, and a client that shows replies in their wire format.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, ToSocketAddrs};
@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 
 use crate::process::Process;
 
-/// Far longer than any reply takes, or a start.
+/// Timeout for replies and for startup, far longer than either should take.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A Redis without a disk, unless its options say otherwise. It ends with this value.
+/// A Redis server that is killed on drop. Persistence is off unless the options enable it.
 #[derive(Debug)]
 pub struct Redis {
-    /// Its process.
+    /// The server process.
     pub process: Process,
     address: SocketAddr,
 }
 
 impl Redis {
-    /// Starts `redis-server` with these options, and waits until it answers.
+    /// Starts `redis-server` with `options` and waits until it responds.
     ///
     /// # Errors
     ///
-    /// It is not installed, or does not answer.
+    /// Fails if `redis-server` is not installed or does not respond.
     pub fn start(options: &[&str]) -> io::Result<Self> {
         loop {
             let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
@@ -40,7 +40,7 @@ impl Redis {
         }
     }
 
-    /// Waits until it answers. Returns false if it ended, because somebody else took the port in the meantime.
+    /// Waits until the server responds. Returns false if another process took the port first.
     fn is_up(&mut self) -> io::Result<bool> {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
@@ -48,7 +48,7 @@ impl Redis {
                 return Ok(false);
             }
             if let Ok(mut client) = Client::connect(self.address) {
-                // Another server may answer there: nothing but this is asked of it.
+                // A different server may own the port, so send it nothing but `INFO`.
                 let own = format!("process_id:{}\\r", self.process.child.id());
                 return Ok(client.ask("INFO server")?.contains(&own));
             }
@@ -57,22 +57,22 @@ impl Redis {
         Err(ErrorKind::TimedOut.into())
     }
 
-    /// Where it listens.
+    /// Returns the server's listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 }
 
-/// A client of Redis.
+/// A blocking Redis client.
 #[derive(Debug)]
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a server.
+    /// Connects to the server at `address`.
     ///
     /// # Errors
     ///
-    /// Nobody listens there.
+    /// Fails if nothing is listening there.
     pub fn connect(address: impl ToSocketAddrs) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
@@ -80,30 +80,30 @@ impl Client {
         Ok(Self(BufReader::new(stream)))
     }
 
-    /// Sends bytes, and does not wait for a reply.
+    /// Sends raw bytes without waiting for a reply.
     ///
     /// # Errors
     ///
-    /// The connection has ended.
+    /// Fails if the connection is closed.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.0.get_mut().write_all(bytes)
     }
 
-    /// Sends a command that is typed, and waits for its reply.
+    /// Sends `line` as an inline command and waits for the reply.
     ///
     /// # Errors
     ///
-    /// The connection has ended, or nothing came for a minute.
+    /// Fails if the connection is closed or no reply arrives within a minute.
     pub fn ask(&mut self, line: &str) -> io::Result<String> {
         self.send(format!("{line}\r\n").as_bytes())?;
         self.reply()
     }
 
-    /// The next reply: its kind as the protocol marks it, and what it is.
+    /// Reads the next reply and formats it as a string that shows its RESP type and contents.
     ///
     /// # Errors
     ///
-    /// As [`ask`](Self::ask).
+    /// Same as [`ask`](Self::ask).
     pub fn reply(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.0.read_line(&mut line)?;
@@ -128,16 +128,16 @@ impl Client {
         })
     }
 
-    /// Everything until the server ends the connection.
+    /// Reads until the server closes the connection.
     pub fn rest(&mut self) -> Vec<u8> {
         let mut rest = Vec::new();
-        // It may be reset if the server has not read all.
+        // The connection may be reset if the server left input unread.
         let _ = self.0.read_to_end(&mut rest);
         rest
     }
 }
 
-/// A command of any bytes, as clients send it.
+/// Encodes a command as a RESP array of binary-safe bulk strings.
 pub fn request(words: &[&[u8]]) -> Vec<u8> {
     let mut request = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {

@@ -1,17 +1,17 @@
-//! Random numbers that are the same on every machine: SplitMix64 (Steele, Lea, Flood, *Fast
+//! A portable, deterministic random number generator: SplitMix64 (Steele, Lea, Flood, *Fast
 //! Splittable Pseudorandom Number Generators*, 2014).
 
-/// A seeded generator. Same seed, same numbers, everywhere and in every version.
+/// A seeded generator. A seed produces the same sequence on every platform and in every version.
 #[derive(Clone, Debug)]
 pub struct Rng(u64);
 
 impl Rng {
-    /// A generator from a seed.
+    /// Creates a generator from `seed`.
     pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut z = self.0;
@@ -20,7 +20,7 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// A number below `n`; 0 if `n` is 0.
+    /// Returns a number in `0..n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: usize) -> usize {
         if n == 0 {
             0
@@ -29,26 +29,26 @@ impl Rng {
         }
     }
 
-    /// A number from `first` to `last`, both included.
+    /// Returns a number in `first..=last`.
     ///
     /// # Panics
     ///
-    /// If `last` is less than `first` in a build that checks for overflow.
+    /// May panic if `last` is less than `first` and overflow checks are enabled.
     pub fn range(&mut self, first: usize, last: usize) -> usize {
         first + self.below(last + 1 - first)
     }
 
-    /// True `percent` times in a hundred.
+    /// Returns true with a probability of `percent` percent.
     pub fn chance(&mut self, percent: usize) -> bool {
         self.below(100) < percent
     }
 
-    /// One of several.
+    /// Returns a random element of `of`, or `None` if it is empty.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> Option<&'a T> {
         of.get(self.below(of.len()))
     }
 
-    /// Any order.
+    /// Shuffles `items` in place.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for at in (1..items.len()).rev() {
             items.swap(at, self.below(at + 1));

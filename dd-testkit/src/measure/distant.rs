@@ -1,4 +1,4 @@
-//! Nodes with membership and store in virtual time, over links that each have a delay of their own.
+//! A virtual-time network with per-link delays. Each node runs membership and a replica.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
@@ -7,56 +7,57 @@ use std::time::Duration;
 use bytes::Bytes;
 use dd_gossip::{Membership, NodeId, Replica, Time, membership_frame, membership_message};
 
-/// A node as it runs.
+/// A running node.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) replica: Replica,
     membership: Box<dyn Membership>,
-    /// The nodes that it is connected with.
+    /// Indexes of the connected nodes.
     pub(crate) links: BTreeSet<usize>,
     version: Option<u64>,
-    /// When its timer is set to.
+    /// When the node's timer fires.
     due: Option<Time>,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Timer,
-    /// A connection stands, by the number of the other node.
+    /// A connection to the node with this index was established.
     Connected(usize),
     Frame(usize, Bytes),
 }
 
-/// A frame that a node got.
+/// A frame that was delivered to a node.
 pub(crate) struct Heard<'a> {
     pub(crate) now: Time,
     pub(crate) from: usize,
     pub(crate) to: usize,
     pub(crate) frame: &'a Bytes,
-    /// The receiver, which has taken the frame in.
+    /// The receiving replica, after it handled the frame.
     pub(crate) replica: &'a Replica,
 }
 
-/// Nodes, and what is on its way between them.
+/// The nodes and the frames in flight between them.
 pub(crate) struct Distant {
     pub(crate) now: Time,
     pub(crate) nodes: Vec<Node>,
     names: Vec<NodeId>,
     numbers: HashMap<NodeId, usize>,
-    /// How long a packet takes from one node to another.
+    /// Returns the one-way delay between two nodes.
     pub(crate) delay: Box<dyn FnMut(usize, usize) -> Duration>,
-    /// When the last packet from one node to another arrives: none overtakes it.
+    /// Arrival time of the last packet on each link, used to keep packets in order.
     last: HashMap<(usize, usize), Time>,
     events: BinaryHeap<Reverse<(Time, u64, usize, Event)>>,
     order: u64,
-    /// Connections under way.
+    /// Pairs that are connecting or connected.
     dialled: BTreeSet<(usize, usize)>,
-    /// Nodes that reach only each other.
+    /// Nodes that are partitioned from the rest.
     cut_off: BTreeSet<usize>,
 }
 
 impl Distant {
-    /// `delay`: how long a packet takes from one node to another. An address is the name of its node.
+    /// Creates an empty network whose one-way delays are given by `delay`. Node names serve as
+    /// addresses.
     pub(crate) fn new(delay: impl FnMut(usize, usize) -> Duration + 'static) -> Self {
         Self {
             now: Time::ZERO,
@@ -72,7 +73,7 @@ impl Distant {
         }
     }
 
-    /// Starts a node that dials some others.
+    /// Starts a node that dials `seeds`, and returns its index.
     pub(crate) fn start(
         &mut self,
         replica: Replica,
@@ -96,7 +97,7 @@ impl Distant {
         Ok(at)
     }
 
-    /// The node that feeds a reader.
+    /// Returns the source node of the read replica `at`.
     pub(crate) fn source(&self, at: usize) -> Option<usize> {
         let members = self.nodes[at].membership.members();
         let mut others = members.iter().filter(|other| other.node != self.names[at]);
@@ -109,7 +110,7 @@ impl Distant {
         self.events.push(Reverse((at, self.order, to, event)));
     }
 
-    /// When a packet arrives that leaves at a time.
+    /// Computes the arrival time of a packet sent at `leaves`.
     fn arrival(&mut self, leaves: Time, from: usize, to: usize) -> Time {
         let arrives = leaves + (self.delay)(from, to);
         let last = self.last.entry((from, to)).or_default();
@@ -117,7 +118,7 @@ impl Distant {
         *last
     }
 
-    /// A connection takes a round trip, and the last word to arrive.
+    /// Starts a handshake, which takes one round trip plus a final one-way message.
     fn dial(&mut self, from: usize, to: usize) {
         let is_new = from != to && !self.nodes[from].links.contains(&to);
         let is_cut = self.cut_off.contains(&from) != self.cut_off.contains(&to);
@@ -130,7 +131,7 @@ impl Distant {
         }
     }
 
-    /// Ends a connection at once on both sides.
+    /// Closes a connection on both sides immediately.
     fn hang_up(&mut self, a: usize, b: usize) -> Result<(), String> {
         self.dialled.remove(&(a.min(b), a.max(b)));
         for (x, y) in [(a, b), (b, a)] {
@@ -145,7 +146,7 @@ impl Distant {
         Ok(())
     }
 
-    /// From now on these nodes reach only each other.
+    /// Partitions `nodes` from the rest.
     pub(crate) fn cut_off(&mut self, nodes: BTreeSet<usize>) -> Result<(), String> {
         self.cut_off = nodes;
         for (a, b) in self.cuts() {
@@ -154,7 +155,7 @@ impl Distant {
         Ok(())
     }
 
-    /// All nodes reach each other again, and find that out at once.
+    /// Heals the partition and redials immediately.
     pub(crate) fn mend(&mut self) {
         let cuts = self.cuts();
         self.cut_off.clear();
@@ -163,14 +164,14 @@ impl Distant {
         }
     }
 
-    /// The pairs of nodes that do not reach each other.
+    /// Returns the pairs of nodes that the partition separates.
     fn cuts(&self) -> Vec<(usize, usize)> {
         let others = (0..self.nodes.len()).filter(|at| !self.cut_off.contains(at));
         let pairs = others.flat_map(|at| self.cut_off.iter().map(move |other| (at, *other)));
         pairs.collect()
     }
 
-    /// Lets a node write, or do something else.
+    /// Runs `act` on the replica of node `at`, then sends any resulting frames.
     pub(crate) fn with<R>(
         &mut self,
         at: usize,
@@ -181,7 +182,7 @@ impl Distant {
         Ok(result)
     }
 
-    /// Lets time pass. `heard` is told of each node that got a frame.
+    /// Advances time to `end`, calling `heard` for every delivered frame.
     pub(crate) fn run_until(
         &mut self,
         end: Time,
@@ -206,7 +207,7 @@ impl Distant {
                     node.membership.handle_timeout(now);
                 }
                 Event::Connected(from) => {
-                    // It was ended meanwhile.
+                    // The connection was closed during the handshake.
                     if !self.dialled.contains(&(from.min(to), from.max(to))) {
                         continue;
                     }
@@ -241,7 +242,7 @@ impl Distant {
         Ok(())
     }
 
-    /// Sends what a node has, and does what its membership wants.
+    /// Sends a node's pending frames, and opens and closes connections as its membership requests.
     fn pump(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let node = &mut self.nodes[at];
@@ -269,7 +270,7 @@ impl Distant {
         let due = timer.map_or(node.replica.poll_timeout(), |timer| {
             timer.min(node.replica.poll_timeout())
         });
-        // A due frame is handed out only when time goes on.
+        // A frame that is due is only released once time advances.
         let due = due.max(now + Duration::from_micros(10));
         let is_earlier = node.due.is_none_or(|set| due < set);
         if is_earlier {

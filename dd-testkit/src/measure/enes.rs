@@ -1,10 +1,14 @@
-//! The experiments of Enes, Almeida, Baquero and Leitão (*Efficient Synchronization of State-based CRDTs*, ICDE 2019)
-//! with real replicas in virtual time, beside that paper's best protocol in the same run.
+//! The experiments of Enes, Almeida, Baquero and Leitão (*Efficient Synchronization of State-based
+//! CRDTs*, ICDE 2019). Compares real replicas in virtual time with the paper's best protocol on the
+//! same workload.
 //!
-//! Their set-up: every node makes one event a second, for 100 seconds, and synchronises with its neighbours
-//! once a second. Counted is what is sent: *elements*, the smallest parts that a state consists of, and *metadata*.
-//! Their protocol is counted here by its rules, with elements as names alone: each node keeps what is new since its last
-//! round, with where it came from, sends all but that (BP), and keeps of what it receives what it did not have (RR).
+//! As in the paper, every node creates one event per second for 100 seconds and synchronizes with
+//! its neighbours once per second. Traffic is split into *elements* (the irreducible parts of a
+//! state) and *metadata*.
+//!
+//! The paper's protocol is modelled with elements reduced to their names. Each node buffers the
+//! deltas since its last round, tagged with their origin. It does not send a delta back to its
+//! origin (BP), and buffers only the received elements that are new to it (RR).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,29 +19,31 @@ use dd_gossip::{Replica, Time, UpdateError};
 use crate::measure::mesh::{Mesh, config};
 use crate::rng::Rng;
 
-/// Events of each node.
+/// Number of events per node.
 pub const EVENTS: usize = 100;
 
-/// The work of the nodes.
+/// The updates that the nodes perform.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Workload {
-    /// Each event adds an element of its own to one set.
+    /// Each event adds a unique element to a shared set.
     GSet,
-    /// 1 000 registers, of which each node has its share; each event writes so many per cent of that anew.
+    /// 1,000 registers are divided among the nodes. Each event overwrites this percentage of the
+    /// node's share.
     GMap(usize),
-    /// A small Twitter: 10 000 users, each with followers, posts and a timeline; 15 % of the operations follow somebody,
-    /// 35 % post, to all timelines of those who follow. Users are chosen with this Zipf coefficient.
+    /// A small Twitter clone with 10,000 users, each with followers, posts and a timeline. 15% of
+    /// operations follow a user, and 35% post to the timelines of all followers. Users are drawn
+    /// from a Zipf distribution with this coefficient.
     Retwis(f64),
 }
 
-/// The connections between nodes.
+/// The graph of connections between nodes.
 #[derive(Clone, Debug)]
 pub struct Topology {
     nodes: usize,
     edges: Vec<(usize, usize)>,
 }
 
-/// The partial mesh of the paper: 15 nodes with four neighbours each.
+/// The paper's partial mesh: 15 nodes with four neighbours each.
 const MESH: [[usize; 4]; 15] = [
     [14, 11, 4, 1],
     [2, 5, 0, 12],
@@ -56,7 +62,7 @@ const MESH: [[usize; 4]; 15] = [
     [0, 3, 13, 10],
 ];
 
-/// Its tree.
+/// The paper's tree.
 const TREE: [(usize, usize); 14] = [
     (0, 1),
     (0, 8),
@@ -75,7 +81,7 @@ const TREE: [(usize, usize); 14] = [
 ];
 
 impl Topology {
-    /// The partial mesh of 15 nodes.
+    /// Returns the paper's partial mesh of 15 nodes.
     pub fn mesh() -> Self {
         let pairs = MESH.iter().enumerate();
         let pairs = pairs.flat_map(|(a, others)| others.iter().map(move |b| (a, *b)));
@@ -85,7 +91,7 @@ impl Topology {
         }
     }
 
-    /// The tree of 15 nodes.
+    /// Returns the paper's tree of 15 nodes.
     pub fn tree() -> Self {
         Self {
             nodes: 15,
@@ -93,7 +99,7 @@ impl Topology {
         }
     }
 
-    /// A ring with chords: a mesh of any size of four neighbours each.
+    /// Returns a ring with chords: a mesh of any size in which each node has four neighbours.
     pub fn chords(nodes: usize) -> Self {
         let far = (nodes as f64).sqrt().round() as usize;
         let chords = (0..nodes).flat_map(|a| [(a, (a + 1) % nodes), (a, (a + far) % nodes)]);
@@ -113,21 +119,22 @@ impl Topology {
     }
 }
 
-/// The traffic of each node.
+/// Average traffic per node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sent {
-    /// Elements.
+    /// Number of elements sent.
     pub elements: f64,
-    /// Everything else, in numbers of eight bytes; for the paper's protocol one for each message and its
-    /// acknowledgement, as it counts them.
+    /// All other traffic, in 8-byte words. For the paper's protocol we follow the paper and count
+    /// one word per message and one per acknowledgement.
     pub metadata: f64,
-    /// Bytes of all frames.
+    /// Total size of all frames, in bytes.
     pub bytes: f64,
-    /// Bytes of the elements alone, names and values.
+    /// Size of the elements' names and values, in bytes.
     pub element_bytes: f64,
 }
 
-/// One smallest part of a state: the key, the name in it, and the version of a value.
+/// An update of one element, identified by its key, its name within the key and the value's
+/// version.
 #[derive(Clone, Debug)]
 enum Update {
     Add(String, String),
@@ -135,19 +142,19 @@ enum Update {
     PutIn(String, String, String),
 }
 
-/// The same for both protocols: who does what in which second.
+/// Generates the schedule of updates, which is the same for both protocols.
 struct Script {
     nodes: usize,
     workload: Workload,
     rng: Rng,
     followers: BTreeMap<usize, BTreeSet<usize>>,
-    /// The share of the users up to each.
+    /// Cumulative Zipf weights of the users.
     zipf: Vec<f64>,
 }
 
 const USERS: usize = 10_000;
 const KEYS: usize = 1_000;
-/// Bytes of a post and of its name.
+/// Sizes of a post and of its id, in bytes.
 const POST: (usize, usize) = (270, 31);
 
 impl Script {
@@ -177,7 +184,7 @@ impl Script {
         self.zipf.partition_point(|sum| *sum < at).min(USERS - 1)
     }
 
-    /// The updates of one second: millisecond, node and updates, in the order of time.
+    /// Returns one second's updates as (millisecond, node, updates), sorted by time.
     fn second(&mut self, second: usize) -> Vec<(u64, usize, Vec<Update>)> {
         let mut all = Vec::new();
         for node in 0..self.nodes {
@@ -230,11 +237,11 @@ impl Script {
     }
 }
 
-/// Runs real replicas.
+/// Runs `workload` on real replicas and measures their traffic.
 ///
 /// # Errors
 ///
-/// A description of the failure; none is expected.
+/// Returns a message if a replica fails or the replicas do not converge. Neither is expected.
 pub fn replicas(topology: &Topology, workload: Workload) -> Result<Sent, String> {
     let (mut mesh, mut script) = (Mesh::default(), Script::new(topology.nodes, workload));
     for at in 0..topology.nodes {
@@ -279,7 +286,7 @@ pub fn replicas(topology: &Topology, workload: Workload) -> Result<Sent, String>
 }
 
 impl Update {
-    /// The bytes of names and values alone.
+    /// Returns the size of the names and values, without metadata.
     fn bytes(&self) -> u64 {
         let bytes = match self {
             Self::Add(_, name) => name.len(),
@@ -314,7 +321,7 @@ impl Update {
         made.map_err(|error| error.to_string())
     }
 
-    /// Which element it is, and which version of it.
+    /// Returns the element's identity and version.
     fn element(self) -> ((String, String), usize) {
         match self {
             Self::Add(key, name) | Self::PutIn(key, name, _) => ((key, name), 0),
@@ -325,14 +332,15 @@ impl Update {
 
 type Elements = BTreeMap<(String, String), (usize, u64)>;
 
-/// Counts what the delta protocol with BP and RR sends: rounds once a second, every message arrives at once.
+/// Computes the traffic of the paper's delta protocol with BP and RR, with one round per second and
+/// instant delivery.
 pub fn bp_rr(topology: &Topology, workload: Workload) -> Sent {
     let mut script = Script::new(topology.nodes, workload);
     let neighbours: Vec<_> = (0..topology.nodes)
         .map(|n| topology.neighbours(n))
         .collect();
     let mut states = vec![Elements::new(); topology.nodes];
-    // Deltas since the last round with where they came from.
+    // Each node's deltas since the last round, with their origins.
     let mut buffers: Vec<Vec<(Option<usize>, Elements)>> = vec![Vec::new(); topology.nodes];
     let mut sent = Sent::default();
     let mut second = 0;
@@ -381,7 +389,8 @@ pub fn bp_rr(topology: &Topology, workload: Workload) -> Sent {
     }
 }
 
-/// Elements that each node sends at least, on average, if none that is replaced soon after is left out.
+/// Returns a lower bound on the average number of elements sent per node, assuming that elements
+/// are sent even if they are overwritten soon afterwards.
 pub fn least(topology: &Topology, workload: Workload) -> f64 {
     let mut script = Script::new(topology.nodes, workload);
     let made: usize = (0..EVENTS)
@@ -391,7 +400,7 @@ pub fn least(topology: &Topology, workload: Workload) -> f64 {
     (made * (topology.nodes - 1)) as f64 / topology.nodes as f64
 }
 
-/// Joins, and returns what was new.
+/// Joins `from` into `into` and returns the elements that were new.
 fn join(into: &mut Elements, from: &Elements) -> Elements {
     let mut new = Elements::new();
     for (name, value) in from {
@@ -407,7 +416,8 @@ fn join(into: &mut Elements, from: &Elements) -> Elements {
 mod tests {
     use super::*;
 
-    /// The closed form for sets: each element crosses each edge in both directions, but for the way it came.
+    /// Closed form for sets: each element crosses every edge in both directions, except back the
+    /// way it came.
     #[test]
     fn the_papers_protocol_sends_what_it_is_known_to_send() {
         let (mesh, tree) = (Topology::mesh(), Topology::tree());

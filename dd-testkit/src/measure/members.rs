@@ -1,5 +1,5 @@
-//! Many nodes' [`Swim`] in virtual time, over a network that loses packets: for what is said about
-//! membership.
+//! Runs many [`Swim`] instances in virtual time over a lossy network, to measure membership
+//! behaviour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use dd_gossip::{Member, MemberState, Membership, Message, NodeId, Region, Swim, 
 
 use crate::rng::Rng;
 
-/// Nodes that run [`Swim`], each able to reach whom it is connected with.
+/// A set of [`Swim`] nodes and the connections between them.
 #[derive(Debug)]
 pub struct Members {
     rng: Rng,
@@ -16,26 +16,26 @@ pub struct Members {
     now: Time,
     nodes: Vec<Option<Swim>>,
     lives: u64,
-    /// Pairs that are connected; the smaller first.
+    /// Connected pairs, lower index first.
     connections: BTreeSet<(usize, usize)>,
     arrivals: BTreeMap<(Time, u64), (usize, Message)>,
     order: u64,
-    /// The number of lost packets, of each hundred that may be lost.
+    /// Loss rate of unreliable packets, in percent.
     pub loss: usize,
-    /// How many nodes each that is started is told that the cluster has.
+    /// The expected cluster size that nodes are started with.
     pub of_nodes: Option<usize>,
-    /// The region of each node that is started.
+    /// Assigns a region to each node when it starts.
     pub region_of: fn(usize) -> Option<Region>,
-    /// Packets sent, and their bytes.
+    /// Number of packets sent, and their total size in bytes.
     pub sent: (u64, u64),
-    /// Each node's opinion of the others, at a version of its membership.
+    /// Each node's last observed membership version and view of the members.
     last: Vec<(Option<u64>, BTreeMap<NodeId, MemberState>)>,
-    /// Changes of what a node thinks of another: when, who, of whom, how it is.
+    /// Log of view changes, as (time, observer, member, new state).
     pub changes: Vec<(Time, usize, NodeId, MemberState)>,
 }
 
 impl Members {
-    /// So many nodes that do not run yet.
+    /// Creates `count` nodes, none of them running.
     pub fn new(count: usize, timing: SwimTiming, seed: u64) -> Self {
         Self {
             rng: Rng::new(seed),
@@ -55,7 +55,7 @@ impl Members {
         }
     }
 
-    /// The name of a node.
+    /// Returns the name of node `at`.
     pub fn name(at: usize) -> NodeId {
         format!("n{at}")
             .parse()
@@ -66,18 +66,18 @@ impl Members {
         name.as_str().strip_prefix('n')?.parse().ok()
     }
 
-    /// The time.
+    /// Returns the current virtual time.
     pub fn now(&self) -> Time {
         self.now
     }
 
-    /// Starts a node in a new life, connected to nobody.
+    /// Starts a new incarnation of node `at`, with no connections.
     pub fn start(&mut self, at: usize, founds: bool) {
         self.lives += 1;
         self.start_as(at, founds, self.lives);
     }
 
-    /// Starts a node in a life of this number.
+    /// Starts node `at` with the given `generation`.
     pub fn start_as(&mut self, at: usize, founds: bool, generation: u64) {
         let seed = self.rng.next_u64();
         let address = format!("host{at}:7400");
@@ -97,7 +97,7 @@ impl Members {
         self.pump(at);
     }
 
-    /// Ends a node's process without a word.
+    /// Kills node `at` without a graceful leave.
     pub fn kill(&mut self, at: usize) {
         for other in 0..self.nodes.len() {
             self.disconnect(at, other);
@@ -105,7 +105,7 @@ impl Members {
         self.nodes[at] = None;
     }
 
-    /// Connects two nodes that run.
+    /// Connects `a` and `b` if both are running.
     pub fn connect(&mut self, a: usize, b: usize) {
         let runs = self.nodes[a].is_some() && self.nodes[b].is_some();
         if a != b && runs && self.connections.insert((a.min(b), a.max(b))) {
@@ -119,7 +119,7 @@ impl Members {
         }
     }
 
-    /// Connects all that run and know of each other's address, as a transport does.
+    /// Connects each running node to the members it knows, as a transport would.
     pub fn connect_known(&mut self) {
         for a in 0..self.nodes.len() {
             let known: BTreeSet<NodeId> = self.members(a).into_iter().map(|m| m.node).collect();
@@ -131,7 +131,7 @@ impl Members {
         }
     }
 
-    /// Breaks the connection of two nodes.
+    /// Breaks the connection between `a` and `b`.
     pub fn disconnect(&mut self, a: usize, b: usize) {
         if self.connections.remove(&(a.min(b), a.max(b))) {
             for (x, y) in [(a, b), (b, a)] {
@@ -144,7 +144,7 @@ impl Members {
         }
     }
 
-    /// Calls a node's membership.
+    /// Runs `call` on the membership of node `at`. Returns `None` if the node is not running.
     pub fn with<R>(&mut self, at: usize, call: impl FnOnce(&mut Swim, Time) -> R) -> Option<R> {
         let now = self.now;
         let result = self.nodes[at].as_mut().map(|swim| call(swim, now));
@@ -152,7 +152,7 @@ impl Members {
         result
     }
 
-    /// A node's opinion of all; nothing if it does not run.
+    /// Returns the member list of node `at`, which is empty if it is not running.
     pub fn members(&self, at: usize) -> Vec<Member> {
         self.nodes[at]
             .as_ref()
@@ -160,14 +160,14 @@ impl Members {
             .unwrap_or_default()
     }
 
-    /// How a node thinks that another is.
+    /// Returns the state of node `of` as seen by node `at`.
     pub fn state(&self, at: usize, of: usize) -> Option<MemberState> {
         let name = Self::name(of);
         let all = self.members(at);
         all.iter().find(|m| m.node == name).map(|m| m.state)
     }
 
-    /// Lets time pass.
+    /// Advances time by `wait`.
     pub fn pass(&mut self, wait: Duration) {
         let until = self.now + wait;
         loop {
@@ -198,7 +198,7 @@ impl Members {
     }
 
     fn arrive(&mut self, to: usize, message: &Message) {
-        // `to` of a message under way holds its sender.
+        // While a message is in flight, its `to` field holds the sender.
         let from = message.to.clone();
         let connected = Self::number(&from)
             .is_some_and(|at| self.connections.contains(&(at.min(to), at.max(to))));
@@ -244,7 +244,7 @@ impl Members {
             }
             let delay = Duration::from_micros(1_000 + self.rng.below(20_000) as u64);
             self.order += 1;
-            // Messages that may not be lost are not overtaken either.
+            // Reliable messages are also delivered in order.
             let due = if message.lossy {
                 self.now + delay
             } else {

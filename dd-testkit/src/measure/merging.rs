@@ -1,4 +1,4 @@
-//! A replica that has much takes in what another did meanwhile, one kind of events after the other.
+//! Measures the cost of merging each kind of event into a large replica.
 
 use std::time::{Duration, Instant};
 
@@ -8,20 +8,20 @@ use dd_gossip::{NodeId, Replica, Time, UpdateError};
 use crate::measure::mesh::config;
 use crate::rng::Rng;
 
-/// The costs of a merge.
+/// The cost of one merge.
 #[derive(Clone, Copy, Debug)]
 pub struct Merged {
-    /// The kind of events.
+    /// The kind of event that was merged.
     pub what: &'static str,
-    /// How many of them.
+    /// Number of events.
     pub events: usize,
-    /// The time of the receiver's calls.
+    /// Total time spent in calls to the receiver.
     pub receiving: Duration,
-    /// The longest of them: so long a reader may have to wait.
+    /// The longest of these calls, which is how long a reader may be blocked.
     pub longest: Duration,
-    /// The time of the sender's calls.
+    /// Total time spent in calls to the sender.
     pub sending: Duration,
-    /// Bytes of frames in both directions.
+    /// Bytes sent in both directions.
     pub bytes: u64,
 }
 
@@ -40,7 +40,7 @@ impl Merged {
 
 const SET: &[u8] = b"set";
 
-/// Two replicas that hold the same keys.
+/// Two replicas with the same keys.
 #[derive(Debug)]
 struct Pair {
     now: Time,
@@ -50,14 +50,16 @@ struct Pair {
     keys: usize,
 }
 
-/// Fills one replica with counters, and tells what it takes another to have them, and then `events` more of each
-/// kind, as many as there are keys at most: keys that are new, changes of keys, of keys that others have changed,
-/// insertions into one set, removals of keys and of elements. At last, what it takes the receiver to forget what was
-/// removed.
+/// Fills one replica with `keys` counters and reports the cost of each merge to `each`.
+///
+/// The first merge copies the counters to an empty replica. Each following merge carries `events`
+/// events (at most `keys`) of one kind: new keys, updates, updates by a second writer, insertions
+/// into one set, element removals and key deletions. The last report is the receiver's cost of
+/// collecting the tombstones.
 ///
 /// # Errors
 ///
-/// A description of the failure; none is expected.
+/// Returns a message if a replica fails or a step does not finish. Neither is expected.
 pub fn merge(
     keys: usize,
     events: usize,
@@ -100,7 +102,7 @@ pub fn merge(
 }
 
 impl Pair {
-    /// Some of the keys in no order, each once.
+    /// Increments `events` distinct, randomly chosen keys on replica `at`.
     fn count_some(&mut self, at: usize, events: usize) -> Result<(), String> {
         let mut some = std::collections::BTreeSet::new();
         while some.len() < events {
@@ -140,7 +142,7 @@ impl Pair {
         deleted.map(|_| ()).map_err(|error| error.to_string())
     }
 
-    /// Both meet until they are equal, and part.
+    /// Connects the replicas until they converge, then disconnects them.
     fn meet(&mut self, from: usize, what: &'static str, events: usize) -> Result<Merged, String> {
         let mut merged = Merged::new(what, events);
         for at in 0..2 {
@@ -165,7 +167,8 @@ impl Pair {
         Ok(merged)
     }
 
-    /// Both meet until they have forgotten what was removed, which everybody knows of by now.
+    /// Connects the replicas until both have collected their tombstones. Both have already seen all
+    /// removals.
     fn forget(&mut self) -> Result<Merged, String> {
         let tombstones = |replica: &Replica| replica.state().tombstone_count();
         let kept = tombstones(&self.replicas[1]);
@@ -196,7 +199,7 @@ impl Pair {
         Ok(merged)
     }
 
-    /// Carries one frame, if there is one. The work of the pair's direction is counted.
+    /// Delivers one frame from replica `at`, if there is one, and adds its cost to `merged`.
     fn carry(&mut self, at: usize, merged: &mut Merged) -> Result<bool, String> {
         let (now, to) = (self.now, 1 - at);
         let began = Instant::now();
@@ -224,7 +227,7 @@ fn name(key: usize) -> [u8; 16] {
     name
 }
 
-/// Numbers that come in no order.
+/// Scrambles `n` so that consecutive inputs are not in sorted order.
 fn spread(n: usize) -> u64 {
     (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

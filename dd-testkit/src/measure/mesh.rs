@@ -1,11 +1,11 @@
-//! Replicas that are connected, in virtual time, over a network that carries every frame at once.
+//! Replicas in virtual time on a network with instant delivery.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use dd_gossip::{NodeId, Replica, Time};
 
-/// Replicas, and who is connected with whom.
+/// A set of replicas and the links between them.
 #[derive(Debug, Default)]
 pub(crate) struct Mesh {
     pub(crate) now: Time,
@@ -14,12 +14,12 @@ pub(crate) struct Mesh {
 }
 
 impl Mesh {
-    /// Adds a replica that is connected with nobody.
+    /// Adds a replica with no connections.
     pub(crate) fn add(&mut self, replica: Replica) {
         self.replicas.push(replica);
     }
 
-    /// Connects two, by their places.
+    /// Connects the replicas at indexes `a` and `b`.
     pub(crate) fn connect(&mut self, a: usize, b: usize) {
         for (from, to) in [(a, b), (b, a)] {
             let to = self.replicas[to].node().clone();
@@ -39,7 +39,7 @@ impl Mesh {
         }
     }
 
-    /// Carries frames until nobody has any.
+    /// Delivers frames until no replica has any left to send.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         let place = |node: &NodeId| self.replicas.iter().position(|r| r.node() == node);
         let links = self.links.iter();
@@ -66,19 +66,19 @@ impl Mesh {
         }
     }
 
-    /// Lets time pass; what becomes due is done at its time.
+    /// Advances time by `span`, firing timers as they fall due.
     pub(crate) fn run(&mut self, span: Duration) -> Result<(), String> {
         self.run_until(self.now + span)
     }
 
-    /// As [`run`](Self::run), until a time.
+    /// Like [`run`](Self::run), but runs until `end`.
     pub(crate) fn run_until(&mut self, end: Time) -> Result<(), String> {
         self.settle()?;
         while let Some(next) = self.replicas.iter().map(Replica::poll_timeout).min() {
             if next > end {
                 break;
             }
-            // A due frame is handed out only when time goes on.
+            // A frame that is due is only released once time advances.
             self.now = self.now.max(next) + Duration::from_micros(1);
             for replica in &mut self.replicas {
                 if replica.poll_timeout() <= self.now {
@@ -91,7 +91,7 @@ impl Mesh {
         Ok(())
     }
 
-    /// Whether all have seen the same.
+    /// Returns true if all replicas have the same context.
     pub(crate) fn is_equal(&mut self) -> bool {
         let mut hashes = self
             .replicas
@@ -101,7 +101,7 @@ impl Mesh {
         hashes.all(|hash| Some(hash) == first)
     }
 
-    /// Runs until all have seen the same, for `most` at most.
+    /// Runs until all contexts are equal, or fails after `most`.
     pub(crate) fn converge(&mut self, most: Duration) -> Result<(), String> {
         let end = self.now + most;
         while !self.is_equal() {
@@ -114,7 +114,7 @@ impl Mesh {
     }
 }
 
-/// A replica of an experiment: the `at`-th of `count`, all members of one cluster.
+/// Returns the configuration of replica `at` in a cluster of `count` members.
 pub(crate) fn config(at: usize, count: usize) -> Result<dd_gossip::Config, String> {
     let name = |at: usize| -> Result<NodeId, String> {
         let name = format!("n{at:03}").parse();

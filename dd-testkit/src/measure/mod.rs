@@ -1,4 +1,4 @@
-//! The workloads of experiments.
+//! Workloads for experiments.
 
 pub(crate) mod distant;
 pub mod enes;

@@ -1,4 +1,4 @@
-//! Two replicas that hold the same, are parted while one changes some of it, and meet again.
+//! Measures the cost of resynchronizing two replicas after one of them wrote during a partition.
 
 use std::time::{Duration, Instant};
 
@@ -8,44 +8,44 @@ use dd_gossip::{Counts, Replica, Time, UpdateError};
 use crate::measure::mesh::{Mesh, config};
 use crate::rng::Rng;
 
-/// Bytes of a value.
+/// Size of each value, in bytes.
 pub const VALUE: usize = 100;
 
-/// The costs of being equal again.
+/// The cost of converging.
 #[derive(Clone, Copy, Debug)]
 pub struct Outcome {
-    /// Bytes of all frames of both.
+    /// Bytes sent by both replicas.
     pub bytes: u64,
-    /// The bytes of the changed keys and values.
+    /// Size of the changed keys and values, in bytes.
     pub payload: u64,
-    /// Time of both replicas' own work, one after the other.
+    /// Combined processing time of both replicas.
     pub time: Duration,
-    /// Reconciliations among what they did.
+    /// Number of reconciliations performed.
     pub comparisons: u64,
 }
 
-/// Two equal replicas with so many keys, each with a text of [`VALUE`] bytes.
+/// Two identical, disconnected replicas whose keys each hold a string of [`VALUE`] bytes.
 #[derive(Debug)]
 pub struct Parted {
     mesh: Mesh,
     keys: usize,
     rng: Rng,
-    /// The costs of the second one to get everything, when it had nothing.
+    /// The cost of the initial sync into the empty second replica.
     pub whole: Outcome,
 }
 
 impl Parted {
-    /// Fills one, and lets the other catch up. With `history` each key is written that often again, in no order,
-    /// before.
+    /// Writes `keys` keys to one replica and syncs the other. Before the sync, keys are overwritten
+    /// in random order, `history` times each on average.
     ///
     /// # Errors
     ///
-    /// A description of the failure; none is expected.
+    /// Returns a message if a replica fails or the replicas do not converge. Neither is expected.
     pub fn new(keys: usize, history: usize) -> Result<Self, String> {
         let (mut mesh, mut rng) = (Mesh::default(), Rng::new(1));
         for at in 0..2 {
             let mut config = config(at, 2)?;
-            // Peers that are away are not waited for.
+            // Do not keep tombstones for absent peers.
             config.timing.away = Duration::ZERO;
             mesh.add(Replica::new(config, mesh.now));
         }
@@ -69,12 +69,13 @@ impl Parted {
         Ok(parted)
     }
 
-    /// Changes so many keys while they are apart; with `forgotten` also forgets a removal there, so that it takes
-    /// a reconciliation.
+    /// Changes `keys` keys during the partition, then reconnects the replicas. If `forgotten` is
+    /// set, also deletes a key and collects its tombstone, which forces a reconciliation.
     ///
     /// # Errors
     ///
-    /// A description of the failure; none is expected.
+    /// Returns a message if a replica fails, the tombstone is not collected, or the replicas do not
+    /// converge. None of these is expected.
     pub fn change(&mut self, keys: usize, forgotten: bool) -> Result<Outcome, String> {
         let mut changed = std::collections::BTreeSet::new();
         while changed.len() < keys {

@@ -1,4 +1,5 @@
-//! A few members that write, and many readers that take it from them and from each other.
+//! Measures how writes spread from a few members to many read replicas, which also relay to each
+//! other.
 
 use std::time::Duration;
 
@@ -9,40 +10,41 @@ use crate::measure::distant::{Distant, Heard};
 use crate::measure::mesh::config;
 use crate::rng::Rng;
 
-/// Bytes of each value that is written.
+/// Size of each written value, in bytes.
 const VALUE: usize = 1000;
-/// Until all nodes are to have a source, and all that was written.
+/// Time allowed for all read replicas to find a source and catch up.
 const START: Duration = Duration::from_secs(60);
 
-/// The time that writes take to all readers, and what readers receive.
+/// Propagation latency and traffic for read replicas.
 #[derive(Clone, Debug)]
 pub struct Spread {
-    /// For each write the time until all nodes had it, in order.
+    /// The time each write took to reach all nodes, in ascending order.
     pub times: Vec<Duration>,
-    /// How often a reader received an event, on average.
+    /// Average number of times that a read replica received each event.
     pub copies: f64,
-    /// The most readers that stand between one and a member.
+    /// Maximum number of intermediate read replicas between a read replica and a member.
     pub depth: usize,
-    /// How long it took until each reader had a source and what there was.
+    /// Time until every read replica had a source and the initial data.
     pub ready: Duration,
 }
 
-/// How long a packet takes between two nodes: between `least` and `most`, the same both ways and at any time.
+/// Returns the one-way delay between two nodes. It is symmetric, constant, and between `least` and
+/// `most`.
 fn delay(a: usize, b: usize, least: Duration, most: Duration) -> Duration {
     let pair = ((a.min(b) as u64) << 32) | a.max(b) as u64;
     let share = Rng::new(pair).below(1000) as u32;
     least + (most - least) * share / 1000
 }
 
-/// The writes so far, and which nodes have them.
+/// Tracks which nodes have received which writes.
 struct Progress {
     all: usize,
     ids: Vec<ReplicaId>,
-    /// By node, how many events of each member it has.
+    /// For each node, the number of events it has from each member.
     seen: Vec<Vec<usize>>,
-    /// By member, when it wrote each event, and how many nodes lack it.
+    /// For each member's events, the write time and the number of nodes still missing it.
     lacking: Vec<Vec<(Time, usize)>>,
-    /// How long each write took, in the order of their ends.
+    /// The propagation time of each write, in order of completion.
     times: Vec<Duration>,
 }
 
@@ -78,7 +80,7 @@ impl Progress {
     }
 }
 
-/// Starts members, and readers that know these.
+/// Starts the members, and read replicas that use them as seeds.
 fn start(members: usize, readers: usize, delays: (Duration, Duration)) -> Result<Distant, String> {
     let mut net = Distant::new(move |a, b| delay(a, b, delays.0, delays.1));
     for at in 0..members + readers {
@@ -113,12 +115,12 @@ fn write(net: &mut Distant, progress: &mut Progress, at: usize) -> Result<(), St
     written.map_err(|error| error.to_string())
 }
 
-/// Lets each of some members write once a second, while so many readers run. A packet takes between `delays` from one node to
-/// another.
+/// Runs `members` members that each write once per second, along with `readers` read replicas.
+/// `delays` is the minimum and maximum one-way delay.
 ///
 /// # Errors
 ///
-/// The error of a replica, or that a reader lacks something at the end.
+/// Returns a message if a replica fails or a write does not reach all nodes.
 pub fn spread(
     members: usize,
     readers: usize,
@@ -162,7 +164,7 @@ pub fn spread(
     })
 }
 
-/// Events that all readers received.
+/// Returns the total number of events received by read replicas.
 fn received(net: &Distant, members: usize) -> u64 {
     let readers = net.nodes[members..].iter();
     readers
@@ -170,7 +172,7 @@ fn received(net: &Distant, members: usize) -> u64 {
         .sum()
 }
 
-/// The most readers that stand between one and a member.
+/// Returns the maximum number of intermediate read replicas between a read replica and a member.
 fn depth(net: &Distant, members: usize) -> usize {
     let steps = |mut at: usize| {
         let mut steps = 0;

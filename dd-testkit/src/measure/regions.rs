@@ -1,4 +1,4 @@
-//! Nodes in several regions, each connected with each other: how long a write takes to all.
+//! Measures write propagation latency in a fully connected, multi-region cluster.
 
 mod cutoff;
 mod round_trips;
@@ -18,25 +18,25 @@ use crate::rng::Rng;
 pub use cutoff::{Returned, cut_off};
 pub use round_trips::REGIONS;
 
-/// Bytes of a value, at least and at most.
+/// Minimum and maximum value size, in bytes.
 const VALUE: (usize, usize) = (100, 1000);
-/// How long a packet takes within a region at least; at most twice as long.
+/// Minimum one-way delay within a region. The maximum is twice this.
 const NEAR: Duration = Duration::from_micros(250);
-/// Until all are connected and have compared what they have.
+/// Time allowed for all nodes to connect and compare contexts.
 const START: Duration = Duration::from_secs(5);
-/// How long the last write may take.
+/// Time allowed for the last write to propagate.
 const END: Duration = Duration::from_secs(10);
 
-/// The time that writes take, and how often they arrive.
+/// Propagation latency and redundancy.
 #[derive(Clone, Debug)]
 pub struct Spread {
-    /// For each write the time until all nodes had it, in order.
+    /// The time each write took to reach all nodes, in ascending order.
     pub times: Vec<Duration>,
-    /// How often a node received an event, on average.
+    /// Average number of times that a node received each event.
     pub copies: f64,
 }
 
-/// Members that are the same all the time.
+/// A static member list.
 #[derive(Debug)]
 struct Fixed(Vec<Member>);
 
@@ -50,7 +50,7 @@ impl Membership for Fixed {
     }
 }
 
-/// A write that some nodes lack.
+/// A write that has not reached all nodes yet.
 struct Open {
     event: Dot,
     written: Time,
@@ -58,7 +58,7 @@ struct Open {
     lacking: usize,
 }
 
-/// The writes that have arrived everywhere, and those that have not.
+/// Tracks pending and fully propagated writes.
 #[derive(Default)]
 struct Progress {
     open: Vec<Open>,
@@ -68,7 +68,7 @@ struct Progress {
 impl Progress {
     fn heard(&mut self, heard: Heard<'_>) {
         let (at, replica) = (heard.to, heard.replica);
-        // Nothing else brings events.
+        // Only data frames can deliver events.
         if carries_data(heard.frame) {
             for open in &mut self.open {
                 if open.lacks[at] && replica.context().contains(open.event) {
@@ -87,13 +87,13 @@ impl Progress {
     }
 }
 
-/// The region of this number.
+/// Returns the region with index `number`.
 fn region(number: usize) -> Result<Region, String> {
     let region = round_trips::name(number).parse();
     region.map_err(|error: NameError| error.to_string())
 }
 
-/// How long each packet takes from one node to another, if the nodes are in so many regions in turn.
+/// Returns the one-way delay function for nodes assigned round-robin to `regions` regions.
 fn delay(regions: usize) -> impl FnMut(usize, usize) -> Duration {
     let mut rng = Rng::new(1);
     move |a, b| {
@@ -108,7 +108,7 @@ fn delay(regions: usize) -> impl FnMut(usize, usize) -> Duration {
     }
 }
 
-/// The configuration of a node, with the patience of `dd-node --region`.
+/// Returns a node configuration with the longer timeouts of `dd-node --region`.
 fn patient(at: usize) -> Result<Config, String> {
     let timing = Timing {
         relay: Duration::from_secs(2),
@@ -124,9 +124,9 @@ fn patient(at: usize) -> Result<Config, String> {
     })
 }
 
-/// Starts nodes that know each other.
+/// Starts nodes that already know each other.
 fn start(nodes: usize, regions: usize) -> Result<Distant, String> {
-    // Connections are no part of what is measured, and are made much faster one after the other.
+    // Connection setup is not measured, and is much faster to simulate one node at a time.
     let mut net = Distant::new(|_, _| Duration::ZERO);
     let configs = (0..nodes).map(patient);
     let configs: Vec<Config> = configs.collect::<Result<_, _>>()?;
@@ -137,7 +137,7 @@ fn start(nodes: usize, regions: usize) -> Result<Distant, String> {
     let members = configs.iter().enumerate().map(member);
     let members: Vec<Member> = members.collect::<Result<_, _>>()?;
     for config in configs {
-        // Nobody can have written before, so nobody has to find out.
+        // The cluster is new, so there are no earlier writes to catch up on.
         let config = Config {
             bootstrap: true,
             ..config
@@ -180,12 +180,14 @@ fn write(
     Ok(())
 }
 
-/// Lets nodes in so many of the [`REGIONS`] write `rate` times a second in all, each time a random one of as many nodes at
-/// most: contexts name each node that has written.
+/// Runs `nodes` nodes in `regions` of the [`REGIONS`], with a total of `rate` writes per second.
+///
+/// Each write goes to a random node. At most `rate` distinct nodes write, because every writer adds
+/// an entry to the contexts.
 ///
 /// # Errors
 ///
-/// The error of a replica, or that a node lacks something at the end.
+/// Returns a message if a replica fails or a node is missing data at the end.
 pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Result<Spread, String> {
     let mut net = start(nodes, regions)?;
     let (mut progress, mut rng) = (Progress::default(), Rng::new(2));
@@ -215,7 +217,7 @@ pub fn spread(nodes: usize, regions: usize, rate: usize, seconds: usize) -> Resu
     }
 }
 
-/// Events that all received.
+/// Returns the total number of events received by all nodes.
 fn received(net: &Distant) -> u64 {
     let nodes = net.nodes.iter();
     nodes

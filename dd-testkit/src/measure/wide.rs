@@ -1,4 +1,4 @@
-//! Many nodes that write all the time, each connected with each other.
+//! Measures the per-node cost of continuous writes in a large, fully connected cluster.
 
 mod start;
 
@@ -13,27 +13,27 @@ use crate::measure::mesh::config;
 
 pub use start::{Started, start};
 
-/// Everything that happens within it counts as of one moment; a frame arrives in the next one.
+/// Time resolution. Everything within a tick is simultaneous, and frames arrive on the next tick.
 const TICK: Duration = Duration::from_millis(1);
-/// Ticks of a second.
+/// Ticks per second.
 const TICKS: usize = 1000;
 
-/// The costs of a node, on average over all.
+/// Average costs per node.
 #[derive(Clone, Copy, Debug)]
 pub struct Costs {
-    /// Bytes of frames that a node sends in a second.
+    /// Bytes sent per node per second.
     pub bytes: f64,
-    /// Time that a node works in a second.
+    /// Processing time per node per second.
     pub work: Duration,
-    /// Bytes that a write takes beside its push, in all frames of all nodes, until a majority has confirmed it.
+    /// Cluster-wide bytes needed to confirm one write with a majority, excluding the push itself.
     pub confirmed: u64,
 }
 
-/// Lets the first `writers` of so many nodes write once a second, each at a time of its own.
+/// Runs `nodes` nodes, of which the first `writers` write once per second at staggered times.
 ///
 /// # Errors
 ///
-/// The error of a replica, or that nodes differ at the end.
+/// Returns a message if a replica fails, a write is not confirmed, or the nodes do not converge.
 pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, String> {
     let make = |at| Ok(Replica::new(config(at, nodes)?, Time::ZERO));
     let mut all: Vec<Replica> = (0..nodes).map(make).collect::<Result<_, String>>()?;
@@ -44,7 +44,8 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
         }
     }
     let (mut frames, mut begun) = (Vec::new(), None);
-    // Until all know each other and have pushed something; then it counts; then nobody writes.
+    // Three phases: warm up until all nodes have met and pushed, measure, then let the cluster
+    // settle.
     let (from, to, end) = (5 * TICKS, (5 + seconds) * TICKS, (25 + seconds) * TICKS);
     for tick in 0..end {
         let now = Time::ZERO + TICK * tick as u32;
@@ -69,7 +70,7 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
     let (before, mut confirm) = (questions(&all), None);
     for tick in to..end {
         let now = Time::ZERO + TICK * tick as u32;
-        // The others go on writing until one write is confirmed.
+        // The other nodes keep writing until one write is confirmed.
         let is_confirmed = costs.confirmed > 0;
         frames = step(&mut all, &names, now, frames, |at| {
             let writes = at < writers && (tick + at * TICKS / nodes).is_multiple_of(TICKS);
@@ -96,12 +97,12 @@ pub fn write(nodes: usize, writers: usize, seconds: usize) -> Result<Costs, Stri
     }
 }
 
-/// Bytes that all have sent.
+/// Returns the total bytes sent by all nodes.
 fn sent(all: &[Replica]) -> u64 {
     all.iter().map(|replica| replica.counts().bytes_sent).sum()
 }
 
-/// Bytes of questions to other nodes, and of answers, that all have sent.
+/// Returns the total bytes of queries and answers sent by all nodes.
 fn questions(all: &[Replica]) -> u64 {
     let bytes = |replica: &Replica| {
         let sent = replica.counts().sent;
@@ -110,7 +111,7 @@ fn questions(all: &[Replica]) -> u64 {
     all.iter().map(bytes).sum()
 }
 
-/// A frame, with its sender and receiver.
+/// A frame in flight, as (sender, receiver, bytes).
 type Sent = (usize, usize, Bytes);
 
 fn step(

@@ -1,23 +1,24 @@
-//! Addresses that are known before anybody listens at them.
+//! Picks listen addresses before they are bound.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Below what the system hands out to those that ask for any port: such an address would be given to the next
-/// one that asks.
+/// These ports are below the ephemeral range, so the OS will not assign them to another socket that
+/// binds port 0.
 const PORTS: Range<u16> = 10_000..30_000;
 
-/// An address of this machine that no UDP socket has, and that this process is told once. It stays free until
-/// somebody takes it by name.
+/// Returns a loopback address with an unused UDP port, different on each call in this process. The
+/// port stays free until something binds it explicitly.
 ///
 /// # Errors
-/// Where a socket can't be made, or none of the ports is free.
+///
+/// Fails if a socket cannot be created or no port is free.
 pub fn free_address() -> io::Result<SocketAddr> {
     static TOLD: AtomicU16 = AtomicU16::new(0);
     let all = u32::from(PORTS.end - PORTS.start);
-    // Programs that run beside each other begin at different places.
+    // Concurrent processes start at different offsets.
     let begin = std::process::id().wrapping_mul(64);
     let mut last = None;
     for _ in PORTS {

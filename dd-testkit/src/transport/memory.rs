@@ -1,7 +1,7 @@
-//! A network of transports in one process: no sockets, no runtime, no clock.
+//! An in-process transport that needs no sockets, runtime or clock.
 //!
-//! A frame that is sent lies in the receiver's queue at once, so nothing happens behind the test's
-//! back: what was sent is there, in order, until it is taken or its connection is lost.
+//! Sending puts a frame directly into the receiver's queue, so nothing happens in the background.
+//! Frames stay queued, in order, until they are polled or their connection is lost.
 
 mod network;
 
@@ -16,9 +16,9 @@ use dd_gossip::{
 
 use network::{Network, PortId};
 
-/// Connects the transports that it gives out, and cuts their connections on demand.
+/// An in-memory network that creates transports and can partition them on demand.
 ///
-/// Cheap to clone; clones are the same network.
+/// Clones are cheap and share the same network.
 ///
 /// ```
 /// use std::task::{Context, Poll, Waker};
@@ -51,22 +51,23 @@ pub struct MemoryNetwork {
 }
 
 impl MemoryNetwork {
-    /// A network whose queues hold 1024 frames and 1 MiB for each direction of a connection.
+    /// Creates a network that queues up to 1024 frames and 1 MiB per connection and direction.
     pub fn new() -> Self {
         Self::with_queue(1024, 1024 * 1024)
     }
 
-    /// A network whose queues hold so many frames and bytes for each direction of a connection, and
-    /// always one frame.
+    /// Creates a network that queues up to `frames` frames and `bytes` bytes per connection and
+    /// direction. An empty queue always accepts one frame.
     pub fn with_queue(frames: usize, bytes: usize) -> Self {
         Self {
             shared: Arc::new(Mutex::new(Network::new(frames, bytes))),
         }
     }
 
-    /// A transport for a node. Others reach it by the node's name as address. If the network has a
-    /// transport of that name already, this one takes its place, as a restarted process does: the
-    /// former loses its connections and gets no new ones.
+    /// Creates a transport for `node`, whose address is the node's name.
+    ///
+    /// An existing transport with that name is replaced, as if the process had restarted: it loses
+    /// its connections and gets no new ones.
     pub fn transport(&self, node: NodeId) -> MemoryTransport {
         let port = self.with(|network| network.open(&node));
         MemoryTransport {
@@ -76,19 +77,19 @@ impl MemoryNetwork {
         }
     }
 
-    /// Cuts the connection of two nodes, and any new one until [`heal`](Self::heal). Frames on their
-    /// way are lost, both sides get `Disconnected`.
+    /// Partitions `a` from `b` until [`heal`](Self::heal) is called. Frames in flight are lost, and
+    /// both sides receive `Disconnected`.
     pub fn cut(&self, a: &NodeId, b: &NodeId) {
         self.with(|network| network.cut(a, b));
     }
 
-    /// Lets two nodes connect again. If one of them wants to, both get `Connected`, once they have
-    /// taken the `Disconnected` before.
+    /// Heals the partition between `a` and `b`. If either is dialling the other, both receive
+    /// `Connected` once they have polled the earlier `Disconnected`.
     pub fn heal(&self, a: &NodeId, b: &NodeId) {
         self.with(|network| network.heal(a, b));
     }
 
-    /// Changes the network, then wakes who has something to do, outside the lock.
+    /// Runs `change` under the lock, then wakes the affected tasks after releasing it.
     fn with<R>(&self, change: impl FnOnce(&mut Network) -> R) -> R {
         let mut network = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut network);
@@ -115,9 +116,9 @@ impl fmt::Debug for MemoryNetwork {
 
 /// A node's transport in a [`MemoryNetwork`].
 ///
-/// There is no clock, so there is no backoff: a connection that was lost is there again as soon as
-/// both sides have taken its `Disconnected`. A clean close is done at once, for what was accepted
-/// lies in the receivers' queues already.
+/// There is no clock and therefore no backoff: a lost connection is re-established as soon as both
+/// sides have polled its `Disconnected`. A clean close completes immediately, because accepted
+/// frames are already in the receivers' queues.
 #[derive(Debug)]
 pub struct MemoryTransport {
     network: MemoryNetwork,
@@ -126,7 +127,7 @@ pub struct MemoryTransport {
 }
 
 impl MemoryTransport {
-    /// The node that this is.
+    /// Returns the name of the local node.
     pub fn node(&self) -> &NodeId {
         &self.node
     }

@@ -1,4 +1,5 @@
-//! For whoever writes a transport: a network in memory, a relay that cuts and delays, and the suite that each transport has to pass.
+//! Tools for transport authors: an in-memory network, a relay that drops and throttles traffic, and
+//! the conformance suite.
 
 pub(crate) mod free_address;
 pub(crate) mod memory;

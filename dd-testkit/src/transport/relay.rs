@@ -1,5 +1,4 @@
-//! A relay in front of a node: carries datagrams between it and those who dial it, and can be cut or slowed down
-//! for each of them.
+//! A UDP relay in front of a node. Traffic can be dropped or throttled separately for each dialler.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -7,45 +6,46 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// How often a relay looks whether it is to end.
+/// Interval at which the relay threads check for shutdown.
 const LOOK: Duration = Duration::from_millis(100);
-/// Larger than any datagram of QUIC.
+/// Receive buffer size in bytes, larger than any QUIC datagram.
 const DATAGRAM: usize = 65_536;
 
-/// The other nodes dial one node at [`address`](Self::address).
+/// A UDP relay for one node, which the other nodes dial at [`address`](Self::address).
 #[derive(Debug)]
 pub struct Relay {
-    /// Where they send to.
+    /// The address that diallers send to.
     pub address: SocketAddr,
     shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
 struct Shared {
-    /// Where all diallers send to.
+    /// The socket that receives from all diallers.
     near: UdpSocket,
     target: Mutex<Option<SocketAddr>>,
     wires: Vec<Wire>,
     ended: AtomicBool,
 }
 
-/// To one dialler.
+/// Forwarding state for one dialler.
 #[derive(Debug)]
 struct Wire {
-    /// Where its datagrams go on from, so that answers tell whom they are for.
+    /// Forwards this dialler's datagrams. A socket per dialler identifies the recipient of each
+    /// reply.
     far: UdpSocket,
     dialler: Mutex<Option<SocketAddr>>,
     cut: AtomicBool,
-    /// Bytes a second; 0 is as fast as can be.
+    /// Rate limit in bytes per second, or 0 for unlimited.
     rate: AtomicU32,
 }
 
 impl Relay {
-    /// For so many diallers.
+    /// Creates a relay with `diallers` dialler slots.
     ///
     /// # Errors
     ///
-    /// An error of binding a socket on loopback.
+    /// Fails if a loopback socket cannot be bound.
     pub fn new(diallers: usize) -> io::Result<Self> {
         let near = socket()?;
         let address = near.local_addr()?;
@@ -65,23 +65,25 @@ impl Relay {
         Ok(Self { address, shared })
     }
 
-    /// Where the dialled node listens.
+    /// Sets the listen address of the node behind the relay.
     pub fn lead_to(&self, target: SocketAddr) {
         *lock(&self.shared.target) = Some(target);
     }
 
-    /// Where the packets of a dialler come from; those of strangers are dropped.
+    /// Sets the source address of `dialler`. Packets from unknown addresses are dropped.
     pub fn carry_from(&self, dialler: usize, address: SocketAddr) {
         *lock(&self.shared.wires[dialler].dialler) = Some(address);
     }
 
-    /// Drops what a dialler sends and what it is answered, or not any more.
+    /// Starts or stops dropping all traffic to and from `dialler`.
     pub fn set_cut(&self, dialler: usize, cut: bool) {
         self.shared.wires[dialler].cut.store(cut, Ordering::Relaxed);
     }
 
-    /// Carries so many bytes a second between the node and a dialler, or as many as can be. What waits to be
-    /// carried to the node holds up what others send to it, by a tenth of a second or so.
+    /// Limits traffic between the node and `dialler` to `rate` bytes per second, or removes the
+    /// limit if `None`.
+    ///
+    /// Throttled inbound datagrams also delay those from other diallers, by roughly 100 ms.
     pub fn set_rate(&self, dialler: usize, rate: Option<u32>) {
         let rate = rate.unwrap_or(0);
         self.shared.wires[dialler]
@@ -106,7 +108,7 @@ impl Wire {
         })
     }
 
-    /// Takes the time that so many bytes take.
+    /// Sleeps for as long as `bytes` bytes take at the configured rate.
     fn pace(&self, bytes: usize) {
         let rate = self.rate.load(Ordering::Relaxed);
         if rate > 0 {
@@ -124,11 +126,11 @@ impl Shared {
         self.ended.load(Ordering::Relaxed)
     }
 
-    /// From diallers to the node.
+    /// Forwards datagrams from the diallers to the node.
     fn carry_in(&self) {
         let mut datagram = vec![0; DATAGRAM];
         while !self.has_ended() {
-            // A time-out, or word that nobody listens at the other end: go on.
+            // Ignore timeouts and "port unreachable" errors.
             let Ok((len, sender)) = self.near.recv_from(&mut datagram) else {
                 continue;
             };
@@ -136,14 +138,14 @@ impl Shared {
             let wire = wires.find(|wire| *lock(&wire.dialler) == Some(sender));
             let target = *lock(&self.target);
             if let (Some(wire), Some(target)) = (wire.filter(|wire| !wire.is_cut()), target) {
-                // Datagrams may be lost; QUIC sends again.
+                // Losing a datagram is fine, because QUIC retransmits.
                 let _ = wire.far.send_to(&datagram[..len], target);
                 wire.pace(len);
             }
         }
     }
 
-    /// From the node to one dialler.
+    /// Forwards datagrams from the node to one dialler.
     fn carry_out(&self, wire: &Wire) {
         let mut datagram = vec![0; DATAGRAM];
         while !self.has_ended() {

@@ -1,14 +1,14 @@
-//! A conformance suite for implementations of [`Transport`].
+//! A conformance suite for [`Transport`] implementations.
 //!
-//! It makes transports by a [`TransportFactory`] and does with them what a replica's driver does and
-//! what goes wrong around one. It names no runtime: its functions are futures, and the factory says
-//! how to sleep. Each function checks one clause of the contract and answers with a [`Violation`] at
-//! the first thing that is against it; [`check_all`] runs all of them.
+//! The suite creates transports with a [`TransportFactory`] and exercises them as a replica's
+//! driver would, including failure cases. It works with any runtime: the checks are futures, and
+//! the factory provides the timer. Each function checks one clause of the contract and returns the
+//! first [`Violation`]. [`check_all`] runs them all.
 //!
-//! The suite is for transports that lose and reorder nothing while a connection stands, the fast
-//! path of the contract. The contract allows less; a transport of that kind passes only
-//! [`sizes`], [`not_connected`], [`addresses`], [`both_dial`] and [`after_close`], and the rest of
-//! its behaviour needs tests of its own.
+//! The suite targets transports that neither lose nor reorder frames while connected, which is the
+//! contract's fast path. The contract also allows weaker transports. These pass only [`sizes`],
+//! [`not_connected`], [`addresses`], [`both_dial`] and [`after_close`], and need their own tests
+//! for the rest.
 //!
 //! ```
 //! use std::time::Duration;
@@ -54,76 +54,79 @@ pub use endings::{after_close, clean_close, drop_ends};
 pub use flow::back_pressure;
 pub use frames::{in_order, sizes, stats};
 
-/// Makes the transports that the suite looks at.
+/// Creates the transports under test.
 pub trait TransportFactory {
-    /// The transport under test.
+    /// The transport type under test.
     type Transport: Transport;
 
-    /// A new transport for a node, and the address at which others reach it. All transports of a
-    /// factory can reach each other and trust each other. The suite asks for the same node again
-    /// after it has dropped the former one, as if its process was restarted.
+    /// Creates a transport for `node` and returns it with its address.
+    ///
+    /// All transports from one factory must be able to reach and trust each other. To simulate a
+    /// restart, the suite drops a transport and requests another one for the same node.
     fn make(&mut self, node: &NodeId) -> (Self::Transport, String);
 
-    /// Waits so long, on the runtime that the suite is run on.
+    /// Sleeps for `time` on the runtime that runs the suite.
     fn sleep(&self, time: Duration) -> impl Future<Output = ()> + Send;
 
-    /// How long to wait for something that must happen before its absence is a violation. Longer
-    /// than the longest backoff; 10 s by default.
+    /// Returns the timeout for expected events, which must exceed the longest backoff. Defaults to
+    /// 10 s.
     fn patience(&self) -> Duration {
         Duration::from_secs(10)
     }
 
-    /// How long to watch for something that must not happen; 100 ms by default.
+    /// Returns how long to watch for events that must not occur. Defaults to 100 ms.
     fn quiet(&self) -> Duration {
         Duration::from_millis(100)
     }
 
-    /// Bytes of frames that may lie between two applications of which one doesn't read, at most,
-    /// with everything that the system below holds; 64 MiB by default. The suite sends so many. Make
-    /// transports with small buffers for it to be quick.
+    /// Returns the maximum number of bytes that can be buffered when the receiver does not read,
+    /// including OS buffers. Defaults to 64 MiB.
+    ///
+    /// The suite sends up to this much, so transports with small buffers make it faster.
     fn in_flight(&self) -> usize {
         64 * 1024 * 1024
     }
 
-    /// An address that can't be understood; the empty one by default.
+    /// Returns a malformed address. Defaults to the empty string.
     fn bad_address(&self) -> String {
         String::new()
     }
 }
 
-/// A clause of the contract of [`Transport`].
+/// A clause of the [`Transport`] contract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Clause {
-    /// There is a connection with a node given to `connect`.
+    /// `connect` establishes a connection to the node.
     Connects,
-    /// A frame arrives as it was sent.
+    /// Frames arrive unmodified.
     FramesWhole,
-    /// While a connection stands, what was accepted arrives.
+    /// Accepted frames arrive as long as the connection is up.
     FramesArrive,
-    /// While a connection stands, frames arrive in order and once.
+    /// Frames arrive in order and exactly once as long as the connection is up.
     FramesInOrder,
-    /// Frames of 1 to `MAX_FRAME` bytes are taken, others are refused with `Size`.
+    /// Frames of 1 to `MAX_FRAME` bytes are accepted, and others are rejected with `Size`.
     FrameSizes,
-    /// Without a connection a frame is refused with `NotConnected`.
+    /// Sending without a connection fails with `NotConnected`.
     NotConnected,
-    /// For one peer, events are `Connected`, then frames, then `Disconnected`.
+    /// Each peer's events come in the order `Connected`, frames, `Disconnected`.
     EventOrder,
-    /// `Full` instead of unbounded buffers, then `Writable` once, and nothing is lost.
+    /// `send` returns `Full` instead of buffering without bound. One `Writable` follows, and no
+    /// frames are lost.
     BackPressure,
-    /// Two nodes that dial each other at once are connected once.
+    /// Two nodes that dial each other simultaneously get a single connection.
     OneConnection,
-    /// A connection that was lost comes again.
+    /// A lost connection is re-established.
     Reconnects,
-    /// A clean close delivers what was accepted, and ends.
+    /// A clean close delivers all accepted frames and then completes.
     CleanClose,
-    /// Dropping a transport ends its connections at once.
+    /// Dropping a transport closes its connections immediately.
     DropEnds,
-    /// After `close` there are no events and nothing is accepted.
+    /// After `close`, the transport emits no events and accepts no frames.
     AfterClose,
-    /// An address that can't be understood is an `AddressError`, a later one replaces the former.
+    /// A malformed address gives an `AddressError`, and a new address replaces the previous one.
     Addresses,
-    /// Accepted and delivered frames are counted, refused ones are not.
+    /// Statistics count accepted and delivered frames, but not rejected ones.
     Stats,
 }
 
@@ -149,14 +152,14 @@ impl fmt::Display for Clause {
     }
 }
 
-/// A breach of the contract by a transport.
+/// A violation of the transport contract.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{clause}: {what}")]
 #[non_exhaustive]
 pub struct Violation {
-    /// The clause.
+    /// The violated clause.
     pub clause: Clause,
-    /// The description.
+    /// A description of the violation.
     pub what: String,
 }
 
@@ -169,11 +172,11 @@ impl Violation {
     }
 }
 
-/// Checks every clause, the simple ones first.
+/// Checks every clause, starting with the simplest.
 ///
 /// # Errors
 ///
-/// The first [`Violation`].
+/// Returns the first [`Violation`].
 pub async fn check_all<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     not_connected(factory).await?;
     addresses(factory).await?;

@@ -1,4 +1,5 @@
-//! The specifications, and what holds the code against them: simulator, exhaustive search, models, vectors.
+//! Specifications and the tools that check the code against them: the simulator, exhaustive search,
+//! models and test vectors.
 
 pub mod deadlines;
 pub mod exhaust;

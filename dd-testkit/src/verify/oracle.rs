@@ -1,24 +1,27 @@
-//! The oracle: what a replica must show, from the events that it has seen and nothing else.
+//! A reference model that computes a replica's expected state from the events it has seen.
 //!
-//! An [`Oracle`] knows every event of an execution: where it acts, what it does, and what its maker had seen. From these and
-//! a context follows what a replica with that context must show. The oracle knows nothing of messages, tombstones, or the
-//! order in which anything arrived, and therefore judges all of them. It shares ids, paths and contexts with what it checks,
-//! and no rule.
+//! An [`Oracle`] records every event of an execution: its path, its action and its author's
+//! context. From these it derives the state that a replica with a given context must have. It knows
+//! nothing about messages, tombstones or delivery order, so it can detect bugs in all of them. It
+//! shares the id, path and context types with the code under test, but none of the logic.
 //!
-//! * A write is live unless the context holds an event that removes or replaces, at its path or above it, and whose maker had
-//!   seen it.
-//! * Increments of one replica at one path form a *run*. An increment stands for the earlier ones of its run too: whoever has
-//!   seen it has seen those.
-//! * An increment is void if the context holds an event that removes or replaces, at its path or above, and that had seen it,
-//!   or had seen an event for which it was void already.
-//! * *Seen* is direct: in the context of the maker. What an event seen had in turn seen does not count, except for increments
-//!   as just said.
-//! * A node's next incarnation may *inherit* runs: its first increment that does stands for all of theirs, as if they were
-//!   earlier ones of its own run.
+//! # Rules
 //!
-//! The void increments of a run are always its oldest, so that one sequence number per run and removing event says which. Who
-//! voids what is worked out once, when the removing event is recorded. So [`Oracle::expected`] costs a look-up or two in the
-//! context for each event, and can be asked after every step of an execution.
+//! * A write is live unless the context contains a removal or overwrite, at its path or an
+//!   ancestor, whose author had seen it.
+//! * One replica's increments at one path form a *run*. Seeing an increment implies seeing all
+//!   earlier increments of its run.
+//! * An increment is void if the context contains a removal or overwrite, at its path or an
+//!   ancestor, that had seen either the increment or an event for which it was already void.
+//! * *Seen* means contained in the author's context. It is not transitive, except for increments as
+//!   described above.
+//! * A node's next incarnation may *inherit* runs. The inheriting increment implies all of their
+//!   increments, as if they came earlier in its own run.
+//!
+//! The void increments of a run are always a prefix, so one sequence number per run and removal
+//! describes them. The effect of a removal is computed once, when it is recorded.
+//! [`Oracle::expected`] therefore needs only one or two context lookups per event, which is cheap
+//! enough to call after every step.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,16 +29,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use crdt_core::kernel::{Node, ValueRef};
 use crdt_core::{Context, Dot, Name, Path, ReplicaId};
 
-/// The action of an event at its path.
+/// The action that an event performs at its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Puts a dot there and replaces everything that it saw there and below.
+    /// Adds a dot, replacing everything the author had seen at or below the path.
     Write,
-    /// Removes everything that it saw there and below.
+    /// Removes everything the author had seen at or below the path.
     Remove,
-    /// Adds an amount to the maker's run that began with the given sequence number.
+    /// Adds `n` to the author's run that began at `start`.
     Count {
-        /// The amount.
+        /// The amount to add.
         n: i128,
         /// Sequence number of the run's first event.
         start: u64,
@@ -43,48 +46,48 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Returns true if it voids events that its maker had seen.
+    /// Returns true if this action voids events that its author had seen.
     pub fn removes(self) -> bool {
         matches!(self, Self::Write | Self::Remove)
     }
 }
 
-/// One event.
+/// An event of the execution.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// Where.
+    /// The path at which the event acts.
     pub path: Path,
-    /// The action.
+    /// The event's action.
     pub kind: Kind,
-    /// The maker's context just before it: what it saw.
+    /// The author's context just before the event.
     pub seen: Context,
 }
 
 impl Event {
-    /// A removal at a path.
+    /// Creates a removal at `path`.
     pub fn removal(path: Path, seen: Context) -> Self {
         let kind = Kind::Remove;
         Self { path, kind, seen }
     }
 
-    /// A write at a path, which replaces what it saw there.
+    /// Creates a write at `path`, which replaces the events in `seen` there.
     pub fn write(path: Path, seen: Context) -> Self {
         let kind = Kind::Write;
         Self { path, kind, seen }
     }
 }
 
-/// The visible state.
+/// The observable state of a replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Visible {
-    /// Live dots by path, without those of counters.
+    /// Live dots by path, excluding counters.
     pub live: BTreeMap<Path, BTreeSet<Dot>>,
-    /// By path and replica: the run's start, and what it counts for.
+    /// The start and value of each counter run, by path and replica.
     pub runs: BTreeMap<(Path, ReplicaId), (u64, i128)>,
 }
 
 impl Visible {
-    /// Where this is not what it should be, for people.
+    /// Returns a human-readable description of the differences from `expected`.
     pub fn difference(&self, expected: &Self) -> String {
         let mut out = String::new();
         for path in self.live.keys().chain(expected.live.keys()) {
@@ -103,7 +106,8 @@ impl Visible {
     }
 }
 
-/// All events of an execution, and what follows from them. The module describes the rules.
+/// Records the events of an execution and computes expected states. See the module docs for the
+/// rules.
 ///
 /// # Examples
 ///
@@ -128,50 +132,55 @@ pub struct Oracle {
     runs: BTreeMap<Path, Runs>,
 }
 
-/// A write.
+/// A recorded write.
 #[derive(Clone, Debug)]
 struct Leaf {
     dot: Dot,
-    /// The events that remove or replace it.
+    /// The events that remove or overwrite this write.
     removers: Vec<Dot>,
 }
 
-/// A run at a path: its replica, and the number of its first event.
+/// Identifies a run at a path by its replica and first sequence number.
 type RunId = (ReplicaId, u64);
 
-/// The increments of one replica at one path from one start.
+/// The increments of one run.
 #[derive(Clone, Debug, Default)]
 struct Run {
-    /// Number of each event, and the sum up to and with it.
+    /// Each event's sequence number, with the running total including that event.
     totals: Vec<(u64, i128)>,
-    /// Up to which number an event voids the run, greatest number first.
+    /// Each removal, with the sequence number up to which it voids the run. Sorted in descending
+    /// order.
     cuts: Vec<(u64, Dot)>,
-    /// The runs that its first event inherited.
+    /// The runs that this run's first event inherited.
     inherited: Vec<RunId>,
-    /// The run that inherited it, and the number of its newest event then: later ones were lost.
+    /// The run that inherited this one, and this run's newest sequence number at that time. Later
+    /// events were lost.
     heir: Option<(RunId, u64)>,
 }
 
-/// The runs at one path.
+/// All runs at one path.
 #[derive(Clone, Debug, Default)]
 struct Runs(BTreeMap<RunId, Run>);
 
 impl Oracle {
-    /// Records an event. Those that its maker had seen are recorded before; others count as events without effect.
+    /// Records `event`. Events that its author had seen must be recorded first, or they are treated
+    /// as having no effect.
     ///
     /// # Panics
     ///
-    /// If the dot was recorded already, or a run's events come out of order.
+    /// Panics if `dot` is already recorded, or if a run's events are recorded out of order.
     pub fn record(&mut self, dot: Dot, event: Event) {
         self.record_heir(dot, event, &[]);
     }
 
-    /// Records an increment that begins a run and inherits others at its path, each by its replica and the number of its first
-    /// event: runs of earlier incarnations of its node, of which everybody has the same, and its own former run.
+    /// Records an increment that starts a run and inherits other runs at its path.
+    ///
+    /// `inherited` lists these by replica and first sequence number. They are runs of the node's
+    /// earlier incarnations, on which all replicas agree, and the author's own previous run.
     ///
     /// # Panics
     ///
-    /// As [`record`](Self::record).
+    /// Same as [`record`](Self::record).
     pub fn record_heir(&mut self, dot: Dot, event: Event, inherited: &[(ReplicaId, u64)]) {
         let Event { path, kind, seen } = event;
         if kind.removes() {
@@ -199,25 +208,25 @@ impl Oracle {
         assert!(known.is_none(), "{dot:?} was recorded twice");
     }
 
-    /// All events in the order of their dots.
+    /// Returns the dots of all recorded events, in order.
     pub fn dots(&self) -> impl Iterator<Item = Dot> {
         self.events.keys().copied()
     }
 
-    /// Number of events.
+    /// Returns the number of recorded events.
     pub fn len(&self) -> usize {
         self.events.len()
     }
 
-    /// Returns true if nothing was recorded.
+    /// Returns true if no events have been recorded.
     pub fn is_empty(&self) -> bool {
         self.events.is_empty()
     }
 
-    /// The state that a replica with this context must show.
+    /// Returns the state that a replica with `context` must have.
     ///
-    /// Should two runs of one replica be left at one path, the one that began later is given: a replica begins a run only when
-    /// the one before it is void as a whole.
+    /// If two runs of one replica remain at a path, the later one is returned, because a replica
+    /// only starts a run when its previous run is entirely void.
     pub fn expected(&self, context: &Context) -> Visible {
         let mut expected = Visible::default();
         for (path, leaves) in &self.leaves {
@@ -236,10 +245,11 @@ impl Oracle {
         expected
     }
 
-    /// Returns true if a replica with this context shows an event's effect, or that of events which replaced it.
+    /// Returns true if a replica with `context` reflects the event `dot`, or events that superseded
+    /// it.
     ///
-    /// This is what atomic transactions promise: whoever has one event of a transaction reflects all of them. An event that was
-    /// never recorded counts as reflected.
+    /// This is the atomicity guarantee: a replica that has one event of a transaction reflects all
+    /// of them. Unrecorded events count as reflected.
     pub fn reflects(&self, dot: Dot, context: &Context) -> bool {
         let Some((path, kind)) = self.events.get(&dot) else {
             return true;
@@ -269,8 +279,8 @@ impl Oracle {
         }
     }
 
-    /// Returns true if something of an event is to be seen in a context: the event is in it, or a counter's later total
-    /// includes it.
+    /// Returns true if the event `dot` is observable in `context`, either directly or as part of a
+    /// later counter total.
     pub fn shows(&self, dot: Dot, context: &Context) -> bool {
         let run = self.events.get(&dot).and_then(|(path, kind)| match *kind {
             Kind::Count { start, .. } => Some((self.runs.get(path)?, (dot.replica, start))),
@@ -283,7 +293,7 @@ impl Oracle {
         context.contains(dot) || run.is_some_and(goes_on)
     }
 
-    /// The visible state of a tree.
+    /// Extracts the observable state from a replica's tree.
     pub fn actual(root: &Node) -> Visible {
         let mut visible = Visible::default();
         root.visit(
@@ -305,7 +315,7 @@ impl Oracle {
         visible
     }
 
-    /// Works out what an event voids: everything at its path and below that it had seen.
+    /// Marks everything at or below `path` that is in `seen` as voided by `dot`.
     fn record_removal(&mut self, dot: Dot, path: &Path, seen: &Context) {
         let below = |at: &Path| at.starts_with(path);
         let leaves = self.leaves.range_mut(path.clone()..);
@@ -328,7 +338,7 @@ impl Oracle {
         }
     }
 
-    /// Returns true if all that the context holds of what the event voids is void in it.
+    /// Returns true if every event in `context` that `dot` voids is already void there.
     fn is_removal_reflected(&self, dot: Dot, path: &Path, context: &Context) -> bool {
         let below = |at: &Path| at.starts_with(path);
         let leaves = self.leaves.range(path.clone()..);
@@ -375,13 +385,13 @@ impl Run {
 }
 
 impl Runs {
-    /// Returns true if a context has an event of the run that inherited this one.
+    /// Returns true if `context` contains an event of the run that inherited run `id`.
     fn is_inherited(&self, id: RunId, context: &Context) -> bool {
         let heir = self.0.get(&id).and_then(|run| run.heir);
         heir.is_some_and(|(heir, _)| self.newest(heir, context) > 0)
     }
 
-    /// Number of the newest event of a run in a context; 0 if there is none.
+    /// Returns the newest sequence number of run `id` in `context`, or 0 if there is none.
     fn newest(&self, id: RunId, context: &Context) -> u64 {
         let Some(run) = self.0.get(&id) else { return 0 };
         if let Some((heir, newest)) = run.heir
@@ -395,19 +405,20 @@ impl Runs {
             .unwrap_or(0)
     }
 
-    /// Number up to which a run is void in a context; 0 if it is not.
+    /// Returns the sequence number up to which run `id` is void in `context`, or 0 if none of it
+    /// is.
     fn cut(&self, id: RunId, context: &Context) -> u64 {
         let cuts = self.0.get(&id).map_or(&[][..], |run| &run.cuts);
         let cut = cuts.iter().find(|cut| context.contains(cut.1));
         cut.map_or(0, |cut| cut.0)
     }
 
-    /// Returns true if something of a run is left in a context, and no other run shows it.
+    /// Returns true if part of run `id` is live in `context` and has not been inherited.
     fn is_left(&self, id: RunId, context: &Context) -> bool {
         self.newest(id, context) > self.cut(id, context) && !self.is_inherited(id, context)
     }
 
-    /// The sum of the increments that are not void, with what the run inherited.
+    /// Returns the sum of the run's live increments, including inherited ones.
     fn left(&self, id: RunId, context: &Context) -> i128 {
         let Some(run) = self.0.get(&id) else { return 0 };
         let newest = self.newest(id, context);

@@ -1,4 +1,4 @@
-//! One number for everything that happened, the same on every machine.
+//! A platform-independent hash of everything that happened in a run.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -6,7 +6,7 @@ use std::hash::Hasher;
 use dd_gossip::Time;
 use siphasher::sip::SipHasher13;
 
-/// A hash of the history so far.
+/// A running hash of the history.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trace(SipHasher13);
 
@@ -15,7 +15,7 @@ impl Trace {
         self.0.write(&number.to_le_bytes());
     }
 
-    /// Something of a kind, at a time.
+    /// Records an event of type `kind` at time `at`.
     pub(crate) fn moment(&mut self, at: Time, kind: u64) {
         self.number(at.since_start().as_nanos() as u64);
         self.number(kind);
@@ -31,7 +31,7 @@ impl Trace {
     }
 }
 
-/// Text is added as it is, wherever it is cut.
+/// Hashes strings without delimiters, so the result does not depend on how they are split.
 impl fmt::Write for Trace {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.write(text.as_bytes());

@@ -1,4 +1,4 @@
-//! A transport that keeps its contract in all but one thing.
+//! A transport wrapper that violates the contract in exactly one way.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll, ready};
@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use dd_gossip::{AddressError, NodeId, SendError, Transport, TransportEvent, TransportStats};
 
-/// The fault.
+/// The violation to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     None,
@@ -24,7 +24,7 @@ pub(crate) enum Fault {
     KeepsReasonsToItself,
     ForgetsWritable,
     RepeatsWritable,
-    /// Is in the network below.
+    /// Injected by the underlying network instead of this wrapper.
     Unbounded,
     LosesAtClose,
     NeverCloses,
@@ -34,12 +34,12 @@ pub(crate) enum Fault {
     CountsRefused,
 }
 
-/// Which frame of a transport is hit.
+/// The number of the frame that single-frame faults affect.
 const HIT: u64 = 50;
 
 #[derive(Debug)]
 pub(crate) struct Broken<T: Transport> {
-    /// `None` only while it is dropped.
+    /// Only `None` during drop.
     inner: Option<T>,
     node: NodeId,
     fault: Fault,
@@ -70,7 +70,7 @@ impl<T: Transport> Broken<T> {
         self.inner.as_mut().unwrap()
     }
 
-    /// The events that a fault makes of one: none, it, or others too.
+    /// Applies the fault to `event`, which may drop it, modify it or queue additional events.
     fn distort(&mut self, event: TransportEvent) -> Option<TransportEvent> {
         use TransportEvent::{Connected, Disconnected, Frame, Writable};
         match (self.fault, &event) {
@@ -147,7 +147,7 @@ impl<T: Transport> Transport for Broken<T> {
             let peer = self.node.clone();
             return Poll::Ready(TransportEvent::Writable { peer });
         }
-        // A held event comes after the one that overtook it.
+        // Deliver a held-back event after the one that overtook it.
         let held = self.fault == Fault::Reorders;
         if !held && let Some(event) = self.next.pop_front() {
             return Poll::Ready(event);

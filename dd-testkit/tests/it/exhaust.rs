@@ -1,4 +1,4 @@
-//! Everything that few replicas can come to with few events. `cargo xtask exhaust` goes further.
+//! Exhaustive searches with small bounds. `cargo xtask exhaust` uses larger ones.
 
 use dd_testkit::exhaust::{Bounds, exhaust};
 

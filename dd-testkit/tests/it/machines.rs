@@ -1,4 +1,4 @@
-//! Histories in which a node could decide too early.
+//! Runs histories in which a node could act too early.
 
 use dd_testkit::sim::machines::{HISTORIES, play, run, run_sale};
 
@@ -24,8 +24,9 @@ fn a_seed_gives_the_same_history_each_time() {
 
 #[test]
 fn no_more_tickets_are_sold_than_there_are() {
-    // In the last ones all folders are lost; one node has lost its folder and the time; one was killed before its folder knew of a
-    // start with a wrong clock.
+    // The extra seeds cover, in order: all data directories are lost; one node loses its data
+    // directory and has a wrong clock; a node is killed before it persists a start with a wrong
+    // clock.
     for seed in (0..20).chain([4329, 4379, 63889]) {
         let outcome = run_sale(seed);
         assert!(outcome.is_ok(), "{}", outcome.unwrap_err());

@@ -1,4 +1,4 @@
-//! Integration tests of the test kit itself.
+//! Integration tests for the test kit itself.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"

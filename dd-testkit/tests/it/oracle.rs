@@ -1,4 +1,4 @@
-//! The oracle, against its own words taken literally, and by example.
+//! Tests the oracle against a literal implementation of its rules, and with examples.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,14 +20,14 @@ fn context(dots: &Dots) -> Context {
     dots.iter().copied().collect()
 }
 
-/// The definition as it reads: sets of dots, and no shortcuts.
+/// A literal implementation of the oracle's rules, using sets of dots and no optimizations.
 #[derive(Default)]
 struct Literal {
     events: BTreeMap<Dot, (Path, Kind, Dots)>,
 }
 
 impl Literal {
-    /// The increments of a run up to one of them.
+    /// Returns the increments of a run, up to and including `dot`.
     fn run_up_to(&self, dot: Dot) -> Dots {
         let (path, kind, _) = &self.events[&dot];
         let Kind::Count { start: run, .. } = *kind else {
@@ -40,7 +40,7 @@ impl Literal {
         of_run.map(|(dot, _)| *dot).collect()
     }
 
-    /// The dots that an event removes if it is at its path or below.
+    /// Returns the dots that the event `dot` removes, provided that they are at or below its path.
     fn covered(&self, dot: Dot) -> Dots {
         let seen = &self.events[&dot].2;
         let mut covered: Dots = seen.iter().flat_map(|d| self.run_up_to(*d)).collect();
@@ -117,7 +117,7 @@ impl Literal {
     }
 }
 
-/// A path of up to three names: some are for counters, the others for the rest.
+/// Returns a random path of up to three names. Counters use different paths from other values.
 fn random_path(rng: &mut Rng, counter: bool) -> Path {
     let last = if counter { "c" } else { "e" };
     match rng.below(3) {
@@ -127,8 +127,8 @@ fn random_path(rng: &mut Rng, counter: bool) -> Path {
     }
 }
 
-/// Events with contexts that are not transitively closed, as cut syncs leave them. A replica has
-/// seen its own events and begins a run only when all of the last one is void.
+/// Generates events whose contexts are not transitively closed, as after interrupted syncs. Each
+/// replica has seen its own events, and only starts a run when its previous run is entirely void.
 fn random_history(rng: &mut Rng) -> (Oracle, Literal) {
     let (mut oracle, mut literal) = (Oracle::default(), Literal::default());
     let mut contexts = [const { Dots::new() }; 3];
@@ -186,7 +186,7 @@ fn it_says_what_its_words_say() {
     }
 }
 
-/// An oracle of these events: each has a dot, a path, what it does, and what its maker had seen.
+/// Builds an oracle from (dot, path, action, seen dots) tuples.
 fn of<const N: usize>(events: [(Dot, Path, Kind, &[Dot]); N]) -> Oracle {
     let mut oracle = Oracle::default();
     for (dot, path, kind, seen) in events {
@@ -227,7 +227,8 @@ fn an_increment_stays_void_after_a_removal_that_saw_another_removal() {
     assert_eq!(shown, Visible::default());
 }
 
-/// Contexts need not be closed: what a seen event had seen is not seen by that alone.
+/// Contexts need not be transitively closed: seeing an event does not imply seeing what it had
+/// seen.
 #[test]
 fn a_write_is_removed_only_by_what_had_seen_it_directly() {
     let (a, first, second) = (dot(0, 1), dot(1, 1), dot(2, 1));

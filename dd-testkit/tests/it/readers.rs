@@ -1,4 +1,4 @@
-//! Readers far from each other, in virtual time.
+//! Tests read replicas over high-latency links in virtual time.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use dd_testkit::readers;
 fn a_write_reaches_all_as_fast_as_packets_travel() {
     let delays = (Duration::from_millis(20), Duration::from_millis(150));
     let spread = readers::spread(4, 20, 4, delays).unwrap();
-    // Once to another member, and once to its reader. A push may wait for one that it builds on.
+    // One hop to another member and one to its read replica. A push may also wait for an earlier
+    // push that it depends on.
     let slowest = spread.times.last().unwrap();
     assert!(*slowest <= 3 * delays.1, "{slowest:?}");
     assert_eq!(spread.copies, 1.0);

@@ -1,4 +1,4 @@
-//! The simulator itself: the same on every machine.
+//! Tests the simulator's determinism and coverage.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,11 +6,11 @@ use std::thread;
 
 use dd_testkit::sim::{Options, Tally, run};
 
-/// Differences between machines or runs, in the order of a hash map say, would change these. So does every change of
-/// what is sent: then they are to be replaced.
+/// Detects nondeterminism across machines or runs, such as hash map iteration order. Any change to
+/// the traffic also changes these hashes, and they must then be updated.
 #[test]
 fn the_trace_of_a_seed_is_always_the_same() {
-    // The last four have members that come and go, two versions together, both, and regions.
+    // The last four seeds cover dynamic membership, mixed versions, both together, and regions.
     let traces =
         [0, 1, 2, 8, 77, 4096, 6, 4, 14, 7].map(|seed| match run(seed, Options::default()) {
             Ok(tally) => format!("{seed}: {:016x}", tally.trace),
@@ -31,7 +31,7 @@ fn the_trace_of_a_seed_is_always_the_same() {
     assert_eq!(traces, expected);
 }
 
-/// Runs seeds, as many at one time as there are cores.
+/// Runs `seeds` in parallel, with one thread per core.
 fn run_all(seeds: &[u64]) -> Vec<(u64, Tally)> {
     let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     let work = || {
@@ -49,7 +49,7 @@ fn run_all(seeds: &[u64]) -> Vec<(u64, Tally)> {
     done.into_inner().unwrap()
 }
 
-/// In each kind of run things happen that do in no other.
+/// Each optional feature is exercised, and only by the seeds that select it.
 #[test]
 fn every_kind_of_run_comes_in_its_turn() {
     let seeds: Vec<u64> = (0..96).collect();
@@ -62,7 +62,7 @@ fn every_kind_of_run_comes_in_its_turn() {
         with_deadlines += u64::from(tally.deadlines > 0);
         all.add(&tally);
     }
-    // Some of the 24 may stop before they come to it.
+    // Some of the 24 runs with expiry may finish before setting a deadline.
     assert!(
         with_deadlines > 16 && all.deadlines > 40 && all.ended > 10,
         "{with_deadlines} {all:?}"
@@ -71,20 +71,21 @@ fn every_kind_of_run_comes_in_its_turn() {
     assert!(all.later_frames_passed_over > 2, "{all:?}");
     assert!(all.joins > 20 && all.leaves > 2, "{all:?}");
     assert!(all.members_down > 5 && all.removals > 0, "{all:?}");
-    // For longer than a removed member may return.
+    // Partitions that last longer than a removed member may return.
     assert!(all.long_cuts > 3, "{all:?}");
     assert!(all.owned_writes > 20 && all.owned_deleted > 5, "{all:?}");
     assert!(all.owned_put_right > 5, "{all:?}");
     assert!(all.gateways > 10, "{all:?}");
-    // Counts of a former process of a node go on in the next.
+    // New incarnations inherit the counter runs of earlier ones.
     assert!(all.inherited > 5, "{all:?}");
-    // A hostile peer is refused, and changes nothing.
+    // Frames from the hostile peer are rejected without changing any state.
     let (refused, frames) = (all.hostile_frames_refused, all.hostile_frames);
     assert!(refused > 200 && frames > refused, "{refused} of {frames}");
 }
 
-/// In these a node is removed and sealed while another, which is cut off with it, has seen more of it. Few runs come to that:
-/// when traces change, look for others among every eighth from 6 on.
+/// With these seeds, a node is removed and sealed while another node on its side of the partition
+/// has seen more of its events. This is rare. If the traces change, search for new seeds with `seed
+/// % 8 == 6`.
 #[test]
 fn who_holds_more_than_was_sealed_does_not_keep_what_that_removed() {
     let made_anew = run_all(&[246, 1_190]).into_iter();

@@ -1,4 +1,4 @@
-//! The transport suite passes on the transport in memory and catches each broken one.
+//! Checks that the conformance suite accepts the in-memory transport and rejects every broken one.
 
 use std::time::Duration;
 
@@ -97,7 +97,7 @@ fn id(name: &str) -> NodeId {
     name.parse().unwrap()
 }
 
-/// All events that are there.
+/// Drains all pending events.
 fn events(transport: &mut MemoryTransport) -> Vec<TransportEvent> {
     let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
     std::iter::from_fn(|| match transport.poll_event(&mut cx) {
@@ -154,7 +154,7 @@ fn queues_stay_bounded_through_cuts_that_nobody_hears_of() {
     }
     let cut = "the network is cut";
     assert_eq!(events(&mut left), [connected("b"), disconnected("b", cut)]);
-    // Only now has each side heard of the end.
+    // The nodes only reconnect now that both have polled `Disconnected`.
     assert_eq!(
         events(&mut right),
         [connected("a"), disconnected("a", cut), connected("a")]

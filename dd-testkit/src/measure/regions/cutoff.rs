@@ -1,4 +1,4 @@
-//! A region that is cut off while both sides write, and returns.
+//! Measures recovery after a region is partitioned while both sides keep writing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,13 +14,13 @@ use crate::rng::Rng;
 
 const REGIONS: usize = 3;
 const NODES: usize = 9;
-/// Until all know each other and have what was written first.
+/// Time allowed for all nodes to join and receive the initial data.
 const START: Duration = Duration::from_secs(60);
-/// Between two writes.
+/// Interval between writes.
 const PAUSE: Duration = Duration::from_secs(60);
-/// How long it may take until all are equal.
+/// Time allowed for convergence after the partition heals.
 const END: Duration = Duration::from_secs(600);
-/// How often it is looked whether they are.
+/// Interval between convergence checks.
 const TICK: Duration = Duration::from_millis(1);
 
 const COUNTER: &[u8] = b"counter";
@@ -29,22 +29,24 @@ const SET: &[u8] = b"set";
 type Text = LwwRegister<Vec<u8>>;
 type Names = OrSet<String>;
 
-/// The return of a region.
+/// The result of healing the partition.
 #[derive(Clone, Copy, Debug)]
 pub struct Returned {
-    /// Writes of both sides, made while it was cut off, that some node does not show in the end.
+    /// Number of writes, made on either side during the partition, that a node is missing at the
+    /// end.
     pub lost: usize,
-    /// Bytes of frames that came to the region until all were equal, without those of membership.
+    /// Bytes sent to the region until convergence, excluding membership traffic.
     pub bytes: u64,
-    /// Bytes of the names and values that the others had written meanwhile.
+    /// Size in bytes of the names and values that the other regions wrote during the partition.
     pub lacked: u64,
 }
 
-/// Cuts off one of three regions for so long, with three nodes in each and a write a minute somewhere.
+/// Partitions one of three regions for `span`. Each region has three nodes, and a random node
+/// writes once per minute.
 ///
 /// # Errors
 ///
-/// The error of a node, or that they are not equal in the end.
+/// Returns a message if a node fails or the nodes do not converge.
 pub fn cut_off(span: Duration) -> Result<Returned, String> {
     let mut net = Distant::new(delay(REGIONS));
     for at in 0..NODES {
@@ -128,7 +130,7 @@ fn new(number: usize) -> String {
     format!("new/{number}")
 }
 
-/// Writes what the write of this number removes.
+/// Writes the data that write `number` will later remove.
 fn prepare(tx: &mut Transaction<'_>, number: usize) {
     match number % 5 {
         0 => drop(tx.edit::<Names>(SET).insert(&old(number))),
@@ -139,7 +141,7 @@ fn prepare(tx: &mut Transaction<'_>, number: usize) {
     }
 }
 
-/// Does the write of this number. Returns the bytes of its names and values.
+/// Performs write `number` and returns the size of its names and values in bytes.
 fn write(tx: &mut Transaction<'_>, number: usize, bytes: usize) -> usize {
     let (old, new) = (old(number), new(number));
     match number % 5 {
@@ -166,7 +168,7 @@ fn write(tx: &mut Transaction<'_>, number: usize, bytes: usize) -> usize {
     }
 }
 
-/// The writes that a node does not show.
+/// Counts the writes that `replica` does not reflect.
 fn lost(replica: &Replica, writes: usize) -> usize {
     let set = replica.view::<Names>(SET);
     let is_empty = |key: String| replica.view::<Text>(key.as_bytes()).is_empty();

@@ -1,10 +1,10 @@
-//! How long packets take between regions of a real provider.
+//! Latencies between the regions of a real cloud provider.
 
 use std::time::Duration;
 
-/// Round trips in milliseconds, each region to those above it: medians over the 30 days up to 2 July 2026, as Microsoft
-/// publishes them in "Azure network round-trip latency statistics"
-/// (<https://learn.microsoft.com/azure/networking/azure-network-latency>).
+/// Round-trip times in milliseconds from each region to the regions listed before it. These are the
+/// medians for the 30 days up to 2 July 2026, from Microsoft's "Azure network round-trip latency
+/// statistics" (<https://learn.microsoft.com/azure/networking/azure-network-latency>).
 #[rustfmt::skip]
 const ROUND_TRIPS: [(&str, &[u64]); 19] = [
     ("east-us", &[]),
@@ -28,15 +28,15 @@ const ROUND_TRIPS: [(&str, &[u64]); 19] = [
     ("east-asia", &[211, 200, 34, 148, 49, 314, 118, 87, 197, 210, 107, 197, 39, 218, 191, 196, 189, 203]),
 ];
 
-/// Regions that there are.
+/// Number of available regions.
 pub const REGIONS: usize = ROUND_TRIPS.len();
 
-/// The name of a region, by its number.
+/// Returns the name of the region with this index.
 pub(super) fn name(region: usize) -> &'static str {
     ROUND_TRIPS[region].0
 }
 
-/// How long a packet takes from one region to another one.
+/// Returns the one-way delay between two different regions.
 pub(super) fn one_way(a: usize, b: usize) -> Duration {
     Duration::from_millis(ROUND_TRIPS[a.max(b)].1[a.min(b)]) / 2
 }

@@ -1,4 +1,4 @@
-//! Nodes with membership, from their start until each is connected with each other and ready.
+//! Measures cluster startup, including membership, until all nodes are connected and ready.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,29 +12,29 @@ use dd_gossip::{
 use super::{Sent, TICK};
 use crate::measure::mesh::config;
 
-/// Nodes that everybody knows.
+/// Number of seed nodes.
 const SEEDS: usize = 3;
-/// Nobody waits longer.
+/// Timeout for the cluster to become ready.
 const MOST: Duration = Duration::from_secs(60);
-/// How long traffic is measured without anything happening, and after something did.
+/// Length of the window for measuring traffic, both when idle and after a join.
 const QUIET: Duration = Duration::from_secs(5);
 
-/// The costs of a start.
+/// The cost of starting a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Started {
-    /// Until all nodes were ready.
+    /// Time until all nodes were ready.
     pub after: Duration,
-    /// Bytes of frames that a node sent by then, on average.
+    /// Average bytes sent per node during that time.
     pub bytes: f64,
-    /// Bytes of frames that each other node sent on account of one more.
+    /// Average extra bytes that each existing node sent when one more node joined.
     pub joined_bytes: f64,
 }
 
-/// Starts so many nodes at once, and then one more.
+/// Starts `nodes` nodes simultaneously, then adds one more.
 ///
 /// # Errors
 ///
-/// The error of a node, or that they did not get ready.
+/// Returns a message if a node fails or the cluster does not become ready.
 pub fn start(nodes: usize) -> Result<Started, String> {
     let mut cluster = Cluster::default();
     for at in 0..nodes {
@@ -60,7 +60,7 @@ pub fn start(nodes: usize) -> Result<Started, String> {
 
 struct Node {
     swim: Swim,
-    /// Once it has joined.
+    /// `None` until the node has joined.
     replica: Option<Replica>,
     version: Option<u64>,
     is_connected: Vec<bool>,
@@ -98,7 +98,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Bytes that each of the first nodes has sent.
+    /// Returns the average bytes sent by the first `nodes` nodes.
     fn sent(&self, nodes: usize) -> f64 {
         let bytes = self.nodes[..nodes].iter().map(|node| {
             let counts = node.replica.as_ref().map(Replica::counts);
@@ -146,7 +146,7 @@ impl Cluster {
             let handled = match membership_message(&frame) {
                 Some(Ok(message)) => node.swim.handle_message(now, &name, &message),
                 Some(Err(error)) => Err(error),
-                // Without a store nobody has a use for it.
+                // Drop replication frames until the node has a replica.
                 None => node
                     .replica
                     .as_mut()
@@ -181,7 +181,7 @@ impl Cluster {
         }
     }
 
-    /// Does what the driver of a node does when it wakes.
+    /// Runs one iteration of the driver loop of node `at`.
     fn turn(&mut self, at: usize) -> Result<(), String> {
         let (now, places) = (self.now, &self.places);
         let node = &mut self.nodes[at];

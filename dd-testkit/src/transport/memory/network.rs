@@ -1,8 +1,8 @@
-//! The state that the transports of a network share, changed under one lock.
+//! The state shared by all transports of a network, protected by a single lock.
 //!
-//! A connection is made only when neither side has an untaken `Disconnected` of the other. So all
-//! frames of a peer in a queue belong to its present connection or come before its `Disconnected`,
-//! and the queue is bounded: for each peer the frames of one connection and three other events.
+//! Two nodes connect only when neither has an unpolled `Disconnected` for the other. Every queued
+//! frame therefore either belongs to the current connection or precedes a `Disconnected`. This
+//! bounds the queue to one connection's frames plus three other events per peer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::task::Waker;
@@ -10,16 +10,16 @@ use std::task::Waker;
 use bytes::Bytes;
 use dd_gossip::{NodeId, SendError, TransportEvent, TransportStats};
 
-/// The number of a transport within its network.
+/// Identifies a transport within its network.
 pub(super) type PortId = u64;
 
 pub(super) struct Network {
     queue_frames: usize,
     queue_bytes: usize,
     ports: BTreeMap<PortId, Port>,
-    /// The nodes that can be connected to.
+    /// The nodes that accept connections.
     names: BTreeMap<NodeId, PortId>,
-    /// Pairs that can't talk, smaller name first.
+    /// Partitioned pairs, smaller name first.
     cuts: BTreeSet<(NodeId, NodeId)>,
     next_port: PortId,
     wakers: Vec<Waker>,
@@ -39,12 +39,12 @@ struct Port {
 /// One side of a connection.
 struct Link {
     peer: PortId,
-    /// Frames from the peer that were not taken yet.
+    /// Number of unpolled frames from the peer.
     frames: usize,
     bytes: usize,
-    /// The peer's queue was full.
+    /// Whether a send failed because the peer's queue was full.
     waits: bool,
-    /// A `Writable` is among the events.
+    /// Whether a `Writable` event is queued.
     told: bool,
 }
 
@@ -151,7 +151,7 @@ impl Network {
         Ok(())
     }
 
-    /// The sender waits. If it has not taken a `Writable`, that one is no longer true.
+    /// Marks the sender as blocked and withdraws any queued `Writable`, which is now stale.
     fn note_full(&mut self, id: PortId, peer: &NodeId) {
         let Some(port) = self.ports.get_mut(&id) else {
             return;
@@ -202,7 +202,7 @@ impl Network {
         Some(event)
     }
 
-    /// Tells a sender that waits for room at `receiver`.
+    /// Queues `Writable` for `sender` if it is blocked on `receiver`.
     fn tell_room(&mut self, sender: PortId, receiver: &NodeId) {
         let Some(port) = self.ports.get_mut(&sender) else {
             return;
@@ -230,12 +230,12 @@ impl Network {
             self.names.remove(&own);
         }
         for link in links.into_values() {
-            // Accepted frames stay in the peer's queue, before this.
+            // Accepted frames stay in the peer's queue, ahead of the `Disconnected`.
             self.end(link.peer, &own, "the peer shut down");
         }
     }
 
-    /// Removes a transport that was dropped.
+    /// Removes a dropped transport.
     pub(super) fn remove(&mut self, id: PortId) {
         self.lose_all(id, "the peer is gone without a clean close");
         if let Some(port) = self.ports.remove(&id)
@@ -268,7 +268,7 @@ impl Network {
             .unwrap_or_default()
     }
 
-    /// Connects two nodes if one of them wants to and nothing is in the way.
+    /// Connects `a` and `b` if either is dialling the other and nothing prevents it.
     fn settle(&mut self, a: &NodeId, b: &NodeId) {
         if a == b || self.cuts.contains(&pair(a, b)) {
             return;
@@ -308,7 +308,7 @@ impl Network {
         }
     }
 
-    /// Ends a connection; frames that were not taken are lost.
+    /// Closes a connection and discards its unpolled frames.
     fn lose(&mut self, id: PortId, peer: &NodeId, reason: &str) {
         let Some(port) = self.ports.get_mut(&id) else {
             return;
@@ -327,7 +327,7 @@ impl Network {
         }
     }
 
-    /// Ends one side of a connection.
+    /// Closes one side of a connection.
     fn end(&mut self, id: PortId, peer: &NodeId, reason: &str) {
         let Some(port) = self.ports.get_mut(&id) else {
             return;
@@ -350,7 +350,8 @@ impl Port {
         wakers.extend(self.event_waker.take());
     }
 
-    /// Whether there is no connection with a peer, nor news of the end of one.
+    /// Returns true if the port is open and has neither a connection to `peer` nor a queued
+    /// `Disconnected` for it.
     fn is_free_of(&self, peer: &NodeId) -> bool {
         let lost = |event: &TransportEvent| matches!(event, TransportEvent::Disconnected { peer: whose, .. } if whose == peer);
         !self.closed && !self.links.contains_key(peer) && !self.events.iter().any(lost)

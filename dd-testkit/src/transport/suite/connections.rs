@@ -1,20 +1,20 @@
-//! Clauses about connections: how they come, that there is one, that they come again.
+//! Checks for connection setup, deduplication and reconnection.
 
 use dd_gossip::{SendError, Transport, TransportEvent};
 
 use super::pair::{End, Pair, Side, accept, node, unexpected};
 use super::{Clause, TransportFactory, Violation};
 
-/// Both dial so often; a race shows in one of them.
+/// Number of simultaneous dial attempts, enough to expose a race.
 const DIALS: usize = 10;
-/// Round trips enough for a second connection of the pair to come up.
+/// Number of round trips that gives a duplicate connection time to appear.
 const ROUND_TRIPS: usize = 20;
 
-/// Without a connection frames are refused, and `disconnect` does nothing.
+/// Checks that, without a connection, frames are rejected and `disconnect` is a no-op.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn not_connected<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let mut pair = Pair::strangers(factory)?;
     let stranger = node("c")?;
@@ -42,11 +42,12 @@ fn refused<T: Transport>(end: &mut End<T>, when: &str) -> Result<(), Violation> 
     }
 }
 
-/// An address that can't be understood is refused at once; a later address replaces the former.
+/// Checks that a malformed address is rejected immediately, and that a new address replaces the
+/// previous one.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let mut pair = Pair::strangers(factory)?;
     let bad = factory.bad_address();
@@ -55,7 +56,7 @@ pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
         let what = format!("the address {bad:?} was accepted");
         return Err(Violation::new(Clause::Addresses, what));
     }
-    // The right one's address while another process had it, and its present one.
+    // Restart the right side, then dial its old address followed by its new one.
     let former = std::mem::take(&mut pair.right.address);
     let End { transport, .. } = pair.right;
     drop(transport);
@@ -68,11 +69,12 @@ pub async fn addresses<F: TransportFactory>(factory: &mut F) -> Result<(), Viola
     pair.round_trip(factory, Clause::Addresses).await
 }
 
-/// When both dial at once, each gets one `Connected`, and that connection stays.
+/// Checks that after a simultaneous dial each side gets one `Connected`, and the connection stays
+/// up.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn both_dial<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     for _ in 0..DIALS {
         let mut pair = Pair::strangers(factory)?;
@@ -100,12 +102,12 @@ async fn once<F: TransportFactory>(
     Ok(())
 }
 
-/// A connection that either side ends comes again; frames of the former one don't come after its
-/// `Disconnected`, and the peer is told why.
+/// Checks that a connection closed by either side is re-established, that the peer learns the
+/// reason, and that no old frames arrive after `Disconnected`.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     const REASON: &str = "a frame that can't be accepted";
 
@@ -131,13 +133,13 @@ pub async fn reconnects<F: TransportFactory>(factory: &mut F) -> Result<(), Viol
             }
         }
         pair.await_connected(factory, Clause::Reconnects).await?;
-        // Would find a frame of the former connection.
+        // This fails if a frame from the old connection arrives.
         pair.round_trip(factory, Clause::EventOrder).await?;
     }
     Ok(())
 }
 
-/// The reason of the next `Disconnected`; frames may come before it.
+/// Waits for the next `Disconnected`, skipping frames, and returns its reason.
 async fn await_end<F: TransportFactory>(
     factory: &F,
     pair: &mut Pair<F::Transport>,

@@ -1,4 +1,4 @@
-//! Clauses about the end: a clean close, what comes after it, and a drop.
+//! Checks for shutdown: clean close, behaviour after close, and drop.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,15 +10,15 @@ use super::pair::{End, Pair, Side, accept, number_of, numbered, unexpected, with
 use super::{Clause, TransportFactory, Violation};
 
 const LENGTH: usize = 1000;
-/// Frames sent before a close at most; fewer if the queue is full earlier.
+/// Number of frames to send before closing, unless the queue fills up first.
 const FRAMES: u32 = 2000;
 
-/// A clean close delivers what was accepted, then the peer gets `Disconnected`, and the closing
-/// ends.
+/// Checks that a clean close delivers all accepted frames, followed by `Disconnected`, and
+/// completes.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let clause = Clause::CleanClose;
     let mut pair = Pair::connected(factory).await?;
@@ -72,16 +72,16 @@ pub async fn clean_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
     Ok(())
 }
 
-/// After `close` nothing is accepted, there are no events although a peer sends and though some
-/// waited, `connect` does nothing, and closing again changes nothing.
+/// Checks that a closed transport accepts no frames and emits no events, even if some were pending
+/// or the peer keeps sending. Calling `connect` or `close` again must have no effect.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn after_close<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let clause = Clause::AfterClose;
     let mut pair = Pair::connected(factory).await?;
-    // So that something may wait at the left side.
+    // Try to leave events pending on the left side.
     for number in 0..10 {
         match pair.right.send(numbered(number, LENGTH)) {
             Err(SendError::Full) => break,
@@ -122,12 +122,12 @@ pub async fn after_close<F: TransportFactory>(factory: &mut F) -> Result<(), Vio
     }
 }
 
-/// When a transport is dropped, its peer gets `Disconnected`; when the node is there again and
-/// dials, `Connected`.
+/// Checks that the peer gets `Disconnected` when a transport is dropped, and `Connected` when the
+/// node restarts and dials.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn drop_ends<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let clause = Clause::DropEnds;
     let Pair { left, mut right } = Pair::connected(factory).await?;

@@ -1,4 +1,4 @@
-//! Back-pressure from the application that doesn't read to the one that sends.
+//! Checks for backpressure from a receiver that does not read.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -11,17 +11,17 @@ use super::{Clause, TransportFactory, Violation};
 
 const CLAUSE: Clause = Clause::BackPressure;
 const LENGTH: usize = 4096;
-/// Frames sent after the other side began to read: some times what a queue of 1 MiB holds.
+/// Number of frames to send once the receiver reads, several times the capacity of a 1 MiB queue.
 const MORE: u32 = 1000;
-/// `send` is tried so often after `Full`; one `Writable` answers them all.
+/// Number of `send` attempts against a full queue. Together they must produce only one `Writable`.
 const TRIES: usize = 3;
 
-/// Against a peer that doesn't read, `send` answers `Full` at some point; once it reads, `Writable`
-/// comes once for each wait, and everything that was accepted arrives in order.
+/// Checks that `send` eventually returns `Full` if the peer does not read. Once it reads, each
+/// stall must end with one `Writable`, and all accepted frames must arrive in order.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn back_pressure<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let mut pair = Pair::connected(factory).await?;
     let held = fill(factory, &mut pair).await?;
@@ -29,7 +29,7 @@ pub async fn back_pressure<F: TransportFactory>(factory: &mut F) -> Result<(), V
     pair.round_trip(factory, CLAUSE).await
 }
 
-/// Sends until nothing more goes, and returns how many frames went.
+/// Sends until all buffers are full, and returns the number of accepted frames.
 async fn fill<F: TransportFactory>(
     factory: &F,
     pair: &mut Pair<F::Transport>,
@@ -52,7 +52,7 @@ async fn fill<F: TransportFactory>(
     }
 }
 
-/// Sends the frame of this number, and returns 1, or 0 if it must wait.
+/// Sends frame `number`. Returns 1 if it was accepted, or 0 if the queue is full.
 fn send_or_wait<T: dd_gossip::Transport>(
     pair: &mut Pair<T>,
     number: u32,
@@ -67,8 +67,8 @@ fn send_or_wait<T: dd_gossip::Transport>(
     }
 }
 
-/// Whether the left side becomes writable although nobody reads: buffers below were filling. Only
-/// the left side is polled.
+/// Returns true if the left side becomes writable without the peer reading, because lower-level
+/// buffers still had room. Polls only the left side.
 async fn becomes_writable<F: TransportFactory>(
     factory: &F,
     pair: &mut Pair<F::Transport>,
@@ -85,7 +85,7 @@ async fn becomes_writable<F: TransportFactory>(
     }
 }
 
-/// Reads everything that was accepted, and more that is sent meanwhile.
+/// Receives the `held` buffered frames, and further frames that are sent in the meantime.
 async fn read<F: TransportFactory>(
     factory: &F,
     pair: &mut Pair<F::Transport>,

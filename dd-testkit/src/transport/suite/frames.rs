@@ -1,19 +1,19 @@
-//! Clauses about frames on a connection that stands.
+//! Checks for frame delivery on an established connection.
 
 use dd_gossip::{MAX_FRAME, SendError, TransportEvent};
 
 use super::pair::{Pair, Side, accept, number_of, numbered};
 use super::{Clause, TransportFactory, Violation};
 
-/// Frames sent in one go; together less than any queue that is worth having.
+/// Number of frames per burst, few enough to fit in any reasonable queue.
 const FRAMES: u32 = 100;
 const LENGTH: usize = 200;
 
-/// Frames arrive whole, all, in order and once, both ways.
+/// Checks that frames arrive intact, in order and exactly once, in both directions.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let mut pair = Pair::connected(factory).await?;
     for (from, to) in [(Side::Left, Side::Right), (Side::Right, Side::Left)] {
@@ -46,7 +46,7 @@ pub async fn in_order<F: TransportFactory>(factory: &mut F) -> Result<(), Violat
     pair.round_trip(factory, Clause::FramesInOrder).await
 }
 
-/// Tells a loss from a wrong order.
+/// Checks the received frame numbers, distinguishing loss from duplication and reordering.
 fn judge(received: Vec<u32>) -> Result<(), Violation> {
     if received.iter().copied().eq(0..FRAMES) {
         return Ok(());
@@ -72,12 +72,12 @@ fn judge(received: Vec<u32>) -> Result<(), Violation> {
     ))
 }
 
-/// Frames of 1 and of `MAX_FRAME` bytes arrive; of 0 and of `MAX_FRAME + 1` they are refused with
-/// their size, and the connection goes on.
+/// Checks that frames of 1 and `MAX_FRAME` bytes arrive, and that frames of 0 and `MAX_FRAME + 1`
+/// bytes are rejected with their size without breaking the connection.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn sizes<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     let mut pair = Pair::connected(factory).await?;
     for length in [0, MAX_FRAME + 1] {
@@ -99,11 +99,12 @@ pub async fn sizes<F: TransportFactory>(factory: &mut F) -> Result<(), Violation
     pair.round_trip(factory, Clause::FrameSizes).await
 }
 
-/// Accepted and delivered frames and their bytes are counted, refused ones are not.
+/// Checks that the frame and byte counts include accepted and delivered frames, but not rejected
+/// ones.
 ///
 /// # Errors
 ///
-/// A [`Violation`].
+/// Returns a [`Violation`] if the transport fails the check.
 pub async fn stats<F: TransportFactory>(factory: &mut F) -> Result<(), Violation> {
     use dd_gossip::Transport;
 

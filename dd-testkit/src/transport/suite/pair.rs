@@ -1,6 +1,6 @@
-//! Two transports, and the events that come from both, checked for their order.
+//! A pair of transports whose events are checked for correct ordering.
 //!
-//! Both are polled whenever one is waited for: a transport may do its work only while it is polled.
+//! Waiting on one side polls both, because a transport may only make progress while it is polled.
 
 use std::collections::VecDeque;
 use std::future::{Future, poll_fn};
@@ -12,21 +12,21 @@ use dd_gossip::{NodeId, SendError, Transport, TransportEvent};
 
 use super::{Clause, TransportFactory, Violation};
 
-/// One of the two.
+/// Selects one transport of the pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Left,
     Right,
 }
 
-/// A transport, and what is known of its connection with the other one.
+/// A transport and the observed state of its connection to the other side.
 pub(super) struct End<T> {
     pub(super) transport: T,
     pub(super) node: NodeId,
     pub(super) address: String,
     other: NodeId,
     connected: bool,
-    /// `send` answered `Full`, and `Writable` did not come yet.
+    /// Whether `send` returned `Full` and no `Writable` has arrived since.
     pub(super) waits: bool,
     events: VecDeque<TransportEvent>,
 }
@@ -41,7 +41,7 @@ pub(super) fn node(name: &str) -> Result<NodeId, Violation> {
         .map_err(|error| Violation::new(Clause::Connects, format!("{name}: {error}")))
 }
 
-/// The result of a future, or `None` when the factory's patience is over.
+/// Awaits `future`, or returns `None` after the factory's timeout.
 pub(super) async fn within<F: TransportFactory, R>(
     factory: &F,
     future: impl Future<Output = R>,
@@ -73,21 +73,21 @@ impl<T: Transport> End<T> {
         })
     }
 
-    /// Dials the other one.
+    /// Dials the other side at `address`.
     pub(super) fn dial(&mut self, address: &str) -> Result<(), Violation> {
         self.transport
             .connect(&self.other, address)
             .map_err(|error| Violation::new(Clause::Addresses, error.to_string()))
     }
 
-    /// Sends to the other one.
+    /// Sends `frame` to the other side.
     pub(super) fn send(&mut self, frame: impl Into<Bytes>) -> Result<(), SendError> {
         let result = self.transport.send(&self.other, frame.into());
         self.waits |= result == Err(SendError::Full);
         result
     }
 
-    /// The next event of its own, from the transport, its order checked.
+    /// Polls for this side's next event and checks its ordering.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<TransportEvent, Violation>> {
         if let Some(event) = self.events.pop_front() {
             return Poll::Ready(Ok(event));
@@ -150,7 +150,7 @@ impl<T: Transport> End<T> {
 }
 
 impl<T: Transport> Pair<T> {
-    /// Two transports that know nothing of each other.
+    /// Creates two unconnected transports.
     pub(super) fn strangers<F>(factory: &mut F) -> Result<Self, Violation>
     where
         F: TransportFactory<Transport = T>,
@@ -161,7 +161,7 @@ impl<T: Transport> Pair<T> {
         })
     }
 
-    /// Two that are connected, the left one having dialled.
+    /// Creates two transports and connects them by dialling from the left.
     pub(super) async fn connected<F>(factory: &mut F) -> Result<Self, Violation>
     where
         F: TransportFactory<Transport = T>,
@@ -173,7 +173,7 @@ impl<T: Transport> Pair<T> {
         Ok(pair)
     }
 
-    /// Waits until each side has said that it is connected, as its next event.
+    /// Waits for the next event on each side, which must be `Connected`.
     pub(super) async fn await_connected<F>(
         &mut self,
         factory: &F,
@@ -198,7 +198,7 @@ impl<T: Transport> Pair<T> {
         }
     }
 
-    /// The next event of one side; the other's are kept.
+    /// Waits for the next event on `side`, buffering the other side's events.
     pub(super) async fn event<F>(
         &mut self,
         factory: &F,
@@ -234,7 +234,7 @@ impl<T: Transport> Pair<T> {
         own.poll(cx)
     }
 
-    /// The next event of either side, or `None` if none comes.
+    /// Waits for the next event on either side. Returns `None` on timeout.
     pub(super) async fn either<F>(
         &mut self,
         factory: &F,
@@ -252,7 +252,7 @@ impl<T: Transport> Pair<T> {
         within(factory, event).await.transpose()
     }
 
-    /// The next frame of one side; anything else is against the clause.
+    /// Waits for a frame on `side`. Any other event violates `clause`.
     pub(super) async fn frame<F>(
         &mut self,
         factory: &F,
@@ -268,8 +268,8 @@ impl<T: Transport> Pair<T> {
         }
     }
 
-    /// Sends a frame each way and awaits both as the next events, so that whatever should not have
-    /// come would have come by now.
+    /// Sends a marker frame in each direction and expects it as the next event. This exposes any
+    /// spurious events queued before it.
     pub(super) async fn round_trip<F>(
         &mut self,
         factory: &F,
@@ -290,7 +290,7 @@ impl<T: Transport> Pair<T> {
     }
 }
 
-/// A frame must have been taken.
+/// Turns a send error into a violation of `clause`.
 pub(super) fn accept(clause: Clause, sent: Result<(), SendError>) -> Result<(), Violation> {
     sent.map_err(|error| Violation::new(clause, format!("a frame was refused: {error}")))
 }
@@ -309,14 +309,15 @@ fn in_words(event: &TransportEvent) -> String {
     }
 }
 
-/// A frame of a length, at least 4, that begins with a number and is filled by it.
+/// Builds a frame of `length` bytes (at least 4) that starts with `number` and is padded with its
+/// low byte.
 pub(super) fn numbered(number: u32, length: usize) -> Vec<u8> {
     let mut frame = vec![number as u8; length];
     frame[..4].copy_from_slice(&number.to_be_bytes());
     frame
 }
 
-/// The number of a frame made by [`numbered`], if it is whole.
+/// Returns the number of a frame built by [`numbered`], or `None` if it is corrupt.
 pub(super) fn number_of(frame: &[u8], length: usize) -> Option<u32> {
     let (number, _) = frame.split_first_chunk()?;
     let number = u32::from_be_bytes(*number);

@@ -1,26 +1,26 @@
-//! Concurrent commands on two nodes, and what is left of the key when they are in touch again.
+//! Concurrent commands on two nodes, with the expected state of the key after the partition heals.
 
 use crate::verify::deadlines::world::{Command, State, Step};
 
-/// A short history with its outcome.
+/// A short history and its expected outcome.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// The situation in words.
+    /// A description of the scenario.
     pub title: &'static str,
-    /// The steps.
+    /// The steps to run.
     pub steps: &'static [Step],
-    /// The outcome.
+    /// The expected outcome.
     pub left: Outcome,
 }
 
-/// The state of a key in the end.
+/// The final state of the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Nothing.
+    /// The key does not exist.
     Gone,
-    /// A value with a deadline.
+    /// The key has a value with a TTL.
     Ends,
-    /// A value without one.
+    /// The key has a value without a TTL.
     Stays,
 }
 
@@ -42,14 +42,14 @@ const fn b(command: Command) -> Step {
     Step::At(1, command)
 }
 
-/// Node b is cut off.
+/// Partitions node b.
 const CUT: Step = Step::Cut(1);
 const HEAL: Step = Step::Heal;
 const LATER: Step = Step::Sleep(20);
 
 macro_rules! cases {
     ($($title:literal: $($step:expr),+ => $left:ident;)+) => {
-        /// All cases.
+        /// All hand-written cases.
         pub const CASES: &[Case] = &[$(Case {
             title: $title,
             steps: &[$($step),+],

@@ -1,36 +1,37 @@
-//! Random histories, and one Redis to compare replies with.
+//! Random histories, and a model of a single Redis server to compare replies with.
 
 use crate::rng::Rng;
 use crate::verify::deadlines::world::{Command, Step, World};
 
-/// The steps that are tried, and what has to hold in the end.
+/// Selects the steps to generate and the property to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// Each command reaches all nodes at once: replies are those of one Redis.
+    /// Commands replicate immediately. Replies must match a single Redis server.
     Redis,
-    /// `INCR`, and `EXPIRE` if that gave 1: no counter stays for ever.
+    /// A rate limiter: `INCR`, then `EXPIRE` if it returned 1. Every counter must eventually
+    /// expire.
     Limiter,
-    /// All commands, and cuts: the last word about the key counts.
+    /// All commands, with partitions. The latest expiry decision must win.
     Any,
-    /// The same, where one node is cut off most of the time.
+    /// Like `Any`, but one node is partitioned most of the time.
     Apart,
 }
 
-/// Steps of clients and of the network.
+/// A sequence of client and network steps.
 #[derive(Clone, Debug)]
 pub(super) struct History {
     kind: Kind,
     nodes: usize,
-    /// How far the clock of the first node is off, in steps.
+    /// Clock skew of the first node, in steps.
     skew: i64,
     pub(super) steps: Vec<Step>,
 }
 
-/// A day, in steps of ten seconds.
+/// One day, in ten-second steps.
 const DAY: u64 = 8_640;
 
 impl History {
-    /// The history of a seed.
+    /// Generates the history for `seed`.
     pub(super) fn random(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let kinds = [
@@ -46,7 +47,7 @@ impl History {
         } else {
             0
         };
-        // A few kinds of steps each time: so rare mixtures of them are tried too.
+        // Use only a few kinds of step per history, so that rare combinations are covered too.
         let chosen: Vec<usize> = (0..rng.range(4, 12)).map(|_| rng.below(16)).collect();
         let mut steps: Vec<Step> = (0..rng.range(4, 24))
             .map(|_| step(kind, chosen[rng.below(chosen.len())], nodes, &mut rng))
@@ -70,7 +71,7 @@ impl History {
         }
     }
 
-    /// Plays it. The error has the steps.
+    /// Runs the history. An error includes the trace of steps.
     pub(super) fn play(&self) -> Result<(), String> {
         let mut world = World::new(self.nodes, self.skew);
         let mut redis = Redis::default();
@@ -112,7 +113,7 @@ fn step(kind: Kind, chosen: usize, nodes: usize, rng: &mut Rng) -> Step {
     let other = rng.below(nodes);
     let do_it = |command| Step::At(at, command);
     let (wait, pull, heal) = (Step::Sleep(1), Step::Pull(at, other), Step::Heal);
-    // Now and then it is a day, and more.
+    // Occasionally sleep for several days.
     let sleep = Step::Sleep(if rng.chance(1) { DAY * 3 } else { 2 * time });
     match kind {
         Kind::Redis => match chosen {
@@ -154,7 +155,7 @@ fn step(kind: Kind, chosen: usize, nodes: usize, rng: &mut Rng) -> Step {
     }
 }
 
-/// One server.
+/// A model of one key on a single Redis server.
 #[derive(Default)]
 struct Redis {
     size: usize,

@@ -1,10 +1,12 @@
-//! Deadlines of keys: the rule for `EXPIRE`, `PERSIST`, `SET`, deletes and late writes, held against what users mean.
+//! Checks that key expiry matches client intent under `EXPIRE`, `PERSIST`, `SET`, deletes and late
+//! writes.
 //!
-//! One key on two or three nodes that write, hear from each other, are cut off and wait. Each history has to end with the
-//! last word about the key: it ends, it stays, or it is gone, and nothing stays for ever that somebody gave an end. On nodes
-//! that hear each other after each command, every reply has to be that of one Redis.
+//! A history involves one key on two or three nodes, which write, sync, get partitioned and wait.
+//! The latest decision about the key must determine whether it expires, persists or is gone, and a
+//! value that was given a TTL must not live forever. If the nodes sync after every command, all
+//! replies must match a single Redis server.
 //!
-//! Real replicas in virtual time play [`CASES`] and random histories.
+//! Both [`CASES`] and random histories run on real replicas in virtual time.
 
 mod cases;
 mod history;
@@ -18,14 +20,14 @@ use crate::verify::sim::Failure;
 use history::History;
 use world::World;
 
-/// Steps after which nodes that are in touch have each other's events.
+/// Number of steps within which connected nodes receive each other's events.
 const SOON: u64 = 4;
 
-/// Plays the random history of a seed. Returns the number of its steps.
+/// Runs the random history for `seed` and returns its number of steps.
 ///
 /// # Errors
 ///
-/// [`Failure`], with the smallest history that goes wrong.
+/// Returns a [`Failure`] with a minimized failing history.
 pub fn run(seed: u64) -> Result<usize, Failure> {
     let history = History::random(seed);
     let Err(mut what) = history.play() else {
@@ -44,16 +46,16 @@ pub fn run(seed: u64) -> Result<usize, Failure> {
     Err(Failure { seed, what })
 }
 
-/// Plays a case. Returns what is left when all are in touch again.
+/// Runs `case` and returns the state of the key after the partition heals.
 ///
 /// # Errors
 ///
-/// A text, if the outcome changes later.
+/// Returns a message if the key's state much later contradicts that outcome.
 pub fn outcome(case: &Case) -> Result<Outcome, String> {
     let mut world = World::new(2, 0);
     for step in case.steps {
         world.step(*step);
-        // All hear each other at once, as far as they are in touch.
+        // Connected nodes sync after every step.
         world.sync();
     }
     let left = Outcome::of(&world.state(0));

@@ -1,4 +1,4 @@
-//! Real replicas in virtual time. Frames wait until a history says that nodes hear each other.
+//! Real replicas in virtual time. Frames are held back until the history lets the nodes sync.
 
 use std::time::Duration;
 
@@ -7,26 +7,26 @@ use dd_gossip::{Config, Member, MemberState, NodeId, Replica, Time, Transaction,
 
 use crate::verify::deadlines::world::{Command, State};
 
-/// The time of a step. Frames of a sync take less.
+/// Duration of one step, which is longer than a sync takes.
 const STEP: Duration = Duration::from_secs(10);
-/// Time in which those who are in touch tell each other everything, at most.
+/// Maximum time for connected nodes to sync completely.
 const SYNC: Duration = Duration::from_secs(9);
 const SLICE: Duration = Duration::from_millis(500);
-/// The wall clock at the beginning, in milliseconds.
+/// Initial wall clock time, in milliseconds.
 const START: u64 = 1_700_000_000_000;
 const KEY: &[u8] = b"k";
 
 type Value = OrSet<u64>;
 
-/// Replicas of a cluster.
+/// The replicas of one cluster.
 pub(super) struct Replicas {
     nodes: Vec<Replica>,
     skew: i64,
     now: Time,
-    /// The time that the steps so far have taken.
+    /// The time at which the steps so far end.
     due: Time,
     alone: Option<usize>,
-    /// Elements so far.
+    /// Counter for generating unique set elements.
     elements: u64,
 }
 
@@ -40,7 +40,7 @@ fn millis(steps: u64) -> u64 {
 }
 
 impl Replicas {
-    /// Nodes, of which the first has a clock that is off by so many steps.
+    /// Creates `nodes` replicas. The first one's clock is off by `skew` steps.
     pub(super) fn new(nodes: usize, skew: i64) -> Self {
         let replica = |at| {
             let number = at as u64 + 1;
@@ -65,7 +65,7 @@ impl Replicas {
             elements: 0,
         };
         all.cut(None);
-        // A store follows the lives of its keys once one had a deadline.
+        // A store only starts tracking key lifetimes once some key has had a deadline.
         let (now, wall) = (all.now, all.wall(0));
         let ends = |tx: &mut Transaction<'_>| {
             tx.edit::<Value>(b"other").insert(&0);
@@ -73,7 +73,7 @@ impl Replicas {
         };
         let first = all.nodes[0].update_keys(now, wall, ends);
         first.expect("a small value is within the limits");
-        // Each hears what time it is for the others.
+        // Let the nodes learn each other's clocks.
         all.run(all.now + 6 * STEP, &|_, _| true);
         all.due = all.now;
         all
@@ -88,7 +88,7 @@ impl Replicas {
         self.alone.is_none_or(|alone| (a == alone) == (b == alone))
     }
 
-    /// Lets time pass until then. Frames are carried between nodes that `hear` each other.
+    /// Advances time to `until`, delivering frames between the pairs that `hear` allows.
     fn run(&mut self, until: Time, hear: &impl Fn(usize, usize) -> bool) {
         loop {
             self.carry(hear);
@@ -146,7 +146,7 @@ impl Replicas {
         }
     }
 
-    /// How the key stands at a node.
+    /// Returns the state of the key on node `at`.
     pub(super) fn state(&self, at: usize) -> State {
         let replica = &self.nodes[at];
         let mut state = State {
@@ -169,8 +169,10 @@ impl Replicas {
         state
     }
 
-    /// Does a command. Returns the reply: the size of the value for `Add` and `Incr`; otherwise 1 if there was a value, for
-    /// `Persist` one with an end.
+    /// Executes `command` on node `at` and returns the reply.
+    ///
+    /// `Add` and `Incr` return the size of the value. `Persist` returns 1 if the key had a TTL, and
+    /// the other commands return 1 if it had a value.
     pub(super) fn command(&mut self, at: usize, command: Command) -> usize {
         self.elements += 1;
         let (now, wall, element) = (self.now, self.wall(at), self.elements);
@@ -209,12 +211,12 @@ impl Replicas {
         done.expect("a small value is within the limits")
     }
 
-    /// A node hears from another.
+    /// Syncs the nodes `at` and `from`.
     pub(super) fn pull(&mut self, at: usize, from: usize) {
         self.exchange(&|a, b| (a, b) == (at, from) || (b, a) == (at, from));
     }
 
-    /// Steps pass, without anybody hearing anything.
+    /// Advances time by `steps` steps without delivering frames.
     pub(super) fn pass(&mut self, steps: u64) {
         for _ in 0..steps.min(1 << 20) {
             self.due = self.due + STEP;
@@ -222,7 +224,7 @@ impl Replicas {
         self.run(self.due.max(self.now), &|_, _| false);
     }
 
-    /// From now on a node is cut off from the others, or none is.
+    /// Partitions the node `alone` from the others, or heals the partition if `None`.
     pub(super) fn cut(&mut self, alone: Option<usize>) {
         self.alone = alone;
         for at in 0..self.nodes.len() {
@@ -247,7 +249,7 @@ impl Replicas {
         }
     }
 
-    /// Those who are in touch hear everything from each other. `busy` hear nothing meanwhile.
+    /// Syncs all connected nodes, except those marked in `busy`.
     pub(super) fn sync(&mut self, busy: &[bool]) {
         self.exchange(&|a, b| !busy[a] && !busy[b]);
     }

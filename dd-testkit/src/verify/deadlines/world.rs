@@ -1,4 +1,4 @@
-//! A world of a few nodes with one key, and the judge of what is left in it.
+//! A small cluster with a single key, and the checker for the key's final state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -8,20 +8,20 @@ use crdt_core::{Context, Dot};
 use crate::verify::deadlines::SOON;
 use crate::verify::deadlines::replicas::Replicas;
 
-/// A command of a client. Times are in steps.
+/// A client command. Durations are in steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Adds an element, or to a counter.
+    /// Adds a set element, which also models a counter increment.
     Add,
-    /// The same, by a client that sends `EXPIRE` next if the key was empty.
+    /// Like `Add`, but the client follows up with `EXPIRE` if the key was empty.
     Incr,
     /// Replaces the value.
     Set,
-    /// Replaces the value by one that ends.
+    /// Replaces the value and sets a TTL.
     SetFor(u64),
-    /// Gives the value an end.
+    /// Sets a TTL.
     Expire(u64),
-    /// Takes its end away.
+    /// Removes the TTL.
     Persist,
     /// Deletes the key.
     Del,
@@ -29,33 +29,33 @@ pub enum Command {
     Rem,
 }
 
-/// A step of a history.
+/// One step of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// A client of a node sends a command.
+    /// A client sends a command to the given node.
     At(usize, Command),
-    /// A node hears from another.
+    /// The first node syncs with the second.
     Pull(usize, usize),
-    /// Steps pass.
+    /// Time advances by this many steps.
     Sleep(u64),
-    /// A node is cut off, unless one is already.
+    /// Partitions the node, unless there is already a partition.
     Cut(usize),
-    /// All are in touch.
+    /// Heals the partition.
     Heal,
 }
 
-/// How a key stands at a node.
+/// The state of the key on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
-    /// The events that the node has seen.
+    /// The node's causal context.
     pub(super) seen: Context,
-    /// The live events of the value, ended ones too.
+    /// The value's live events, including expired ones.
     pub(super) values: BTreeSet<Dot>,
-    /// There is a word about the end of the key.
+    /// Whether the key has an expiry record.
     pub(super) has_word: bool,
-    /// That is a time.
+    /// Whether that record holds a deadline.
     pub(super) has_deadline: bool,
-    /// A value is to be seen.
+    /// Whether clients can see a value.
     pub(super) shows: bool,
 }
 
@@ -71,41 +71,42 @@ impl fmt::Display for State {
     }
 }
 
-/// A word about the end of the key, as users mean it, whatever becomes of it.
+/// An expiry decision as the client intended it, regardless of how the store handled it.
 struct Said {
     time: u64,
     ends: bool,
     seen: Context,
     values: BTreeSet<Dot>,
-    /// A removal that saw it left no value.
+    /// Whether a removal that had seen this decision left the key empty.
     is_deleted: bool,
 }
 
 impl Said {
-    /// Returns true if this word is newer than another, or may be: those of the same moment did not hear each other.
+    /// Returns true if this decision is newer than `other`, or is concurrent and close enough in
+    /// time that it may be.
     fn overrules(&self, other: &Self) -> bool {
         let is_concurrent = !self.seen.is_subset(&other.seen);
         self.time > other.time || is_concurrent && other.time - self.time <= 2 * SOON
     }
 }
 
-/// The world, with what was said and done in it.
+/// The cluster, with a record of the clients' commands and intent.
 pub(super) struct World {
     replicas: Replicas,
     now: u64,
     alone: Option<usize>,
-    /// Clients that got 1 from `INCR`: their next command is `EXPIRE`.
+    /// For each node, whether its client got 1 from `INCR` and must send `EXPIRE` next.
     owes: Vec<bool>,
     said: Vec<Said>,
-    /// Events of the value that commands removed.
+    /// The value's events that were removed by commands.
     removed: BTreeSet<Dot>,
-    /// The events that the writer of each event had seen.
+    /// The writer's context for each event.
     knew: BTreeMap<Dot, Context>,
     trace: Vec<String>,
 }
 
 impl World {
-    /// Nodes, of which the first has a clock that is off by so many steps.
+    /// Creates `nodes` nodes. The first one's clock is off by `skew` steps.
     pub(super) fn new(nodes: usize, skew: i64) -> Self {
         Self {
             owes: vec![false; nodes],
@@ -127,7 +128,8 @@ impl World {
         self.now
     }
 
-    /// Does a step, and what a client owes before it. Returns the reply to a command.
+    /// Executes `step`, after any `EXPIRE` that its client still has to send. Returns the command's
+    /// reply.
     pub(super) fn step(&mut self, step: Step) -> usize {
         if let Step::At(at, _) = step
             && self.owes[at]
@@ -224,7 +226,7 @@ impl World {
         reply
     }
 
-    /// All are in touch, and a long time passes.
+    /// Heals the partition and lets a long time pass.
     pub(super) fn finish(&mut self) {
         for at in 0..self.owes.len() {
             if self.owes[at] {
@@ -240,7 +242,7 @@ impl World {
         self.sync();
     }
 
-    /// Says what is wrong in the end, if anything is.
+    /// Checks the final state, and returns a description of the violation if there is one.
     pub(super) fn fault(&self) -> Option<&'static str> {
         let first = self.state(0);
         let differs = |at| {
@@ -263,7 +265,8 @@ impl World {
                 return Some("the last word was 'no deadline', and a value is gone");
             }
         }
-        // A life that was deleted has a say only for what was written into it, or if it began in the place of this one.
+        // A "no TTL" decision that was later deleted only protects the writes that had seen it,
+        // unless it replaced this deadline.
         if let Some(ends) = ends
             && !self
                 .of(false)

@@ -1,15 +1,20 @@
-//! The exhaustive check: everything that two or three replicas can come to with a few events.
+//! Exhaustive state-space search for two or three replicas and a few events.
 //!
-//! From replicas that are connected and equal, every order of steps is tried: a local call of each kind, the
-//! next frame from one to another, a connection that breaks and is there again, a process that crashes and
-//! returns empty or as it was, time that passes so that removals are forgotten. What was reached before is not
-//! gone through again, so all orders are covered by far fewer states. After each step the replicas that
-//! changed are held against the oracle, and from every state in which nobody has anything to send time passes
-//! without further faults until all are equal.
+//! Starting from connected, identical replicas, the search tries every order of these steps:
 //!
-//! The bound is that of [`Bounds`] and not one of depth: frames are never counted. A frame is carried when it
-//! is made, unless [`Bounds::in_flight`] says that some may be on their way. It knows nothing of majorities and
-//! sealing; those are the simulator's.
+//! * a local call of each kind
+//! * delivery of the next frame
+//! * a connection that breaks and is re-established
+//! * a crash and restart, with empty or intact state
+//! * enough time passing for tombstones to be collected
+//!
+//! Visited states are skipped, so there are far fewer states than interleavings. After each step,
+//! the replicas that changed are checked against the oracle. From every state with no frames left
+//! to send, the replicas must converge without further faults.
+//!
+//! The search is limited by [`Bounds`], not by depth, and the number of frames is unlimited. Frames
+//! are delivered immediately unless [`Bounds::in_flight`] is nonzero. Quorums and sealing are left
+//! to the simulator.
 
 mod state;
 
@@ -18,28 +23,29 @@ use std::fmt;
 
 use state::{State, Step};
 
-/// The kinds of local calls, by their names: an element that comes and goes, a counter that is counted in and
-/// reset, the deletion of their key, and an element at two keys as a transaction.
+/// Names of the local calls: insert or remove a set element, increment or reset a counter, delete
+/// their key, and insert an element at two keys in one transaction.
 pub const CALLS: [&str; 6] = ["insert", "remove", "count", "reset", "delete", "pair"];
 
-/// How much may happen.
+/// Limits on the search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Nodes, two or three.
+    /// Number of replicas, two or three.
     pub replicas: usize,
-    /// Local calls that make events; a transaction is one.
+    /// Maximum number of local calls that create events. A transaction counts as one.
     pub events: usize,
-    /// Which of [`CALLS`] are made.
+    /// Which of [`CALLS`] are enabled.
     pub calls: [bool; CALLS.len()],
-    /// Connections that break.
+    /// Maximum number of broken connections.
     pub cuts: usize,
-    /// Processes that crash.
+    /// Maximum number of crashes.
     pub crashes: usize,
-    /// How often time passes: as long as it takes until what all have is forgotten.
+    /// Maximum number of waits. Each is long enough to collect the tombstones that all replicas
+    /// have seen.
     pub waits: usize,
-    /// Frames in each direction that are on their way while other things happen.
+    /// Maximum number of frames in flight per direction while other steps happen.
     pub in_flight: usize,
-    /// States after which it is given up.
+    /// Number of states after which the search gives up.
     pub states: u64,
 }
 
@@ -58,27 +64,27 @@ impl Default for Bounds {
     }
 }
 
-/// The size of the search.
+/// Statistics of a search.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Covered {
-    /// Different states.
+    /// Number of distinct states.
     pub states: u64,
-    /// Steps from one to another.
+    /// Number of state transitions.
     pub steps: u64,
-    /// States in which nobody had anything to send, from which all became equal.
+    /// Number of quiescent states from which convergence was verified.
     pub at_rest: u64,
-    /// The most steps from the start to a state.
+    /// Length of the longest path explored from the initial state.
     pub depth: usize,
-    /// Whether that was all that there is within the bounds.
+    /// Whether every state within the bounds was visited.
     pub complete: bool,
 }
 
-/// A way to a fault.
+/// A counterexample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The steps to it.
+    /// The steps that lead to the failure.
     pub steps: Vec<String>,
-    /// The failure.
+    /// A description of the failure.
     pub what: String,
 }
 
@@ -91,13 +97,13 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A state on the way, with the steps from it that are still to be tried.
+/// A state on the search stack, with its unexplored steps.
 struct Visit {
     state: State,
     steps: std::vec::IntoIter<Step>,
-    /// Nobody has had anything to send so far.
+    /// True until a step that sends or delivers a frame is found.
     at_rest: bool,
-    /// The step that led here.
+    /// The step that led to this state.
     by: Option<Step>,
 }
 
@@ -112,11 +118,12 @@ impl Visit {
     }
 }
 
-/// Goes through everything within the bounds, telling `progress` of the states so far.
+/// Explores all states within `bounds`, periodically calling `progress` with the number of states
+/// visited.
 ///
 /// # Errors
 ///
-/// The first [`Fault`] that is found; there may be a shorter way to it.
+/// Returns the first [`Fault`] found, which is not necessarily the shortest.
 pub fn exhaust(bounds: Bounds, mut progress: impl FnMut(u64)) -> Result<Covered, Fault> {
     let mut covered = Covered::default();
     let fault = |way: &[Visit], last: Option<Step>, what| {
@@ -141,7 +148,7 @@ pub fn exhaust(bounds: Bounds, mut progress: impl FnMut(u64)) -> Result<Covered,
         };
         let next = match visit.state.after(step) {
             Ok(Some(next)) => next,
-            Ok(None) => continue, // nothing to be done
+            Ok(None) => continue, // the step is impossible here
             Err(what) => return Err(fault(&way, Some(step), what)),
         };
         visit.at_rest &= !step.is_frame();

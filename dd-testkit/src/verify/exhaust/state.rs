@@ -1,4 +1,4 @@
-//! One state of all nodes together, and the steps from it.
+//! The global state of the search, and its transitions.
 
 use std::cell::OnceCell;
 use std::collections::VecDeque;
@@ -17,25 +17,25 @@ use crate::verify::exhaust::Bounds;
 use crate::verify::oracle::{self, Oracle};
 use crate::verify::sim::op::{Call, Op};
 
-/// Longer than anything waits but the comparisons of contexts.
+/// Duration of a wait step. It outlasts every timer except the context comparisons.
 const WAIT: Duration = Duration::from_millis(300);
-/// How often it is waited for replicas to become equal.
+/// Maximum number of waits before the replicas must have converged.
 const PATIENCE: usize = 100;
 
-/// Something that can happen.
+/// A state transition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// The local call of this number.
+    /// Node `at` makes the local call with index `op`.
     Call { at: usize, op: usize },
-    /// A frame is made and, if none may be on its way, arrives.
+    /// A frame is sent. It arrives immediately unless frames may be in flight.
     Send { from: usize, to: usize },
-    /// The first of those on their way arrives.
+    /// The oldest frame in flight arrives.
     Arrive { from: usize, to: usize },
-    /// A connection breaks, with what is on its way, and is there again.
+    /// A connection breaks, loses its frames in flight, and is re-established.
     Cut { a: usize, b: usize },
-    /// A process ends, and another one of its node begins with what it had, or with nothing.
+    /// A node restarts, with empty or intact state.
     Crash { at: usize, empty: bool },
-    /// Time passes.
+    /// Time advances.
     Wait,
 }
 
@@ -62,20 +62,21 @@ impl fmt::Display for Step {
     }
 }
 
-/// The local calls, in the order of [`CALLS`](crate::verify::exhaust::CALLS): more ops than one are a transaction.
+/// Returns the local calls in the order of [`CALLS`](crate::verify::exhaust::CALLS). A call with
+/// several operations is a transaction.
 fn calls() -> Vec<Vec<Op>> {
     let single = Op::of_each_kind().into_iter().map(|op| vec![op]);
     single.chain([Op::pair()]).collect()
 }
 
-/// A hash of so many bits that among some hundred millions of states no two have the same.
+/// Hashes `bytes` to 128 bits, enough to avoid collisions among hundreds of millions of states.
 fn hash(bytes: &[u8]) -> u128 {
     let mut hasher = SipHasher13::new();
     hasher.write(bytes);
     hasher.finish128().as_u128()
 }
 
-/// A replica and the hash of everything in it, once that was asked for.
+/// A replica with a lazily computed hash of its entire state.
 #[derive(Debug)]
 struct Node {
     replica: Replica,
@@ -88,7 +89,7 @@ impl Node {
         Rc::new(Self { replica, hash })
     }
 
-    /// `scratch` is any buffer.
+    /// Returns the cached hash, computing it in the buffer `scratch` if needed.
     fn hash(&self, scratch: &mut String) -> u128 {
         *self.hash.get_or_init(|| {
             scratch.clear();
@@ -98,12 +99,12 @@ impl Node {
     }
 }
 
-/// All events that were made, and what follows from them.
+/// All events created so far, with the oracle built from them.
 #[derive(Clone, Default)]
 struct Made {
     oracle: Oracle,
     transactions: Vec<Vec<Dot>>,
-    /// A hash of the events, in their order.
+    /// An order-dependent hash of the events.
     hash: u128,
 }
 
@@ -127,7 +128,7 @@ pub(super) struct State {
     now: Time,
     nodes: Vec<Rc<Node>>,
     incarnations: Vec<u64>,
-    /// By sender and receiver.
+    /// Frames in flight, indexed by sender and receiver.
     wires: Vec<Vec<VecDeque<Bytes>>>,
     made: Rc<Made>,
 }
@@ -139,7 +140,7 @@ fn name(at: usize) -> Result<NodeId, String> {
 }
 
 impl State {
-    /// Replicas that are connected, have greeted each other and are equal.
+    /// Creates identical replicas that are connected and have completed their handshakes.
     pub(super) fn new(bounds: Bounds) -> Result<Self, String> {
         let count = bounds.replicas;
         let mut state = Self {
@@ -172,7 +173,7 @@ impl State {
             peers: names.collect::<Result<_, _>>()?,
             bootstrap: true,
             timing: Timing {
-                // Time passes by steps alone, and nobody who is away is waited for.
+                // Time only advances in wait steps, and tombstones are not kept for absent peers.
                 flush: Duration::ZERO,
                 relay: WAIT,
                 hold: WAIT,
@@ -195,7 +196,7 @@ impl State {
         Ok(Replica::restore(config, state, self.now))
     }
 
-    /// Everything that could happen next; some of it may turn out not to be possible.
+    /// Returns the candidate next steps. Some may turn out to be impossible.
     pub(super) fn steps(&self) -> Vec<Step> {
         let count = self.nodes.len();
         let pairs = (0..count).flat_map(|a| (0..count).map(move |b| (a, b)));
@@ -228,7 +229,7 @@ impl State {
         steps
     }
 
-    /// The state after a step; `None` if it was not possible.
+    /// Returns the state after `step`, or `None` if the step is impossible.
     pub(super) fn after(&self, step: Step) -> Result<Option<Self>, String> {
         let mut next = self.clone();
         let done = match step {
@@ -257,7 +258,7 @@ impl State {
         Ok(done.then_some(next))
     }
 
-    /// A hash of everything that matters for the next steps. `scratch` is any buffer.
+    /// Hashes everything that affects future steps. `scratch` is a reusable buffer.
     pub(super) fn hash(&self, scratch: &mut String) -> u128 {
         let nodes = self.nodes.iter().map(|node| node.hash(scratch));
         let mut bytes: Vec<u8> = nodes.flat_map(u128::to_le_bytes).collect();
@@ -277,7 +278,8 @@ impl State {
         hash(&bytes)
     }
 
-    /// Lets a replica do something and takes it over, if what it then shows is right.
+    /// Runs `change` on a copy of replica `at`. The copy replaces the replica, unless it reports
+    /// divergence or its context shrank.
     fn change<R>(
         &mut self,
         at: usize,
@@ -390,7 +392,7 @@ impl State {
         Ok(true)
     }
 
-    /// Connects a pair anew.
+    /// Reconnects `a` and `b`, discarding frames in flight.
     fn connect(&mut self, a: usize, b: usize) -> Result<(), String> {
         for (at, other) in [(a, b), (b, a)] {
             self.wires[at][other].clear();
@@ -426,7 +428,7 @@ impl State {
         Ok(())
     }
 
-    /// Carries frames until nobody has any.
+    /// Delivers frames until no replica has any left to send.
     fn settle(&mut self) -> Result<(), String> {
         let count = self.nodes.len();
         for _ in 0..10_000 {
@@ -450,7 +452,7 @@ impl State {
         contexts.all(|context| Some(&context) == first.as_ref())
     }
 
-    /// Without further faults all become equal.
+    /// Checks that the replicas converge if there are no further faults.
     pub(super) fn converge(&self) -> Result<(), String> {
         let mut state = self.clone();
         for _ in 0..PATIENCE {

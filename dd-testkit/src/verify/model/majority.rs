@@ -1,28 +1,28 @@
-//! When a write is confirmed by a majority, so that every later majority read sees it: a model of votes and of
-//! the second question.
+//! A model of quorum writes. It checks that every majority read sees all previously confirmed
+//! writes.
 //!
-//! One write, made by node 0. Nodes pass it on; a process says once that it has it, to node 0, which does not
-//! notice at once when a process ends. A process that was started anew has nothing, and no vote in reads until it
-//! has what a majority of the others had that vote, or what all others had.
+//! Node 0 makes a single write, which the nodes pass on. Each process acknowledges it once to node
+//! 0, which does not notice crashes immediately. A restarted process is empty. It has no vote in
+//! reads until it has caught up with a voting majority of the other nodes, or with all of them.
 //!
-//! Rule: when as many as it takes have acknowledged, they are asked once more, and count if they answer as the
-//! same processes. Then there was a moment, between the last acknowledgement and the first answer, at which all
-//! of them had it. From then on every majority of voters has one that has it, as long as any process has it at
-//! all.
+//! Once enough nodes have acknowledged, node 0 asks them a second time, and counts only answers
+//! from the same processes. All of them then held the write at some moment between the last
+//! acknowledgement and the first answer. From then on, every majority of voters includes one that
+//! has the write, as long as any process has it.
 //!
-//! Left out ([`Break`]): the second question, or that a new process has no vote.
+//! [`Break`] disables either the second round or the rule that a new process has no vote.
 
 use std::collections::BTreeMap;
 
 use crate::rng::Rng;
 use crate::verify::sim::Failure;
 
-/// A part of the rule that can be left out.
+/// A part of the protocol that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Break {
-    /// Acknowledgements alone confirm.
+    /// Acknowledgements confirm a write without a second round.
     OneQuestion,
-    /// A process votes from its start.
+    /// A process votes as soon as it starts.
     Vote,
 }
 
@@ -31,15 +31,16 @@ struct Process {
     nonce: u64,
     has: bool,
     votes: bool,
-    /// The members that it has caught up with since its start, and whether each had a vote.
+    /// The members this process has caught up with since it started, and whether each had a vote.
     heard: BTreeMap<usize, bool>,
 }
 
-/// Runs one history. Returns whether the write was confirmed.
+/// Runs one history and returns whether the write was confirmed.
 ///
 /// # Errors
 ///
-/// [`Failure`] if a majority read can miss a confirmed write that some process has.
+/// Returns a [`Failure`] if a majority read could miss a confirmed write that some process still
+/// has.
 pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
     let mut rng = Rng::new(seed);
     let count = [3, 4, 5][rng.below(3)];
@@ -83,7 +84,8 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
                 None if nodes[a].has => {
                     acknowledged.insert(a, nodes[a].nonce);
                     if acknowledged.len() + 1 >= majority {
-                        // With one other the moment is that of its acknowledgement.
+                        // If only one other node is needed, both hold the write at the moment it
+                        // acknowledges.
                         if majority <= 2 || broken == Some(Break::OneQuestion) {
                             confirmed = true;
                         } else {
@@ -95,7 +97,8 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
                 Some((asked, answered)) => {
                     match asked.remove(&a) {
                         Some(nonce) if nonce == nodes[a].nonce => *answered += 1,
-                        // It is another process: the others are not enough.
+                        // The node has restarted, and the remaining acknowledgements are not
+                        // enough.
                         Some(_) => {
                             acknowledged.remove(&a);
                             again = None;

@@ -1,7 +1,8 @@
-//! Arguments that no test of the real code can make, as small programs without clocks and bytes: when a write is confirmed
-//! ([`majority`]), and when what a process that is gone had made is settled ([`sealing`]).
+//! Abstract protocol models, without clocks or encodings, for properties that tests of the real
+//! code cannot show. [`majority`] models write confirmation, and [`sealing`] models the sealing of
+//! dead incarnations.
 //!
-//! Each can leave out a part of its rule, and must then fail.
+//! Each model can disable parts of its protocol, and must then fail.
 
 pub mod majority;
 pub mod sealing;

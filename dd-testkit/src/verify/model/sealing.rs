@@ -1,32 +1,42 @@
-//! When what a process that is gone had made may be taken as settled: a model of sealing.
+//! A model of sealing, which declares the events of a dead process final.
 //!
-//! A process R has made events, given each to some of the members, and is gone. A member may *seal* R, which
-//! means that whatever it holds of R is all that there ever was: R's entry in contexts goes, and an event of R
-//! that turns up later is void. That is safe only if no member holds another event of R then, or ever will.
+//! A process R has created events, sent each to some of the members, and died. A member may *seal*
+//! R, declaring that the events it holds from R are the only ones. R's entry is then dropped from
+//! contexts, and any event from R that arrives later is void. This is only safe if no member holds,
+//! or will ever receive, another event from R.
 //!
-//! Rule: a member asks all others, twice, for the set that each holds, and seals R if all have answered both
-//! times, as the same processes, with the set that it holds itself. The second question is asked when all
-//! answers to the first have come. Who answers is connected to no process R. What a process holds only grows,
-//! so between the two rounds there is one moment at which all hold the same; from then on no member can get
-//! more from a member, and not from R either.
+//! # Protocol
 //!
-//! R stands for all that is not sealed yet of one node: a later seal builds on the one before it, and what is
-//! compared has that one in it, so that whoever lacks it has not the same set.
+//! A member asks all others for their set of R's events, in two rounds. The second round starts
+//! once all answers to the first have arrived. Members that are still connected to R do not answer.
+//! R is sealed if the same processes answer both rounds, all with the asker's own set.
 //!
-//! Left out ([`Break`]): the second round, the comparison of processes, or that R is not connected.
+//! A process's set only grows, so all sets were equal at some moment between the rounds. After
+//! that, no member can receive a new event from another member or from R.
 //!
-//! A second model ([`run_split`]) is about those who were not asked, because whoever sealed R did not know of them, or
-//! had removed them: they may hold events of R that the seal calls void. Those may have been removals, and what
-//! they killed is live elsewhere. Nobody can say any more which events those were, and what they killed has no name
-//! at who took that over from the one who had them.
+//! R represents everything from one node that is not sealed yet. Each seal builds on the previous
+//! one, which is part of the comparison, so a member that lacks the previous seal has a different
+//! set.
 //!
-//! Rule: who hears of a seal and has seen something else of R than was sealed, and not nothing, is reset: it begins
-//! with nothing, under a new id. Until it has heard, who has the seal takes nothing from it. Who has seen
-//! nothing of R goes through a reconciliation: what the other has seen and does not have live is dead. The
-//! other side may have sealed R as well, with another set: then the lesser of the two seals gives way.
+//! [`Break`] disables the second round, the process identity check, or the requirement to be
+//! disconnected from R.
 //!
-//! Left out ([`SplitBreak`]): that it is reset, so that it goes through a reconciliation as well, that nothing
-//! is taken from it, or that two seals are told from each other.
+//! # Replicas that were not asked
+//!
+//! A second model, [`run_split`], covers replicas that the sealer did not know or had removed. They
+//! may hold events from R that the seal voids. If those events were removals, the removed writes
+//! are still live elsewhere. The events can no longer be identified, and a replica that learned
+//! their effect second-hand cannot name the removed writes.
+//!
+//! * A replica that learns of a seal and has seen a different, non-empty set of R's events is
+//!   reset: it restarts empty with a new id. Until then, replicas that have the seal accept no data
+//!   from it.
+//! * A replica that has seen nothing from R reconciles instead: any event that its peer has seen
+//!   but does not hold live is dead.
+//! * If both sides sealed R with different sets, the side with the lesser seal is reset.
+//!
+//! [`SplitBreak`] disables the reset (leaving only the reconciliation), the refusal of data, or the
+//! comparison of seals.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,20 +44,20 @@ use std::ops::Range;
 use crate::rng::Rng;
 use crate::verify::sim::Failure;
 
-/// A part of the rule that can be left out.
+/// A part of the protocol that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Break {
-    /// One round only.
+    /// There is only one round.
     OneRound,
-    /// Answers of the second round may come from other processes than those of the first.
+    /// Different processes may answer the first and second rounds.
     AnyProcess,
-    /// A member that is still connected to R may answer.
+    /// Members may answer while still connected to R.
     Connected,
 }
 
 type Events = BTreeSet<u8>;
 
-/// Events that R had made.
+/// Number of events that R created.
 const MADE: u8 = 2;
 
 struct Member {
@@ -58,21 +68,21 @@ struct Member {
     sealed: Option<Events>,
 }
 
-/// One answer: from which process, and with which set.
+/// The responding process's nonce and its set of events.
 type Answer = (u64, Events);
 
 struct Question {
     asker: usize,
-    /// The nonce of the asker's process, which forgets it when it ends.
+    /// The nonce of the asking process. The request is abandoned if that process restarts.
     nonce: u64,
     rounds: Vec<Vec<Option<Answer>>>,
 }
 
-/// Runs one history. Returns whether R was sealed.
+/// Runs one history and returns whether R was sealed.
 ///
 /// # Errors
 ///
-/// [`Failure`] if a member holds an event of R that a seal calls void.
+/// Returns a [`Failure`] if a member holds an event from R that a seal voids.
 pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
     let mut rng = Rng::new(seed);
     let count = rng.range(2, 4);
@@ -98,12 +108,12 @@ pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
     for _ in 0..40 {
         let (a, b) = (rng.below(count), rng.below(count));
         match rng.below(20) {
-            // Events on their way from R to its peers arrive.
+            // An in-flight event from R arrives.
             0 if members[a].connected => {
                 let event = rng.range(1, MADE.into()) as u8;
                 members[a].take(&[event].into());
             }
-            // A connection ends after all that came over it was taken.
+            // A connection only closes after everything received on it has been processed.
             1 | 2 => members[a].connected = false,
             3..=8 => {
                 let holds = members[a].holds.clone();
@@ -174,8 +184,8 @@ impl Member {
         }
     }
 
-    /// In the code a process that was told of a seal and holds another set goes through a reconciliation
-    /// with who told it; whatever it held beyond the seal is void then.
+    /// Adopts a seal. In the real code, a process with a different set reconciles with the sender,
+    /// and any events it held beyond the seal become void.
     fn seal(&mut self, sealed: Events) {
         self.sealed.get_or_insert(sealed);
     }
@@ -183,18 +193,18 @@ impl Member {
     fn restart(&mut self, nonce: u64, empty: bool) {
         self.nonce = nonce;
         if empty {
-            // An image from before its disk was lost does not come back: what only that held is void by
-            // definition, as what a node held that was removed.
+            // Old backups are not restored after a disk loss. Events that only they held are void
+            // by definition, like those of a removed node.
             self.kept = Events::new();
         }
         self.holds = self.kept.clone();
-        // A new process is connected to nobody who is gone, and knows of no seal until it is told.
+        // A new process is not connected to R and has not learned of any seal yet.
         self.connected = false;
         self.sealed = None;
     }
 }
 
-/// No event that a member holds, or ever gets, is void by a seal.
+/// Checks that no member holds an event that a seal voids.
 fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     let Some(sealed) = members.iter().find_map(|member| member.sealed.as_ref()) else {
         return Ok(());
@@ -209,29 +219,29 @@ fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// A part of the rule about who holds more that can be left out.
+/// A part of the rules for replicas that were not asked that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SplitBreak {
-    /// A replica that holds more goes through a reconciliation only.
+    /// A replica with extra events reconciles instead of being reset.
     NotAnew,
-    /// Something is taken from who holds more and has not heard of the seal.
+    /// Data is accepted from a replica that has extra events and does not know the seal.
     TakesFromIt,
-    /// Any seal is as good as another.
+    /// Different seals are treated as equal.
     AnySeal,
 }
 
-/// Events by their numbers.
+/// A set of event numbers.
 type Numbers = BTreeSet<usize>;
 
-/// Keys that are written.
+/// Number of keys.
 const KEYS: usize = 2;
 
-/// A write of a key, which may replace what was seen there, or a removal of that.
+/// An event at one key: a write, a removal of the events seen there, or both.
 struct Made {
     by_r: bool,
     key: usize,
     writes: bool,
-    /// The events that it removes, if it is a removal.
+    /// The events that this event removes, if any.
     removes: Option<Numbers>,
 }
 
@@ -239,20 +249,20 @@ struct Made {
 struct Holder {
     seen: Numbers,
     live: Numbers,
-    /// Removals that are remembered.
+    /// The removals that this replica still remembers.
     tombstones: Numbers,
-    /// The events seen of R when it was sealed; `seen` has none of them then.
+    /// R's events at the time of sealing. Once this is set, `seen` no longer contains them.
     sealed: Option<Numbers>,
 }
 
-/// The outcome of a run of [`run_split`].
+/// The outcome of [`run_split`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Split {
     /// Whether R was sealed.
     pub sealed: bool,
-    /// How often somebody was reset.
+    /// Number of replica resets.
     pub made_anew: u64,
-    /// Reconciliations.
+    /// Number of reconciliations.
     pub comparisons: u64,
 }
 
@@ -263,14 +273,15 @@ struct SplitRun {
     split: Split,
 }
 
-/// Runs one history in which some have removed R and seal it while others are still connected to it.
+/// Runs one history in which some replicas remove and seal R while others are still connected to
+/// it.
 ///
 /// # Errors
 ///
-/// [`Failure`] if somebody does not have live what it should, by the events that it has seen.
+/// Returns a [`Failure`] if a replica's live events do not follow from the events it has seen.
 pub fn run_split(seed: u64, broken: Option<SplitBreak>) -> Result<Split, Failure> {
     let mut rng = Rng::new(seed);
-    // Those who seal come first, R is last.
+    // The sealers have the lowest indexes, and R has the highest.
     let (sealers, others) = (rng.range(1, 2), rng.range(1, 2));
     let r = sealers + others;
     let mut run = SplitRun {
@@ -291,7 +302,7 @@ pub fn run_split(seed: u64, broken: Option<SplitBreak>) -> Result<Split, Failure
             1 if parted && gone => run.seal(sealers..r),
             1 => gone |= parted,
             2..=4 if a != r || !gone => run.write(a, a == r, &mut rng),
-            // R that hears of the seal is reset in any case, and R no more.
+            // If R learned of the seal, it would always be reset and stop being R.
             _ if (a == r || b == r) && (gone || knows(a) || knows(b)) => {}
             _ if a == b => {}
             _ if !parted || healed || side(a) == side(b) => run.sync(a, b),
@@ -321,7 +332,8 @@ impl SplitRun {
         self.take(at, number, writes);
     }
 
-    /// An event takes effect at a node that has not seen it; what it wrote may have been replaced since.
+    /// Applies an event that node `at` has not seen. `lives` is false if it wrote nothing or has
+    /// been overwritten.
     fn take(&mut self, at: usize, number: usize, lives: bool) {
         let (made, node) = (&self.made, &mut self.nodes[at]);
         let event = &made[number];
@@ -349,7 +361,8 @@ impl SplitRun {
         seen.filter(|number| self.made[*number].by_r).collect()
     }
 
-    /// The first of some who take the others for gone seals R, if all of them have seen the same of it.
+    /// Has the first of `nodes` seal R if they have all seen the same events from R. They consider
+    /// the other nodes gone.
     fn seal(&mut self, mut nodes: Range<usize>) {
         let first = nodes.start;
         let seen = self.of_r(first);
@@ -363,12 +376,12 @@ impl SplitRun {
     fn take_seal(&mut self, at: usize, sealed: Numbers) {
         let (made, node) = (&self.made, &mut self.nodes[at]);
         node.seen.retain(|number| !made[*number].by_r);
-        // Everybody who counts has seen them.
+        // All remaining members have seen these removals.
         node.tombstones.retain(|number| !made[*number].by_r);
         node.sealed = Some(sealed);
     }
 
-    /// One takes over what another has.
+    /// Syncs the state of `from` into `to`.
     fn sync(&mut self, from: usize, to: usize) {
         let (theirs, own) = (self.nodes[from].clone(), self.nodes[to].clone());
         match (&theirs.sealed, &own.sealed) {
@@ -407,7 +420,7 @@ impl SplitRun {
             .into_iter()
             .filter(|number| !has_seen(number))
             .collect();
-        // Events that the other has seen and does not have any more count as seen.
+        // Events that the sender has seen but no longer holds also count as seen.
         let void: Vec<usize> = theirs
             .seen
             .iter()
@@ -444,8 +457,8 @@ impl SplitRun {
         }
     }
 
-    /// Everybody has live what no removal has killed, by all that it has seen; and all who count the same as seen
-    /// have the same.
+    /// Checks that each replica's live writes are exactly those it has seen and not seen removed,
+    /// and that equal contexts imply equal states.
     fn check(&self, seed: u64) -> Result<(), Failure> {
         for (at, node) in self.nodes.iter().enumerate() {
             let sealed = node.sealed.iter().flatten();
@@ -499,7 +512,7 @@ mod tests {
 
     #[test]
     fn every_part_of_the_rule_is_needed() {
-        // The second shows in few histories: the search begins shortly before one.
+        // `AnyProcess` rarely fails, so start shortly before a known failing seed.
         let all = [
             (Break::OneRound, 0),
             (Break::AnyProcess, 845_000),
@@ -524,7 +537,7 @@ mod tests {
 
     #[test]
     fn every_part_of_the_rule_about_who_holds_more_is_needed() {
-        // As above: the last shows in few histories.
+        // `AnySeal` rarely fails, so start shortly before a known failing seed.
         let all = [
             (SplitBreak::NotAnew, 0),
             (SplitBreak::TakesFromIt, 0),

@@ -1,4 +1,5 @@
-//! Checks: after every step each replica equals the oracle, and at the end all are equal and at rest.
+//! Invariant checks. Replicas must match the oracle after every step, and be identical and idle at
+//! the end.
 
 use std::time::Duration;
 
@@ -9,11 +10,11 @@ use dd_gossip::Replica;
 use crate::verify::oracle::Oracle;
 use crate::verify::sim::world::World;
 
-/// Virtual time after which healed replicas must be equal.
+/// Virtual time allowed for convergence after healing.
 const CONVERGENCE: Duration = Duration::from_secs(120);
-/// By when what can be sealed is sealed.
+/// Time allowed for sealing all dead incarnations.
 const SEALING: Duration = Duration::from_secs(200);
-/// How long they are then watched for needless traffic.
+/// How long to watch converged replicas for unnecessary traffic.
 const QUIESCENCE: Duration = Duration::from_secs(30);
 impl World {
     pub(super) fn check(&mut self, at: usize, after: &str) -> Result<(), String> {
@@ -57,8 +58,10 @@ impl World {
         Ok(())
     }
 
-    /// A seal that is new in the whole run says that all that was seen here before is all that there is. No
-    /// process that runs may have seen more, unless it is behind and will be told.
+    /// Records and checks seals that appear for the first time in this run.
+    ///
+    /// A new seal claims that node `at` had seen all the events it covers. No running process may
+    /// have seen more, unless it is out of date and will be notified.
     pub(super) fn note_seals(&mut self, at: usize, context: &Context) -> Result<(), String> {
         for (last, digest) in context.seals().iter() {
             if self.sealed.contains_key(&(last, digest)) {
@@ -73,7 +76,7 @@ impl World {
             let seen = of_it(&self.nodes[at].full);
             for (other, node) in self.nodes.iter().enumerate() {
                 let members = self.members.as_ref();
-                // One that was removed, or is new, is told that it is behind.
+                // Skip removed and newly joined nodes, which will learn that they are out of date.
                 let counts = members.is_none_or(|members| members.of(at).contains(&other));
                 if counts && node.replica.is_some() && !of_it(&node.full).is_subset(&seen) {
                     return Err(format!(
@@ -87,7 +90,7 @@ impl World {
         Ok(())
     }
 
-    /// A context with what is sealed in it as it was seen before.
+    /// Returns `context` with each seal expanded into the events it replaced.
     pub(super) fn unsealed(&self, context: &Context) -> Result<Context, String> {
         let mut full: Context = Context::new();
         for (origin, seqs) in context.iter() {
@@ -100,7 +103,7 @@ impl World {
         Ok(full)
     }
 
-    /// Ends all faults, brings back who can come back, and demands convergence.
+    /// Stops all faults, restarts every node that can return, and checks convergence.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.network.stop_faults();
         self.set_clocks_right();
@@ -115,7 +118,7 @@ impl World {
         self.await_convergence()?;
         self.check_equal()?;
         self.await_reader()?;
-        // Until there is nothing left to seal.
+        // Wait until there is nothing left to seal.
         if self.members.is_some() {
             self.await_that("what those wrote who are gone", World::unsealed_incarnation)?;
             self.await_that("who owns what", World::misplaced_owned)?;
@@ -184,8 +187,9 @@ impl World {
         Ok(())
     }
 
-    /// Once all are equal, nothing but hellos, digests and late acknowledgements is sent, unless an incarnation is
-    /// sealed, or a key ends that a wrong clock gave more time: then once more.
+    /// Checks that converged replicas send only hellos, digests and late acknowledgements.
+    ///
+    /// Retries if an incarnation is sealed, or if a key expires late because of a wrong clock.
     fn check_quiet(&mut self) -> Result<(), String> {
         self.pass(Duration::from_secs(10))?;
         loop {
@@ -206,7 +210,7 @@ impl World {
         }
     }
 
-    /// How many syncs were sent by all, and how many seals all have.
+    /// Returns the total number of syncs sent and seals held across all replicas.
     fn syncs_and_seals(&mut self) -> (u64, usize) {
         let replicas = self.nodes.iter_mut();
         let replicas = replicas.filter_map(|node| node.replica.as_mut());

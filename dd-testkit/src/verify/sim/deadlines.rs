@@ -1,8 +1,8 @@
-//! Values that end at a time, in some of the runs: clocks that are set and drift as everywhere, and what the nodes
-//! delete by themselves.
+//! Key expiry, enabled in some runs. Clocks jump and drift as usual, and nodes delete expired keys.
 //!
-//! Such a delete is an event like any other, so the oracle says what has to be seen. Besides, nothing may end
-//! before the clocks of a majority have passed its deadline, and everything has to have ended when all have.
+//! These deletes are ordinary events, so the oracle covers them. In addition, no key may expire
+//! before a majority of clocks have passed its deadline, and every key must expire once all clocks
+//! have.
 
 use std::time::Duration;
 
@@ -16,18 +16,19 @@ use crate::verify::oracle::Kind;
 use crate::verify::sim::world::World;
 
 const KEYS: [&str; 2] = ["k", "l"];
-/// The shape of the word about the end of a key.
+/// Shape name of a key's expiry record.
 const DEADLINE: &[u8] = b"deadline";
-/// The word of a key that does not end.
+/// The expiry record value that means "never expires".
 const NEVER: u64 = i64::MAX as u64;
-/// The latest that a value ends, after it was said to, in milliseconds.
+/// Maximum TTL, in milliseconds.
 const LATEST: usize = 300_000;
-/// How wrong a node may be about another's clock: what that drifted since it was stated, in milliseconds.
+/// Tolerated error in a node's estimate of another clock, in milliseconds. Covers the drift since
+/// that clock was last reported.
 const SLACK: u64 = 60_000;
 
 pub(super) struct Deadlines {
     rng: Rng,
-    /// The latest that each node's clock ever was.
+    /// The highest reading so far of each node's clock.
     latest: Vec<u64>,
 }
 
@@ -41,7 +42,7 @@ impl Deadlines {
 }
 
 impl World {
-    /// Now and then a key is told when to end, or that it does not.
+    /// Occasionally sets or clears a key's deadline.
     pub(super) fn end_some(&mut self) -> Result<(), String> {
         let since = self.now.since_start().as_millis() as u64;
         let Some(Deadlines { rng, .. }) = &mut self.deadlines else {
@@ -77,21 +78,21 @@ impl World {
         }
     }
 
-    /// Lets a replica do what is due, and notes what it deletes by itself.
+    /// Fires a replica's timers and records the deletes that it makes.
     pub(super) fn timeout(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let Some(replica) = &mut self.nodes[at].replica else {
             return Ok(());
         };
         if self.owned.is_some() {
-            // Noted with what came in by frames.
+            // The caller records these events, as it does after incoming frames.
             replica.handle_timeout(now);
             return Ok(());
         }
         let before = replica.state();
         replica.handle_timeout(now);
         for (_, path, kind) in self.record_made(at, &before)? {
-            // A deadline that was written by a wrong clock is said anew.
+            // A replica may rewrite a deadline that was set with a wrong clock.
             let is_word = path
                 .get(1)
                 .is_some_and(|shape| shape.as_bytes() == DEADLINE);
@@ -107,7 +108,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a value that a node removed by itself had ended.
+    /// Checks that a value that a node deleted automatically had really expired.
     fn may_end(&self, before: &DotStore, path: &Path) -> Result<(), String> {
         let key = before.root().get(&path[..1]);
         let key = key.ok_or("a node removed nothing by itself")?;
@@ -123,11 +124,11 @@ impl World {
             .deadlines
             .iter()
             .flat_map(|deadlines| &deadlines.latest);
-        // A clock goes on without its node being told.
+        // Clocks also advance between the updates that a node receives.
         let clocks = latest.enumerate();
         let clocks = clocks.map(|(at, latest)| self.wall(at).max(*latest));
         let passed = clocks.filter(|wall| *wall + SLACK >= ends).count();
-        // Those who are cut off from the others reckon with their own clocks, for what they wrote meanwhile.
+        // A partitioned node uses its own clock for the writes it made during the partition.
         let is_whole = path.len() == 1;
         if passed * 2 > self.nodes.len() || !is_whole && passed > 0 {
             Ok(())
@@ -138,7 +139,7 @@ impl World {
         }
     }
 
-    /// At the end all have one time.
+    /// Removes all clock offsets and drift for the end of the run.
     pub(super) fn set_clocks_right(&mut self) {
         if self.deadlines.is_some() {
             for node in &mut self.nodes {
@@ -147,7 +148,7 @@ impl World {
         }
     }
 
-    /// How many keys have a word about their end, on all nodes.
+    /// Counts the keys with an expiry record, summed over all nodes.
     pub(super) fn keys_that_end(&self) -> usize {
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
         let count = |replica: &Replica| {
@@ -158,15 +159,15 @@ impl World {
         replicas.map(count).sum()
     }
 
-    /// By when every deadline has passed, nothing is left of keys that had one.
+    /// Waits until all deadlines have passed, then checks that the expired keys are gone.
     pub(super) fn await_ends(&mut self) -> Result<(), String> {
         if self.deadlines.is_none() {
             return Ok(());
         }
         self.pass(Duration::from_millis(LATEST as u64 * 2))?;
-        // While a node is away its events may belong to a key.
+        // An absent node may still hold events for a key.
         let is_whole = self.nodes.iter().all(|node| node.replica.is_some());
-        // A process that has heard the clocks of less than most nodes ends nothing that others wrote.
+        // A process only expires other nodes' writes once it knows a majority of the clocks.
         let up = self.nodes.iter().filter(|node| node.replica.is_some());
         let are_most = up.count() * 2 > self.nodes.len();
         let right = 1_700_000_000_000 + self.now.since_start().as_millis() as u64;
@@ -182,8 +183,8 @@ impl World {
                 };
                 let word = LwwRegister::<u64>::view(Some(place)).get();
                 let word = word.map_err(|error| error.to_string())?;
-                // A node that heard nobody when it said so reckoned with its own clock, which may have been far ahead: it ends
-                // later, or only now.
+                // An isolated node sets deadlines by its own clock, which may have been far ahead.
+                // Such a key expires later, or has only just expired.
                 let is_later = word.is_some_and(|word| word + SLACK > right && word < NEVER);
                 let is_shown = replica.deadline(key.as_bytes()).is_some();
                 if !is_later && (is_whole || is_shown && are_most) {

@@ -1,6 +1,7 @@
-//! Nodes with disks: they commit now and then, and return from the disk, of which only synced data is sure to survive.
+//! Simulated persistence. Nodes commit at random times and restart from disk, where only synced
+//! data is guaranteed to survive.
 //!
-//! Each state that is read has to be one that was written, and no older than the last commit that was confirmed.
+//! A recovered state must be one that was written, and no older than the last confirmed commit.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +12,18 @@ use crate::faulty_disk::FaultyDisk;
 use crate::rng::Rng;
 use crate::verify::sim::Tally;
 
-/// Bytes of commits before a new base, so that there are many.
+/// Write-ahead log size in bytes that triggers a new snapshot file. Small, so that compaction is
+/// frequent.
 const COMMITS: u64 = 2000;
 
-/// The disks of a run. They have random numbers of their own, so that other runs stay as they are.
+/// The disks of a run. They use a separate RNG so that they do not affect other runs.
 pub(super) struct Disks {
     rng: Rng,
     disks: Vec<Disk>,
     returns: u64,
     damaged: u64,
     put_back: u64,
-    /// Commits while a new base was written.
+    /// Number of commits made while a snapshot file was being written.
     between: u64,
 }
 
@@ -29,12 +31,12 @@ pub(super) struct Disks {
 struct Disk {
     files: FaultyDisk,
     log: Option<DiskLog<FaultyDisk>>,
-    /// The last confirmed state, and those of later attempts.
+    /// The last confirmed state, followed by the states of later commit attempts.
     written: Vec<DotStore>,
     is_confirmed: bool,
-    /// A snapshot whose commit takes until the next one.
+    /// A snapshot whose commit is delayed until the next commit.
     slow: Option<(DiskSnapshot, DotStore)>,
-    /// Files of an earlier time, and their state.
+    /// An earlier copy of the files, and the state they contain.
     backup: Option<(BTreeMap<String, Vec<u8>>, DotStore)>,
 }
 
@@ -50,7 +52,7 @@ impl Disks {
         }
     }
 
-    /// Adds what happened.
+    /// Adds the disk statistics to `tally`.
     pub(super) fn count(&self, tally: &mut Tally) {
         tally.returns_from_disk += self.returns;
         tally.damaged_disks += self.damaged;
@@ -71,7 +73,7 @@ impl Disks {
         }
     }
 
-    /// Commits sometimes; some calls of the disk fail, and now and then it is full.
+    /// Occasionally commits the replica's state, injecting I/O errors and full disks.
     pub(super) fn commit(&mut self, now: Time, at: usize, replica: &mut Replica) {
         let disk = &mut self.disks[at];
         let Some(log) = disk.log.as_mut().filter(|_| self.rng.chance(30)) else {
@@ -119,12 +121,12 @@ impl Disks {
         }
     }
 
-    /// The state that a process finds which is started after a crash.
+    /// Recovers and checks the state of node `at` after a crash.
     pub(super) fn read(&mut self, at: usize, node: &NodeId) -> Result<Option<Restored>, String> {
         let disk = &mut self.disks[at];
         disk.slow = None;
         disk.files.set_room(None);
-        // Without a loss of power the system still has what was not synced.
+        // If only the process crashed, unsynced data survives in the page cache.
         if self.rng.chance(70) {
             disk.files.crash(&mut self.rng);
         }
@@ -140,7 +142,7 @@ impl Disks {
         let cluster = "sim".parse().map_err(|error| format!("{error}"))?;
         let seed = self.rng.next_u64();
         let open = |files: &FaultyDisk| DiskLog::open(files.clone(), &cluster, node, seed);
-        // A call that was to fail may do so now.
+        // A previously scheduled failure may hit this call.
         let opened = open(&disk.files).or_else(|_| {
             disk.files.repair();
             open(&disk.files)
@@ -155,11 +157,11 @@ impl Disks {
         Ok(opened.restored)
     }
 
-    /// A process goes on with the state that was read.
+    /// Attaches a newly started replica to its disk.
     pub(super) fn adopt(&mut self, now: Time, at: usize, replica: &mut Replica) {
         let disk = &mut self.disks[at];
         if disk.log.is_none() {
-            // Its first start: there is nothing to read.
+            // First start: there is nothing to recover.
             let (cluster, seed) = (&"sim".parse().ok(), self.rng.next_u64());
             let opened = cluster.as_ref().map(|cluster| {
                 let files = disk.files.clone();
@@ -176,8 +178,8 @@ impl Disks {
 }
 
 impl Disk {
-    /// Returns an error if a state was read that was never written, or nothing although a commit was confirmed. A damaged
-    /// disk may have less, as long as it is a part.
+    /// Fails if the recovered state was never written, or is missing despite a confirmed commit. A
+    /// damaged disk may return a subset of a written state.
     fn check(
         &self,
         node: &NodeId,

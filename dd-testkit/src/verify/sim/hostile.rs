@@ -1,10 +1,10 @@
-//! A peer that misbehaves: it is connected as anybody else, and what it sends is damaged, made up, out of
-//! order, or far too much.
+//! A misbehaving peer that connects normally, then sends corrupt, fabricated, reordered or
+//! excessive frames.
 //!
-//! Members are trusted with contexts, floors, links and seals: what is well formed and claims events that do
-//! not exist is believed. So what a victim accepts is tried on a copy of it, and says nothing of the run; what it
-//! refuses must have changed nothing, and is then done to the victim itself, which must go on and agree with the
-//! others.
+//! Replicas trust members' contexts, floors, links and seals, so they believe well-formed claims
+//! about events that do not exist. The attack therefore runs against a copy of the victim, and
+//! accepted frames do not affect the run. Rejected frames must leave the state unchanged. They are
+//! then replayed to the real victim, which must keep working and converge with the others.
 
 use std::fmt::Write as _;
 use std::ops::AddAssign;
@@ -17,13 +17,14 @@ use dd_gossip::{ClusterId, Config, NodeId, Replica, Time};
 use crate::rng::Rng;
 use crate::verify::sim::op::{Call, Op};
 
-/// Frames of one attack, in each direction, without those of the flood.
+/// Number of frames per attack in each direction, excluding the flood.
 const FRAMES: usize = 40;
 const FLOOD: usize = 200;
-/// Memory that a received byte may take, as it is shown for debugging, and memory that an attack may take beside that.
+/// Allowed growth of the victim's `Debug` output: a factor per received byte, and a fixed allowance
+/// per attack.
 const GROWTH: (usize, usize) = (64, 64 * 1024);
 
-/// The counts of attacks.
+/// Attack statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outcome {
     pub(super) frames: u64,
@@ -37,7 +38,7 @@ impl AddAssign for Outcome {
     }
 }
 
-/// Attacks a replica. `Err` says what it did that it should not have.
+/// Attacks `victim`. An error describes how the victim misbehaved.
 pub(super) fn attack(victim: &mut Replica, now: Time, rng: &mut Rng) -> Result<Outcome, String> {
     let mut attack = Attack::new(victim, now, rng)?;
     for _ in 0..FRAMES {
@@ -54,9 +55,9 @@ struct Attack<'r> {
     rng: &'r mut Rng,
     name: NodeId,
     victim: Replica,
-    /// Sends what would be right.
+    /// Produces the valid frames that are then corrupted.
     peer: Replica,
-    /// The frames that the victim refused.
+    /// The frames that the victim rejected.
     refused: Vec<Bytes>,
     last: Bytes,
     outcome: Outcome,
@@ -87,10 +88,10 @@ impl<'r> Attack<'r> {
             let mut call = Call {
                 replica: &mut peer,
                 now,
-                // Sometimes a time in the far future.
+                // Sometimes use a timestamp in the far future.
                 wall: [1_700_000_000_000, u64::MAX, u64::MAX >> 16][rng.below(3)],
             };
-            // It may have made up so much that nothing more can be written.
+            // The fabricated state may leave no room for further writes.
             let _ = Op::random(rng).run(&mut call);
         }
         let mut attack = Self {
@@ -115,11 +116,11 @@ impl<'r> Attack<'r> {
         }
     }
 
-    /// A frame each way; that to the victim may be damaged.
+    /// Exchanges one frame in each direction, possibly corrupting the one to the victim.
     fn round(&mut self) -> Result<(), String> {
         let victim = self.victim.node().clone();
         if let Some(frame) = self.victim.poll_transmit(self.now, &self.name) {
-            // Its answers to damaged frames may be wrong too.
+            // The victim's responses to corrupt frames may be invalid too.
             let _ = self.peer.handle_frame(self.now, &victim, &frame);
         }
         let Some(frame) = self.peer.poll_transmit(self.now, &victim) else {
@@ -144,7 +145,8 @@ impl<'r> Attack<'r> {
         Ok(())
     }
 
-    /// Many frames, none of them an error that would end the connection.
+    /// Floods the victim with repeated, sometimes corrupted frames, and checks that its memory use
+    /// stays bounded.
     fn flood(&mut self) -> Result<(), String> {
         let (before, mut received) = (size(&self.victim), 0);
         for _ in 0..FLOOD {
@@ -164,7 +166,7 @@ impl<'r> Attack<'r> {
         Ok(())
     }
 
-    /// The victim still works, with whatever it accepted.
+    /// Checks that the victim still works with whatever it accepted.
     fn go_on(&mut self) -> Result<(), String> {
         let now = self.now;
         self.victim.handle_disconnected(now, &self.name);
@@ -173,7 +175,7 @@ impl<'r> Attack<'r> {
             now,
             wall: 1_700_000_000_000,
         };
-        // It can be refused: made-up events leave a counter no room, for instance.
+        // This may fail, for example if fabricated events leave a counter no room.
         let _ = Op::random(self.rng).run(&mut call);
         self.victim.handle_timeout(now);
         let kept = self.victim.status().fingerprint;
@@ -183,7 +185,7 @@ impl<'r> Attack<'r> {
         Ok(())
     }
 
-    /// Refused frames are repeated on the victim itself.
+    /// Replays the rejected frames to the real victim.
     fn in_earnest(&mut self, victim: &mut Replica) -> Result<(), String> {
         for frame in &self.refused {
             victim.handle_connected(self.now, &self.name);
@@ -196,7 +198,8 @@ impl<'r> Attack<'r> {
     }
 }
 
-/// Whether a frame is refused, which must change nothing.
+/// Delivers `frame` and returns true if it was rejected. Fails if a rejected frame changed the
+/// state.
 fn refuses(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Result<bool, String> {
     let (before, kept) = (victim.state(), victim.status().fingerprint);
     if victim.handle_frame(now, from, frame).is_ok() {
@@ -208,7 +211,7 @@ fn refuses(victim: &mut Replica, now: Time, from: &NodeId, frame: &Bytes) -> Res
     Ok(true)
 }
 
-/// A state that claims what is not so.
+/// Builds a state with fabricated events, seals and floors.
 fn made_up(victim: &Replica, rng: &mut Rng) -> DotStore {
     let mut state = match rng.below(2) {
         0 => DotStore::new(),
@@ -248,7 +251,7 @@ fn damaged(frame: &[u8], rng: &mut Rng) -> Bytes {
                 .collect()
         }
         3 => {
-            // Numbers that go on and on.
+            // Produce overlong varints.
             let at = rng.below(bytes.len());
             let end = bytes.len().min(at + 10);
             bytes[at..end].fill(0xFF);
@@ -265,7 +268,7 @@ fn damaged(frame: &[u8], rng: &mut Rng) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// How much there is in a replica, as it is shown for debugging.
+/// Estimates a replica's memory use from the length of its `Debug` output.
 fn size(replica: &Replica) -> usize {
     struct Length(usize);
     impl std::fmt::Write for Length {

@@ -1,15 +1,16 @@
-//! Members that come and go, in some of the runs: each process finds the others by a [`Swim`] of its own, over the
-//! same network, and its replica is told who belongs to the cluster as a node's driver tells it.
+//! Dynamic membership, enabled in some runs. Each process runs its own [`Swim`] over the simulated
+//! network and passes the member list to its replica, like the real driver.
 //!
-//! A node joins through whoever runs, and has a replica once it was told of the others. It may leave, fail, be
-//! removed by another's word or because it is down for long, and return in a new life. What is declared to have
-//! left for good, or is lost, does not return.
+//! A node joins through any running node, and starts its replica once it has learned the members.
+//! It may leave, crash, be removed (explicitly or after a long downtime), and return as a new
+//! incarnation. Nodes that left permanently or were lost do not return.
 //!
-//! Nobody is removed by whom others have removed: the two sides of a partition that remove each other seal each
-//! other too, and what one of them wrote meanwhile goes.
+//! A removed node never removes others. If both sides of a partition removed each other, they would
+//! also seal each other, and one side would lose its writes.
 //!
-//! Now and then the nodes are cut in two sides for longer than a removed member may return. No replica is ever reset, and
-//! so no write lost, unless somebody had removed a node by then. In half of the runs nobody does.
+//! Occasionally the cluster is partitioned for longer than a removed member may return. No replica
+//! may be reset, and so no write lost, unless a node was removed explicitly. Half of the runs have
+//! no explicit removals.
 
 mod agreement;
 
@@ -28,56 +29,59 @@ use crate::verify::sim::network::{Arrival, Network};
 use crate::verify::sim::quorum::View;
 use crate::verify::sim::world::{Node, World, name};
 
-/// Links are no slower, or answers come too late for these times of probing.
+/// Maximum link delay. On slower links, responses would miss the probe timeouts.
 pub(super) const SLOWEST: Duration = Duration::from_millis(20);
-/// How long a member that was removed may return: a day of a real cluster, made short.
+/// How long a removed member may return. A real cluster uses one day.
 const DAY: Duration = Duration::from_secs(5);
-/// The same where nodes are removed because others have taken their places, and all are to return in time.
+/// Replaces `DAY` in runs where replaced nodes are removed automatically, so that they all return
+/// in time.
 const LONG_DAY: Duration = Duration::from_secs(200);
-/// The longest cut between two sides, beside [`DAY`].
+/// Maximum time by which a partition outlasts [`DAY`], in milliseconds.
 const CUT: usize = 10_000;
-/// How long a node that left goes on at most: others may have taken away what it owns by then.
+/// Maximum time that a node keeps running after it leaves, in milliseconds. Others may delete its
+/// owned keys in the meantime.
 const FAREWELL: usize = 3_000;
 
 pub(super) struct Members {
     rng: Rng,
     timing: SwimTiming,
-    /// How many nodes all are told that the cluster has, if they are.
+    /// The configured cluster size, if any.
     said: Option<usize>,
     lives: Vec<Life>,
-    /// Generations that were given out.
+    /// The most recently assigned generation.
     generations: u64,
-    /// Changes of any replica's members.
+    /// Number of member list changes across all replicas.
     changes: u64,
-    /// Seeds are those who run: whoever has lost all others in the meantime finds them again.
+    /// Whether every running node acts as a seed, so that a node that lost all its peers can
+    /// rejoin.
     healing: bool,
-    /// Some nodes are cut off from all others until then.
+    /// One side of the current partition, and the time at which it heals.
     apart: Option<(BTreeSet<usize>, Time)>,
-    /// Somebody removes nodes that are down, and may be wrong.
+    /// Whether down nodes are removed explicitly, possibly by mistake.
     removes: bool,
 }
 
-/// A node, and its process if it runs.
+/// The membership state of one node.
 #[derive(Default)]
 struct Life {
     swim: Option<Swim>,
-    /// Its replica starts when it has joined.
+    /// Whether the replica still has to be started once the node has joined.
     starts: bool,
-    /// The version of the members that was looked at last, and what they were.
+    /// The last membership version that was handled. `states` holds the members at that version.
     version: Option<u64>,
     states: BTreeMap<usize, MemberState>,
     generation: u64,
-    /// The members that its replica was told of, itself included, and how often they changed.
+    /// The members known to the replica, including itself. `changes` counts their changes.
     members: BTreeSet<usize>,
     changes: u64,
-    /// Messages that may not be lost and are not sent yet.
+    /// Reliable messages that have not been sent yet.
     waiting: BTreeMap<usize, VecDeque<Bytes>>,
     timer: Option<Time>,
-    /// It has left, and ends then.
+    /// When the process exits, if it has left the cluster.
     ends: Option<Time>,
-    /// It does not start again.
+    /// Whether the node has left permanently.
     for_good: bool,
-    /// It was removed while it ran, and has not heard of it.
+    /// Whether the node was removed while running and does not know it yet.
     removed: bool,
 }
 
@@ -85,7 +89,8 @@ impl Members {
     pub(super) fn new(seed: u64, nodes: usize, network: &mut Network) -> Self {
         let mut rng = Rng::new(seed.rotate_left(48) ^ 0x5EED);
         network.quicken(SLOWEST);
-        // One fewer than there are: whoever is down then is removed at once, also where it is only cut off.
+        // With a size one below the real one, any node that appears down is removed immediately,
+        // even if it is only partitioned.
         let said = (seed / 8 % 4 == 3 && nodes > 2).then_some(nodes - 1);
         let timing = SwimTiming {
             probe: Duration::from_millis(400),
@@ -108,12 +113,12 @@ impl Members {
         }
     }
 
-    /// Whether a node is there from the start.
+    /// Decides whether node `at` runs from the start.
     pub(super) fn begins_with(&mut self, at: usize) -> bool {
         at == 0 || self.rng.chance(60)
     }
 
-    /// How often it is looked what can be sealed: two rounds of questions take less.
+    /// Picks the interval between sealing attempts. Every choice allows time for both rounds.
     pub(super) fn seal(&mut self) -> Duration {
         Duration::from_millis([300, 2_000, 10_000][self.rng.below(3)])
     }
@@ -130,7 +135,7 @@ impl Members {
         self.lives[at].swim.as_ref().is_some_and(Swim::has_joined)
     }
 
-    /// Whether there is a cluster: those who only look for one are none.
+    /// Returns true if a cluster exists, meaning that at least one node has joined.
     fn is_there(&self) -> bool {
         (0..self.lives.len()).any(|at| self.has_joined(at))
     }
@@ -140,16 +145,18 @@ impl Members {
         state.is_some_and(|state| state.is_member())
     }
 
-    /// Whether a node's process takes another for alive.
+    /// Returns true if node `at` considers `other` alive.
     pub(super) fn takes_for_alive(&self, at: usize, other: usize) -> bool {
         let state = self.lives[at].states.get(&other);
         state.is_some_and(|state| state.is_alive())
     }
 
-    /// Whether one of two connects to the other: it knows it as a member, or it joins and this is its seed.
+    /// Returns true if `a` and `b` would connect: one knows the other as a member, or uses it as a
+    /// seed to join.
     fn would_connect(&self, a: usize, b: usize) -> bool {
         let joins = !self.has_joined(a) || !self.has_joined(b);
-        // A removed node hears of it before it meets anybody else, if somebody remembers.
+        // If any node remembers a removal, the removed node must learn of it before it meets other
+        // nodes.
         let all = 0..self.lives.len();
         let remembers = |at: usize, b: usize| {
             let state = self.lives[at].states.get(&b);
@@ -163,7 +170,7 @@ impl Members {
         if apart.is_some_and(|(side, _)| side.contains(&a) != side.contains(&b)) {
             return false;
         }
-        // A node that has left is not found any more.
+        // A node that has left is no longer reachable.
         if self.lives[a].ends.is_some() || self.lives[b].ends.is_some() {
             return false;
         }
@@ -171,22 +178,22 @@ impl Members {
         tells(a, b) && tells(b, a) && (joins || known || self.healing)
     }
 
-    /// The members that a node's replica was told of, itself included.
+    /// Returns the members known to replica `at`, including itself.
     pub(super) fn of(&self, at: usize) -> &BTreeSet<usize> {
         &self.lives[at].members
     }
 
-    /// How often the members of any replica, and of this one, have changed.
+    /// Returns the number of member list changes across all replicas, and for replica `at`.
     pub(super) fn changes(&self, at: usize) -> (u64, u64) {
         (self.changes, self.lives[at].changes)
     }
 
-    /// Whether nobody has joined but the first process.
+    /// Returns true if only the first process has joined so far.
     pub(super) fn is_founding(&self) -> bool {
         self.changes == 1 && self.generations == 16
     }
 
-    /// All processes with a replica, each with those over whom it counts.
+    /// Returns every running replica with the members it computes majorities over.
     pub(super) fn views<'w>(&'w self, nodes: &'w [Node]) -> Vec<View<'w>> {
         let view = |(node, of): (usize, &'w Node)| {
             Some(View {
@@ -198,7 +205,7 @@ impl Members {
         nodes.iter().enumerate().filter_map(view).collect()
     }
 
-    /// The process of a node ends.
+    /// Clears the membership state of node `at` when its process exits.
     pub(super) fn end(&mut self, at: usize) {
         let life = &mut self.lives[at];
         *life = Life {
@@ -210,7 +217,7 @@ impl Members {
 }
 
 impl World {
-    /// Whether a node's process runs, with or without a replica.
+    /// Returns true if the process of node `at` is running, with or without a replica.
     pub(super) fn runs(&self, at: usize) -> bool {
         match &self.members {
             Some(members) => members.runs(at),
@@ -218,26 +225,26 @@ impl World {
         }
     }
 
-    /// Whether two processes are to be connected.
+    /// Returns true if `a` and `b` should be connected.
     pub(super) fn would_connect(&self, a: usize, b: usize) -> bool {
         let members = self.members.as_ref();
         self.runs(a) && self.runs(b) && members.is_none_or(|members| members.would_connect(a, b))
     }
 
-    // -- a process --------------------------------------------------------------------------------
+    // -- process lifecycle ------------------------------------------------------------------------
 
-    /// A process begins to look for the others; its replica starts when it has found them, with nothing, as those
-    /// of all nodes do.
+    /// Starts a process that tries to join the cluster. Its replica starts empty once it has
+    /// joined, as on every node.
     pub(super) fn join(&mut self, at: usize) -> Result<(), String> {
         let region = self.region(at);
         let Some(members) = &mut self.members else {
             return Ok(());
         };
-        // Somebody begins it, and does so anew where nobody is left of it.
+        // Bootstrap the cluster if there is none yet, or if none of it is left.
         let founds = !members.is_there();
         members.generations += 16;
         let generation = match members.rng.chance(10) {
-            // Its clock was set back.
+            // Simulate a clock that was set back.
             true => 1 + members.rng.below(members.generations as usize) as u64,
             false => members.generations,
         };
@@ -259,7 +266,7 @@ impl World {
         Ok(())
     }
 
-    /// Where all that run look for a cluster, one of them begins it.
+    /// Has one node bootstrap a cluster if all running nodes are waiting to join one.
     pub(super) fn begin_anew(&mut self) -> Result<(), String> {
         let Some(members) = self.members.as_mut().filter(|members| !members.is_there()) else {
             return Ok(());
@@ -273,7 +280,8 @@ impl World {
         self.turn(first)
     }
 
-    /// Hands membership what is its. Returns whether the replica has no part in it.
+    /// Passes `arrival` to the membership protocol. Returns true if the replica does not need to
+    /// see it.
     pub(super) fn arrive_at_members(
         &mut self,
         at: usize,
@@ -318,7 +326,7 @@ impl World {
             Arrival::MemberTimer => {
                 only = true;
                 if life.timer != Some(now) {
-                    return Ok(true); // replaced by another
+                    return Ok(true); // superseded by a newer timer
                 }
                 life.timer = None;
                 swim.handle_timeout(now);
@@ -329,7 +337,7 @@ impl World {
         Ok(only)
     }
 
-    /// Sends what membership has to send, and tells the replica if the members changed.
+    /// Sends pending membership messages, and notifies the replica if the members changed.
     pub(super) fn turn(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
@@ -352,7 +360,7 @@ impl World {
             }
         }
         for (to, waiting) in &mut life.waiting {
-            // Messages that the transport has to deliver wait while nothing comes through.
+            // Reliable messages stay queued while the link is down.
             while self.network.carries(at, *to) {
                 let Some(frame) = waiting.pop_front() else {
                     break;
@@ -425,7 +433,8 @@ impl World {
         Ok(())
     }
 
-    /// Tells a replica who its members are, and looks whether it counts over them.
+    /// Passes the member list to the replica, and checks that it computes majorities over that
+    /// list.
     fn tell_members(&mut self, at: usize, all: &[Member]) -> Result<(), String> {
         let now = self.now;
         let Some(replica) = &mut self.nodes[at].replica else {
@@ -456,7 +465,7 @@ impl World {
         }
     }
 
-    /// Weighs the confirmations of majorities anew, because the members have changed.
+    /// Re-evaluates the guarantees of confirmed writes after a membership change.
     fn weigh_promises(&mut self) {
         let Some(members) = &self.members else {
             return;
@@ -465,7 +474,7 @@ impl World {
         self.tally.promises_withdrawn += quorum.members_changed(&views);
     }
 
-    /// The same for what was confirmed just now.
+    /// Evaluates the guarantees of newly confirmed writes.
     pub(super) fn weigh_new_promises(&mut self) -> Result<(), String> {
         match &self.members {
             None => Ok(()),
@@ -473,7 +482,7 @@ impl World {
         }
     }
 
-    /// Tells a replica that was reset its members and connections again.
+    /// Restores a replica's members and connections after a reset.
     pub(super) fn tell_again(&mut self, at: usize) -> Result<(), String> {
         if let Some(members) = &mut self.members {
             let life = &mut members.lives[at];
@@ -485,9 +494,10 @@ impl World {
         Ok(())
     }
 
-    // -- what is done -----------------------------------------------------------------------------
+    // -- actions ----------------------------------------------------------------------------------
 
-    /// Now and then somebody joins, leaves or is removed, and time passes until others notice.
+    /// Occasionally makes a node join, leave or be removed, and lets time pass for others to
+    /// notice.
     pub(super) fn come_and_go(&mut self) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
@@ -511,7 +521,7 @@ impl World {
         Ok(())
     }
 
-    /// For longer than a removed member may return, two sides do not reach each other.
+    /// Splits the cluster in two for longer than a removed member may return.
     fn cut_in_two(&mut self) {
         let now = self.now;
         let Some(members) = self.members.as_mut().filter(|m| m.apart.is_none()) else {
@@ -556,14 +566,15 @@ impl World {
         self.turn(at)
     }
 
-    /// How many nodes are neither lost nor gone for good.
+    /// Counts the nodes that are neither lost nor permanently gone.
     pub(super) fn not_gone(&self) -> usize {
         let gone = |at: usize| self.members.as_ref().is_some_and(|m| m.lives[at].for_good);
         let nodes = self.nodes.iter().enumerate();
         nodes.filter(|(at, node)| !node.lost && !gone(*at)).count()
     }
 
-    /// Those whose time to end has come, or all who left.
+    /// Stops the nodes that have left and are due to exit, or every node that has left if `all` is
+    /// set.
     pub(super) fn end_those_who_left(&mut self, all: bool) {
         for at in 0..self.nodes.len() {
             let ends = self.members.as_ref().and_then(|m| m.lives[at].ends);
@@ -573,7 +584,7 @@ impl World {
         }
     }
 
-    /// A node removes another that is down.
+    /// Has node `at` remove a member that it considers down.
     fn remove_somebody(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let Some(members) = &mut self.members else {
@@ -597,7 +608,7 @@ impl World {
     }
 }
 
-/// The number of a node by its name.
+/// Parses a node's index from its name.
 fn number(name: &NodeId) -> Option<usize> {
     name.as_str().strip_prefix('n')?.parse().ok()
 }

@@ -1,18 +1,29 @@
-//! The deterministic simulator: replicas, a network with faults, and the oracle after every step.
+//! A deterministic simulator that runs replicas on a faulty network and checks them against the
+//! oracle.
 //!
-//! A run is a function of its seed. It checks, on each replica that changed, that the state is the
-//! one that the oracle gives for its context, that the context only grew, that it shows no part of a
-//! transaction without the rest, that no replica
-//! suspects another, that reads of a majority have what a majority had confirmed, and that what a hostile
-//! peer sends is refused without any trace; and after healing that all are equal, that kept sums are the computed ones,
-//! and that nothing but digests is sent any more.
+//! A run is fully determined by its seed. After every step, each replica that changed is checked:
 //!
-//! In a part of the runs, each chosen by its seed so that the others stay as they are, there is more: values end at a
-//! time (`deadlines`), a peer misbehaves (`hostile`), members come and go as real nodes' do, who find each other by
-//! SWIM over the same network (`members`), and own keys (`owned`), and some processes are of a later version
-//! (`versions`). With members, majorities are counted over those that a process was told of, and `quorum` says what
-//! is promised then; after healing all take exactly those for alive who run, nobody who is gone is a member, nothing
-//! of processes that are gone is left unsealed, and owned keys are those that the living have written.
+//! * Its state matches the oracle's state for its context, and the context has only grown.
+//! * Transactions are visible either entirely or not at all.
+//! * It reports no peer as diverged.
+//! * Majority reads include all writes previously confirmed by a majority.
+//! * Frames rejected from a hostile peer leave no trace.
+//!
+//! After healing, all replicas must be equal, their stored fingerprints must match recomputed ones,
+//! and they must send nothing but digests.
+//!
+//! Some runs enable additional features. The seed selects these, so that other runs are unaffected:
+//!
+//! * `deadlines`: keys expire.
+//! * `hostile`: a peer misbehaves.
+//! * `members`: nodes join and leave, using SWIM over the same network.
+//! * `owned`: those nodes also own keys.
+//! * `versions`: some processes run a newer version.
+//!
+//! With dynamic membership, each process computes majorities over the members it knows, and
+//! `quorum` describes the resulting guarantees. After healing, exactly the running nodes must be
+//! considered alive, departed nodes must not be members, dead incarnations must be sealed, and the
+//! owned keys must be exactly those written by running processes.
 
 mod checks;
 mod deadlines;
@@ -33,30 +44,33 @@ use std::ops::Range;
 
 use world::World;
 
-/// The features of a run.
+/// Selects the size of a run and the features it may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Local calls and faults, at most.
+    /// Scales the number of steps (local calls and faults). A run has between a quarter and five
+    /// quarters of this number.
     pub steps: usize,
-    /// Nodes, at most; at least two.
+    /// Maximum number of nodes. A run has at least two.
     pub nodes: usize,
-    /// Whether frames are lost, duplicated and reordered. Connections break either way.
+    /// Whether frames may be lost, duplicated and reordered. Connections break regardless.
     pub lossy: bool,
-    /// Whether processes crash, and return empty, from an old snapshot, as they were, or in every seventh run from a disk.
+    /// Whether processes crash. They restart empty, from an old snapshot, with their state intact,
+    /// or (in every seventh run) from disk.
     pub crashes: bool,
-    /// Whether nodes are lost for ever.
+    /// Whether nodes may be lost permanently.
     pub losses: bool,
-    /// Whether some are attacked by a peer that misbehaves.
+    /// Whether a misbehaving peer attacks nodes in some runs.
     pub hostile: bool,
-    /// Values that end at a time, in every fourth run.
+    /// Whether keys expire, in every fourth run.
     pub deadlines: bool,
-    /// Members that join, leave, fail and return, in every eighth run.
+    /// Whether members join, leave, fail and return, in every eighth run.
     pub members: bool,
-    /// Keys that go with their owners, in those runs.
+    /// Whether those runs also use owned keys, which disappear with their owners.
     pub owned: bool,
-    /// Processes of a later version among the others, in every fifth run.
+    /// Whether some processes run a newer version, in every fifth run.
     pub versions: bool,
-    /// Instead, [machines] with wrong clocks, pauses and folders, in every sixteenth run.
+    /// Whether every sixteenth run uses the [machines] simulator instead, with wrong clocks, pauses
+    /// and data directories.
     pub machines: bool,
 }
 
@@ -80,23 +94,23 @@ impl Default for Options {
 
 macro_rules! tally {
     ($($name:ident,)*) => {
-        /// The counts of runs.
+        /// Statistics of one or more runs.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         #[allow(missing_docs, reason = "the names say what was counted")]
         pub struct Tally {
             $(pub $name: u64,)*
-            /// A hash of everything that was sent and that arrived, with its time: the same on every machine. Of several
-            /// runs, in the order in which they were added.
+            /// A platform-independent hash of everything sent and delivered, with timestamps. For
+            /// several runs, it depends on the order in which they were added.
             pub trace: u64,
         }
 
         impl Tally {
-            /// All counts with their names.
+            /// Returns all counters with their names.
             pub fn fields(&self) -> [(&'static str, u64); [$(stringify!($name)),*].len()] {
                 [$((stringify!($name), self.$name)),*]
             }
 
-            /// Adds the counts of `other`.
+            /// Adds the statistics of `other` to `self`.
             pub fn add(&mut self, other: &Tally) {
                 $(self.$name += other.$name;)*
                 self.trace = (self.trace ^ other.trace).rotate_left(1);
@@ -175,21 +189,21 @@ tally! {
     simulated_seconds,
 }
 
-/// A run that showed a fault.
+/// A failed run.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("seed {seed}: {what}")]
 pub struct Failure {
-    /// The seed that reproduces it.
+    /// The seed that reproduces the failure.
     pub seed: u64,
-    /// The failure, its place and time.
+    /// A description of the failure, including where and when it occurred.
     pub what: String,
 }
 
-/// Runs one seed.
+/// Runs the simulation for `seed`.
 ///
 /// # Errors
 ///
-/// [`Failure`] if the run showed a fault.
+/// Returns a [`Failure`] if a check fails.
 pub fn run(seed: u64, options: Options) -> Result<Tally, Failure> {
     if options.machines && seed % 16 == 9 {
         return machines::run(seed);
@@ -198,11 +212,12 @@ pub fn run(seed: u64, options: Options) -> Result<Tally, Failure> {
     run_world(seed, World::new(seed, options, has_disks))
 }
 
-/// Runs one seed, in which processes return from disks that fail. Members do not come and go.
+/// Runs the simulation for `seed`, with static membership and processes that restart from faulty
+/// disks.
 ///
 /// # Errors
 ///
-/// [`Failure`] if the run showed a fault.
+/// Returns a [`Failure`] if a check fails.
 pub fn run_on_disks(seed: u64, options: Options) -> Result<Tally, Failure> {
     let options = Options {
         members: false,
@@ -215,12 +230,12 @@ fn run_world(seed: u64, world: World) -> Result<Tally, Failure> {
     world.run().map_err(|what| Failure { seed, what })
 }
 
-/// Runs many seeds. Stops after `stop` failures.
+/// Runs all `seeds`, stopping after `stop` failures.
 pub fn campaign(seeds: Range<u64>, options: Options, stop: usize) -> (Tally, Vec<Failure>) {
     run_all(seeds.map(|seed| run(seed, options)), stop)
 }
 
-/// Runs many seeds [with disks that fail](run_on_disks). Stops after `stop` failures.
+/// Runs all `seeds` [with faulty disks](run_on_disks), stopping after `stop` failures.
 pub fn campaign_on_disks(
     seeds: Range<u64>,
     options: Options,

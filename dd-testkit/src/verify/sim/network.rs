@@ -1,4 +1,4 @@
-//! The simulated network: links that carry frames late, twice, in another order or not at all.
+//! The simulated network, whose links delay, duplicate, reorder and drop frames.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -10,7 +10,7 @@ use dd_gossip::Time;
 use crate::rng::Rng;
 use crate::verify::trace::Trace;
 
-/// Something that will happen to a node.
+/// An event that is scheduled for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {
     Connected {
@@ -25,27 +25,27 @@ pub(super) enum Arrival {
         connection: u64,
         frame: Bytes,
     },
-    /// A frame that goes beside the others, in no order with them.
+    /// A frame that bypasses the link's send window and is unordered relative to normal frames.
     Packet {
         from: usize,
         connection: u64,
         frame: Bytes,
     },
     Timer,
-    /// Something is due in the membership of a process.
+    /// The process's membership timer fires.
     MemberTimer,
 }
 
 type Scheduled = (Time, u64, usize, u64);
 
-/// One direction of a pair of nodes.
+/// One direction of the link between two nodes.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
-    /// The connection that it belongs to, counted up; 0 if there is none.
+    /// The current connection number, or 0 if disconnected. Numbers increase with each connection.
     pub(super) connection: u64,
-    /// The connection that the sender will be told of; 0 if there is none.
+    /// The connection that the sender will be notified of, or 0 if there is none.
     pending: u64,
-    /// Frames vanish, nobody is told.
+    /// Whether frames are dropped silently.
     pub(super) silent: bool,
     pub(super) in_flight: usize,
     window: usize,
@@ -61,7 +61,7 @@ pub(super) struct Network {
     order: u64,
     connections: u64,
     lossy: bool,
-    /// Everything that was sent and that arrived.
+    /// A hash of everything sent and delivered.
     pub(super) trace: Trace,
     pub(super) lost: u64,
     pub(super) duplicated: u64,
@@ -113,7 +113,7 @@ impl Network {
         self.arrivals.insert(self.order, arrival);
     }
 
-    /// The next arrival up to `until`.
+    /// Removes and returns the next event that is due by `until`.
     pub(super) fn next(&mut self, until: Time) -> Option<(Time, usize, Arrival)> {
         let Reverse((at, _, node, id)) = *self.queue.peek()?;
         if at > until {
@@ -160,7 +160,7 @@ impl Network {
         self.trace.bytes(frame.map_or(&[], |frame| frame));
     }
 
-    /// Connects a pair anew. Both are told.
+    /// Opens a new connection between `a` and `b` and notifies both.
     pub(super) fn connect(&mut self, now: Time, a: usize, b: usize) {
         self.connections += 1;
         let connection = self.connections;
@@ -180,7 +180,8 @@ impl Network {
         }
     }
 
-    /// Breaks a connection. Both are told, at once or later. Returns whether there was one.
+    /// Breaks a connection and notifies both sides, possibly after a delay. Returns true if there
+    /// was one.
     pub(super) fn disconnect(&mut self, now: Time, a: usize, b: usize, rng: &mut Rng) -> bool {
         let was = self.is_connected(a, b);
         for (x, y) in [(a, b), (b, a)] {
@@ -194,12 +195,12 @@ impl Network {
         was
     }
 
-    /// Whether a pair is connected, or will be.
+    /// Returns true if `a` and `b` are connected or connecting.
     pub(super) fn is_connected(&mut self, a: usize, b: usize) -> bool {
         self.link(a, b).pending != 0
     }
 
-    /// The pair with the most frames on their way.
+    /// Returns the link with the most frames in flight.
     pub(super) fn busiest(&self) -> Option<(usize, usize)> {
         let busy = self.links.iter().filter(|(_, link)| link.in_flight > 0);
         busy.max_by_key(|(_, link)| link.in_flight)
@@ -244,7 +245,7 @@ impl Network {
         self.schedule(at, to, arrival);
     }
 
-    /// Sends a frame that may be lost and goes beside the others, as a datagram does.
+    /// Sends `frame` as an unreliable, unordered datagram.
     pub(super) fn send_packet(
         &mut self,
         now: Time,
@@ -274,7 +275,7 @@ impl Network {
         }
     }
 
-    /// Sends a frame that is neither lost, as long as its connection lasts, nor overtaken.
+    /// Sends `frame` reliably and in order, for as long as the connection lasts.
     pub(super) fn send_surely(&mut self, now: Time, from: usize, to: usize, frame: Bytes) {
         self.sent += 1;
         let link = self.link(from, to);
@@ -289,13 +290,13 @@ impl Network {
         self.schedule(at, to, arrival);
     }
 
-    /// Whether what is sent now arrives.
+    /// Returns true if the link currently delivers frames.
     pub(super) fn carries(&mut self, from: usize, to: usize) -> bool {
         let link = self.link(from, to);
         link.connection != 0 && !link.silent
     }
 
-    /// Makes slow links faster.
+    /// Caps the delay of every link at `slowest`.
     pub(super) fn quicken(&mut self, slowest: Duration) {
         for link in self.links.values_mut() {
             link.delay = link.delay.min(slowest);

@@ -1,4 +1,4 @@
-//! The operations of simulated users, and the events that the oracle is told of.
+//! Simulated client operations and their translation into oracle events.
 
 use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{
@@ -15,11 +15,11 @@ type Nested = OrMap<String, OrMap<String, PnCounter>>;
 type Carts = OrMap<String, OrSet<String>>;
 
 const KEYS: [&str; 2] = ["k", "l"];
-/// Those of transactions: one more, at which little else is written.
+/// Keys used by transactions. The extra key is rarely written by anything else.
 const TRANSACTION_KEYS: [&str; 3] = ["k", "l", "m"];
 const ELEMENTS: [&str; 3] = ["x", "y", "a longer element that is not inline"];
 
-/// One local call.
+/// A single local operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Op {
     key: &'static str,
@@ -41,15 +41,16 @@ enum What {
     Delete,
 }
 
-/// An operation as the oracle sees it.
+/// The oracle's view of an operation.
 pub(crate) struct Footprint {
     pub(crate) path: Path,
-    /// `None` for a count: its run is known afterwards.
+    /// `None` for an increment, whose run is only known after it executes.
     pub(crate) kind: Option<Kind>,
     pub(crate) n: i128,
 }
 
-/// The runs of a node's incarnations at a place, each by its replica and the number of its first event.
+/// Returns the runs at `place` from all incarnations of `node`, as (replica, first sequence
+/// number).
 pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, u64)> {
     let entries = place.into_iter().flat_map(NodeRef::entries);
     let runs = entries.filter_map(|entry| match entry.value {
@@ -59,11 +60,11 @@ pub(crate) fn runs_of(node: u64, place: Option<NodeRef<'_>>) -> Vec<(ReplicaId, 
     runs.filter(|(replica, _)| replica.node() == node).collect()
 }
 
-/// Numbers that an increment takes which inherits runs.
+/// Number of sequence numbers consumed by an increment that inherits runs.
 pub(crate) const HEIRS_NUMBERS: u64 = 3;
 
 impl Footprint {
-    /// The event of an operation, as the oracle wants it: `place` is the tree at its path afterwards.
+    /// Builds the oracle event. `place` is the subtree at the operation's path after it executed.
     pub(crate) fn event(self, seen: Context, dot: Dot, place: Option<NodeRef<'_>>) -> Event {
         let Footprint { path, kind, n } = self;
         let run = place.and_then(|place| place.run(dot.replica));
@@ -74,7 +75,8 @@ impl Footprint {
 }
 
 impl Op {
-    /// One of each kind, all at one key: an element that comes and goes, a counter, and all of it.
+    /// Returns one operation of each kind on a single key: insert, remove, increment, reset and
+    /// delete.
     pub(crate) fn of_each_kind() -> Vec<Self> {
         let e = ELEMENTS[0];
         let whats = [
@@ -87,7 +89,7 @@ impl Op {
         whats.map(|what| Self { key: KEYS[0], what }).into()
     }
 
-    /// An element at two keys, as one.
+    /// Returns a transaction that inserts one element at two keys.
     pub(crate) fn pair() -> Vec<Self> {
         let what = What::Insert(ELEMENTS[0]);
         let at = |key| Self {
@@ -97,12 +99,12 @@ impl Op {
         KEYS.map(at).into()
     }
 
-    /// Something at a counter of one place, which everybody counts in and removes.
+    /// Returns a random increment or removal of a single counter that all nodes share.
     pub(crate) fn of_one_counter(rng: &mut Rng) -> Self {
         Self::count_or_remove(rng, 10)
     }
 
-    /// The same, where three of so many remove.
+    /// Like `of_one_counter`, with a removal probability of 3 in `of`.
     pub(crate) fn count_or_remove(rng: &mut Rng, of: usize) -> Self {
         let [a, b] = [ELEMENTS[0], ELEMENTS[1]];
         let what = match of - 1 - rng.below(of) {
@@ -114,7 +116,7 @@ impl Op {
         Self { key: KEYS[0], what }
     }
 
-    /// Two or three, at different keys, or some of them at one.
+    /// Returns two or three random operations, usually on different keys.
     pub(crate) fn transaction(rng: &mut Rng) -> Vec<Self> {
         let (first, count) = (rng.below(3), 2 + rng.below(2));
         let at_one = 1 + usize::from(rng.chance(30));
@@ -186,7 +188,7 @@ impl Op {
         }
     }
 
-    /// Runs it.
+    /// Executes the operation on `at`.
     pub(crate) fn run(&self, at: &mut impl Target) -> Result<(), UpdateError> {
         let key = self.key.as_bytes();
         match &self.what {
@@ -219,7 +221,7 @@ impl Op {
     }
 }
 
-/// Where an op takes place.
+/// Something that operations can be executed on.
 pub(crate) trait Target {
     fn update<T: Crdt>(
         &mut self,
@@ -229,7 +231,7 @@ pub(crate) trait Target {
     fn delete(&mut self, key: &[u8]) -> Result<(), UpdateError>;
 }
 
-/// A call of its own.
+/// Executes each operation as a separate call to the replica.
 pub(crate) struct Call<'a> {
     pub(crate) replica: &'a mut Replica,
     pub(crate) now: Time,

@@ -1,5 +1,6 @@
-//! Which events a replica has made, found in its state: for what it does by itself, and for calls whose outcome is
-//! simplest to see there. And replicas that are reset.
+//! Discovers the events that a replica created by inspecting its state. This is used for automatic
+//! actions, and for calls whose effects are easiest to read from the state. Also handles replica
+//! resets.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +12,11 @@ use crate::verify::sim::op::runs_of;
 use crate::verify::sim::world::World;
 
 impl World {
-    /// Tells the oracle of the events that a replica made since it was in a state, all of them after whatever it
-    /// was handed in between. Returns them with their places.
+    /// Records in the oracle the events that replica `at` created since the state `before`, and
+    /// returns them with their paths. They are assumed to follow any events received in between.
     ///
-    /// One that stands nowhere was replaced by a later one of them, before anybody could see it.
+    /// An event that is missing from the state was overwritten by a later one before it could be
+    /// observed.
     pub(super) fn record_made(
         &mut self,
         at: usize,
@@ -81,7 +83,7 @@ impl World {
         Ok(made.collect())
     }
 
-    /// A replica that has found itself damaged is reset as soon as there is a peer to catch up with.
+    /// Resets a replica that has reported damage, as soon as it has a peer to catch up from.
     pub(super) fn repair(&mut self, at: usize, damaged: bool) -> Result<(), String> {
         let now = self.now;
         let others = (0..self.nodes.len()).filter(|other| *other != at);
@@ -109,7 +111,7 @@ impl World {
         (node.checked, node.full) = (Context::new(), Context::new());
         (node.timer, node.forgotten, node.damaged) = (None, 0, false);
         self.process_ended();
-        // It begins with what its process owns.
+        // The reset replica starts with the keys that its process owns.
         self.tally.owned_put_right += self.record_made(at, &DotStore::new())?.len() as u64;
         self.tell_again(at)?;
         self.tell_regions(at);

@@ -1,8 +1,9 @@
-//! Owned keys, in the runs where members come and go: nodes claim families, write what is theirs, and now and then
-//! what is another's.
+//! Owned keys, in runs with dynamic membership. Nodes claim key prefixes and write their own keys,
+//! and occasionally another node's.
 //!
-//! Deletes and corrections that a replica makes by itself are events like any other, so the oracle covers them. At the
-//! end what each living process wrote last stands on every node, and nothing else in those families.
+//! A replica's automatic deletes and corrections are ordinary events, so the oracle covers them. At
+//! the end, every node must hold exactly the latest writes of the running processes under those
+//! prefixes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,11 +20,11 @@ const RESTS: [&str; 2] = ["a", "b"];
 
 pub(super) struct Owned {
     rng: Rng,
-    /// The writes of each node's process, by key.
+    /// The values written by each node's current process, by key.
     wrote: Vec<BTreeMap<String, Value>>,
 }
 
-/// The value under a key.
+/// The value stored under a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Value {
     register: Option<u32>,
@@ -125,19 +126,19 @@ impl Owned {
         }
     }
 
-    /// For how long a node has to be dead before what it owned goes.
+    /// Picks how long a node must be dead before its owned keys are deleted.
     pub(super) fn orphaned(&mut self) -> Duration {
         Duration::from_millis([0, 200, 2_000][self.rng.below(3)])
     }
 
-    /// A process ends; the next one of its node has written nothing.
+    /// Forgets the writes of node `at` when its process exits.
     pub(super) fn end(&mut self, at: usize) {
         self.wrote[at].clear();
     }
 }
 
 impl World {
-    /// Now and then an owned key is written.
+    /// Occasionally writes an owned key.
     pub(super) fn write_owned(&mut self) -> Result<(), String> {
         let Some(Owned { rng, wrote }) = &mut self.owned else {
             return Ok(());
@@ -146,7 +147,7 @@ impl World {
             return Ok(());
         }
         let at = rng.below(self.nodes.len());
-        // The owner undoes writes of others there, or takes them with it.
+        // Writes by other nodes are either reverted by the owner or deleted along with its keys.
         let other = rng.below(self.nodes.len());
         let members = self.members.as_ref();
         let lives = members.is_some_and(|members| members.takes_for_alive(at, other));
@@ -181,7 +182,8 @@ impl World {
         self.pump(at, "a write of an owned key")
     }
 
-    /// Tells the oracle, and counts, what a replica has done about owned keys by itself since it was in a state.
+    /// Records and counts the automatic changes that replica `at` made to owned keys since the
+    /// state `before`.
     pub(super) fn record_own_doing(
         &mut self,
         at: usize,
@@ -203,7 +205,8 @@ impl World {
         Ok(())
     }
 
-    /// Where something else stands in the families than what those who live have written.
+    /// Describes a node whose owned keys differ from the running processes' writes, if there is
+    /// one.
     pub(super) fn misplaced_owned(&self) -> Option<String> {
         let owned = self.owned.as_ref()?;
         let wrote = owned.wrote.iter().flatten();

@@ -1,69 +1,71 @@
-//! Quorum operations of a run, and what they promise: a read of a majority has every write that a
-//! majority had confirmed before it began, as long as some process has that at every moment.
+//! Checks the quorum guarantee: a majority read includes every write that a majority confirmed
+//! before the read began, provided that some process has held the write at all times.
 //!
-//! Where members come and go, each process counts over those that it was told of, as many as it takes when it
-//! begins. A write that was confirmed is then promised
+//! With dynamic membership, each process counts over the members it knows, and fixes the quorum
+//! size when an operation starts. The guarantee for a confirmed write then applies as follows:
 //!
-//! * as long as nobody's members change: to all who count over the members over which it was confirmed;
-//! * after each change, to all who count by now, if for each of them those who lack it are no majority. So it is
-//!   while members change one at a time, in everybody's eyes, and what was confirmed before has come to a majority
-//!   of those who remain before another goes or a process ends. If it is not so the promise is withdrawn: nobody
-//!   can tell by counting.
+//! * While no member list changes, it holds for all processes with the same members as the writer.
+//! * After a change, it holds for all processes if the nodes missing the write are not a majority
+//!   of any process's members. This is true if all nodes see members change one at a time, and the
+//!   write reaches a majority of the remaining members before the next departure or process exit.
+//!   Otherwise the guarantee is withdrawn, because counting responses cannot provide it.
 //!
-//! A read is held against it if the members of its own process stayed as they were while it lasted.
+//! A read is only checked if its own process's members did not change while it was in progress.
 
 use std::collections::BTreeSet;
 
 use crdt_core::Context;
 use dd_gossip::{Confirm, Refresh, Replica};
 
-/// A barrier of one process.
+/// A quorum operation in progress on one process.
 struct Barrier<B> {
     node: usize,
     incarnation: u64,
     barrier: B,
-    /// How many nodes it takes.
+    /// The quorum size.
     needed: usize,
-    /// Changes of members when it began: of any process for a write, of its own for a read.
+    /// Number of membership changes when the operation began: cluster-wide for a write, local for a
+    /// read.
     changes: u64,
 }
 
-/// A write that a majority confirmed.
+/// A write that was confirmed by a majority.
 struct Confirmed {
     events: Context,
     promise: Promise,
-    /// The node that confirmed it, and whether anybody's members had changed since it was written, until it was
-    /// weighed.
+    /// The confirming node, and whether all member lists were unchanged since the write. `None`
+    /// once the guarantee has been evaluated.
     fresh: Option<(usize, bool)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Promise {
-    /// A node that returns has it before it counts.
+    /// The guarantee holds. A restarted node receives the write before it votes.
     Stands,
-    /// Too many lack it for that, and too few to be a majority: it holds until a process ends.
+    /// The nodes missing the write are too many for `Stands` but not a majority. The guarantee
+    /// holds until a process exits.
     UntilNextEnd,
-    /// No process had it at some moment, or members changed too fast.
+    /// At some point no process had the write, or the membership changed too quickly.
     Withdrawn,
 }
 
-/// A process, and over whom it counts.
+/// A replica and the members it computes majorities over.
 pub(super) struct View<'w> {
     pub(super) node: usize,
     pub(super) replica: &'w Replica,
     pub(super) members: &'w BTreeSet<usize>,
 }
 
-/// Calls under way, and confirmed writes.
+/// Pending quorum operations and confirmed writes.
 #[derive(Default)]
 pub(super) struct Quorum {
     writes: Vec<(Barrier<Confirm>, Context)>,
-    /// Each with how many writes were confirmed when it began.
+    /// Pending reads, each with the number of writes confirmed before it began.
     reads: Vec<(Barrier<Refresh>, usize)>,
     confirmed: Vec<Confirmed>,
 }
 
-/// The outcome of looking at a process.
+/// Numbers of operations that completed in one call to `look`.
 #[derive(Default)]
 pub(super) struct Done {
     pub(super) writes: u64,
@@ -112,8 +114,8 @@ impl Quorum {
         }
     }
 
-    /// Ends the barriers of a process that are reached, and checks its reads. `changes` of members: of any process,
-    /// and of this one.
+    /// Completes the operations of `node` that have reached their quorum, and checks its reads.
+    /// `changes` holds the cluster-wide and local numbers of membership changes.
     pub(super) fn look(
         &mut self,
         node: usize,
@@ -170,7 +172,8 @@ impl Quorum {
         }
     }
 
-    /// A process has ended: what no other one has is lost. `views` where members come and go.
+    /// Updates the guarantees after a process exits. Writes that no other process has are lost.
+    /// `views` is empty with static membership.
     pub(super) fn ended<'r>(
         &mut self,
         running: impl Iterator<Item = &'r Replica>,
@@ -188,7 +191,7 @@ impl Quorum {
         }
     }
 
-    /// Somebody counts over others than before. Returns how many promises that ended.
+    /// Re-evaluates the guarantees after a membership change, and returns how many were withdrawn.
     pub(super) fn members_changed(&mut self, views: &[View<'_>]) -> u64 {
         let mut withdrawn = 0;
         for write in &mut self.confirmed {
@@ -200,8 +203,8 @@ impl Quorum {
         withdrawn
     }
 
-    /// Weighs what was confirmed just now. Where nobody's members have changed meanwhile, those who vote and lack
-    /// it can't be a majority with one who may return.
+    /// Evaluates newly confirmed writes. If no member list has changed, checks that the voters
+    /// missing a write do not form a majority.
     pub(super) fn weigh_new(&mut self, views: &[View<'_>]) -> Result<(), String> {
         for write in &mut self.confirmed {
             let Some((node, steady)) = write.fresh.take() else {
@@ -231,7 +234,8 @@ pub(super) fn majority(nodes: usize) -> usize {
     nodes / 2 + 1
 }
 
-/// The promise for a write from now on. For those who count over `sure` it is known to stand.
+/// Determines the guarantee for a write from now on. It is already known to hold for the member set
+/// `sure`.
 fn weigh(events: &Context, views: &[View<'_>], sure: Option<&BTreeSet<usize>>) -> Promise {
     let find = |node: &usize| views.iter().find(|view| view.node == *node);
     let has = |view: &View<'_>| view.replica.has_seen(events);

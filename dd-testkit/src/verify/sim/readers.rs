@@ -1,5 +1,5 @@
-//! In some runs a reader takes everything from one node after the other. It is no member, so nothing may wait for it, and it
-//! must show what the oracle says all the same.
+//! A read replica that follows one node after another, enabled in some runs. It is not a member, so
+//! nothing may wait for it, but it must still match the oracle.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use crate::rng::Rng;
 use crate::verify::oracle::Oracle;
 use crate::verify::sim::world::World;
 
-/// Frames on their way in one direction, at most.
+/// Maximum number of frames in flight per direction.
 const WINDOW: usize = 8;
-/// How long a reader may take to have all that its source has, once nothing fails any more. One that is ahead waits a minute.
+/// Time allowed for the read replica to catch up after faults stop. A read replica that is ahead of
+/// its source first waits for a minute.
 const PATIENCE: Duration = Duration::from_secs(200);
 
 pub(super) struct Reader {
@@ -22,7 +23,7 @@ pub(super) struct Reader {
     node: NodeId,
     replica: Replica,
     incarnation: u64,
-    /// The node that feeds it, and the incarnation of that.
+    /// The source node and its incarnation.
     source: Option<(usize, ReplicaId)>,
     to_reader: VecDeque<Bytes>,
     to_source: VecDeque<Bytes>,
@@ -60,7 +61,7 @@ fn config(node: &NodeId, incarnation: u64) -> Config {
 }
 
 impl World {
-    /// Lets the reader go on, and now and then take another source, or begin anew.
+    /// Drives the read replica, occasionally switching its source or resetting it.
     pub(super) fn read_on(&mut self) -> Result<(), String> {
         let Some(mut reader) = self.reader.take() else {
             return Ok(());
@@ -98,7 +99,7 @@ impl World {
         self.tally.readers_made_anew += 1;
     }
 
-    /// Ends the connection with the source, and makes one with another node.
+    /// Disconnects from the current source and connects to `to`, if given.
     fn choose_source(&mut self, reader: &mut Reader, to: Option<usize>) -> Result<(), String> {
         let now = self.now;
         if let Some((at, process)) = reader.source.take() {
@@ -129,7 +130,7 @@ impl World {
         replica.filter(|replica| replica.replica_id() == process)
     }
 
-    /// Makes some frames, and lets one arrive in either direction.
+    /// Queues outgoing frames and delivers at most one in each direction.
     fn carry_for_reader(&mut self, reader: &mut Reader) -> Result<(), String> {
         let now = self.now;
         if reader.replica.poll_timeout() <= now {
@@ -196,7 +197,7 @@ impl World {
         Ok(())
     }
 
-    /// Demands that the reader comes to have what all members have.
+    /// Checks that the read replica converges with the members.
     pub(super) fn await_reader(&mut self) -> Result<(), String> {
         let Some(mut reader) = self.reader.take() else {
             return Ok(());

@@ -1,10 +1,13 @@
-//! Two versions together, in some of the runs: some processes are of a later version than this one, as while a
-//! cluster is upgraded node by node.
+//! Mixed versions, enabled in some runs. Some processes act as a newer version, as during a rolling
+//! upgrade.
 //!
-//! A later version may send a peer of frame version 1 only what that passes over: frames of unknown kinds, and unknown
-//! messages of the membership service. It may write values of shapes that others do not know. Those are kept and passed
-//! on unharmed: the oracle covers them, of whatever shape. New kinds of messages inside a sync, new flags, more bytes
-//! in a known frame, and new kinds of leaves are refused, so no such process sends them.
+//! The only new traffic that a newer version may send to a peer with frame version 1 is what that
+//! peer ignores: unknown frame kinds and unknown membership messages. It may also write values with
+//! unknown shapes. These must be stored and forwarded intact, which the oracle checks regardless of
+//! shape.
+//!
+//! New message kinds within a sync, new flags, extra bytes in known frames and new leaf kinds would
+//! be rejected, so the simulated processes do not send them.
 
 use std::sync::Arc;
 
@@ -17,14 +20,14 @@ use dd_gossip::{FRAME_VERSION, UpdateError, membership_frame};
 use crate::rng::Rng;
 use crate::verify::sim::world::World;
 
-/// Frames of this kind and later ones are unknown to frame version 1.
+/// The first frame kind that is unknown to frame version 1.
 const FIRST_UNKNOWN: u8 = 19;
 const KEYS: [&str; 3] = ["k", "l", "later"];
 const NAMES: [&str; 3] = ["x", "y", "a name that is not stored inline"];
 
 pub(super) struct Versions {
     rng: Rng,
-    /// Whether each node's process is of the later version.
+    /// Whether each node's process runs the newer version.
     later: Vec<bool>,
 }
 
@@ -37,7 +40,7 @@ impl Versions {
     }
 }
 
-/// A type of the later version: leaves of every kind, at any depth.
+/// A data type that only the newer version knows, with leaves of every kind at any depth.
 struct Later;
 
 impl Crdt for Later {
@@ -57,7 +60,7 @@ impl Crdt for Later {
     }
 }
 
-/// Something at a place up to some levels below.
+/// Makes a random change `levels` levels below `cursor`.
 fn change(mut cursor: Cursor<'_>, levels: usize, rng: &mut Rng) {
     if levels > 0 {
         let name = Name::from(NAMES[rng.below(NAMES.len())]);
@@ -75,14 +78,14 @@ fn change(mut cursor: Cursor<'_>, levels: usize, rng: &mut Rng) {
 }
 
 impl World {
-    /// A process starts: of one version or the other.
+    /// Picks a version for a process that is starting.
     pub(super) fn choose_version(&mut self, at: usize) {
         if let Some(Versions { rng, later }) = &mut self.versions {
             later[at] = rng.chance(50);
         }
     }
 
-    /// Now and then a process of the later version does something that the others do not know.
+    /// Occasionally has a newer process write an unknown shape or send an unknown frame.
     pub(super) fn do_something_later(&mut self) -> Result<(), String> {
         let Some(Versions { rng, later }) = &mut self.versions else {
             return Ok(());
@@ -130,7 +133,7 @@ impl World {
         }
         let body: Vec<u8> = (0..rng.below(200)).map(|_| rng.next_u64() as u8).collect();
         let frame = if self.members.is_some() && rng.chance(30) {
-            // A message of a kind that this version's membership does not know.
+            // Send a membership message of a kind that this version does not know.
             membership_frame(&[&[9 + rng.below(247) as u8], body.as_slice()].concat())
         } else {
             let mut w = Writer::new();

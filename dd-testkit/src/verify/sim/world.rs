@@ -1,4 +1,4 @@
-//! One run: nodes, what is done to them, and the checks.
+//! A single simulation run: its nodes, random actions and event loop.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,9 +24,9 @@ use crate::verify::sim::readers::Reader;
 use crate::verify::sim::versions::Versions;
 use crate::verify::sim::{Options, Tally};
 
-/// Old snapshots that are kept of a node.
+/// Maximum number of old snapshots kept per node.
 const SNAPSHOTS: usize = 4;
-/// How often nodes are restarted after all are equal, where life goes on.
+/// Number of restart rounds after convergence, in runs that continue past it.
 const ROUNDS: usize = 3;
 
 pub(super) struct World {
@@ -36,31 +36,33 @@ pub(super) struct World {
     pub(super) network: Network,
     pub(super) nodes: Vec<Node>,
     pub(super) oracle: Oracle,
-    /// The events of each transaction at more than one key, as far as they are the oracle's.
+    /// The events of each multi-key transaction, limited to those the oracle knows.
     pub(super) transactions: Vec<Vec<Dot>>,
     pub(super) quorum: Quorum,
     pub(super) tally: Tally,
-    /// The events seen of each node's incarnations when they were sealed, by the last one and the seal's digest: if all
-    /// have lost a seal, and only an old snapshot without it is left, another seal is made from that.
+    /// The events that each seal covers, keyed by its last incarnation and digest. The digest is
+    /// needed because, if all nodes lose a seal and only an older snapshot remains, a different
+    /// seal is created from that snapshot.
     pub(super) sealed: BTreeMap<(ReplicaId, u64), Context>,
-    /// The random numbers of a peer that misbehaves; `None` if there is none. Of its own, so that it changes nothing
-    /// else.
+    /// The hostile peer's RNG, if this run has one. Like the other optional features, it uses a
+    /// separate RNG so that it does not affect the rest of the run.
     pub(super) hostile: Option<Rng>,
     pub(super) hostile_done: hostile::Outcome,
-    /// In some runs values end at a time. Of its own as well.
+    /// Key expiry state, if enabled.
     pub(super) deadlines: Option<Deadlines>,
-    /// In some runs members come and go, and own keys; in some there are two versions. Each of its own.
+    /// Dynamic membership state, if enabled. The next fields do the same for other optional
+    /// features.
     pub(super) members: Option<Members>,
     pub(super) owned: Option<Owned>,
     pub(super) versions: Option<Versions>,
     pub(super) disks: Option<Disks>,
-    /// In some runs nodes are in so many regions.
+    /// Number of regions, if enabled.
     pub(super) regions: Option<usize>,
-    /// In some runs there is a reader. Of its own as well.
+    /// The read replica, if enabled.
     pub(super) reader: Option<Reader>,
-    /// Whether all writes go to one counter: what is rare elsewhere then happens often.
+    /// Whether all writes target one counter, which makes otherwise rare cases frequent.
     pub(super) one_counter: bool,
-    /// There is more to do after all are equal.
+    /// Whether the run continues after convergence.
     goes_on: bool,
 }
 
@@ -68,17 +70,17 @@ pub(super) struct Node {
     pub(super) id: NodeId,
     /// `None` while the process is down.
     pub(super) replica: Option<Replica>,
-    /// The state of a process that is down, at its end.
+    /// The state at the time the last process exited.
     pub(super) last: DotStore,
     pub(super) incarnation: u64,
     pub(super) lost: bool,
-    /// Its replica is to be reset.
+    /// Whether the replica is waiting to be reset.
     pub(super) damaged: bool,
     pub(super) snapshots: Vec<DotStore>,
-    /// The state of its disk, for the next process.
+    /// The state recovered from disk for the next process.
     pub(super) restored: Option<Restored>,
     pub(super) checked: Context,
-    /// The same with what was sealed as it was before.
+    /// `checked`, with its seals expanded.
     pub(super) full: Context,
     pub(super) wall_offset: i64,
     pub(super) wall_drift: i64,
@@ -91,7 +93,7 @@ impl World {
         let mut rng = Rng::new(seed);
         let comes_and_goes = options.members && seed % 8 == 6;
         let count = 2 + rng.below(options.nodes.max(2) - 1);
-        // With two, there is no majority without one of them.
+        // With two nodes, losing either one leaves no majority.
         let count = if comes_and_goes { count.max(3) } else { count };
         let mut network = Network::new(count, options.lossy && rng.chance(50), &mut rng);
         let members = comes_and_goes.then(|| Members::new(seed, count, &mut network));
@@ -184,8 +186,8 @@ impl World {
         Ok(self.tally)
     }
 
-    /// Life goes on once everything that is gone is sealed: nodes inherit what their former incarnations had counted, while
-    /// others remove it.
+    /// Continues the run after all dead incarnations are sealed. Nodes inherit the counter runs of
+    /// their earlier incarnations while other nodes remove the counter.
     fn go_on(&mut self) -> Result<(), String> {
         self.one_counter = true;
         for _ in 0..ROUNDS {
@@ -213,7 +215,7 @@ impl World {
         self.heal()
     }
 
-    // -- what is done -----------------------------------------------------------------------------
+    // -- actions ----------------------------------------------------------------------------------
 
     fn step(&mut self) -> Result<(), String> {
         let at = self.rng.below(self.nodes.len());
@@ -313,7 +315,7 @@ impl World {
         self.pump(at, &format!("{op:?}"))
     }
 
-    /// Now and then somebody waits until a majority has what was written.
+    /// Occasionally starts a majority confirmation of the writes of node `at`.
     fn promise(&mut self, at: usize) {
         if self.rng.chance(30) {
             let (majority, changes) = (self.majority(at), self.changes(at));
@@ -323,7 +325,8 @@ impl World {
         }
     }
 
-    /// Several ops at different keys as one. Now and then it gives up, and nothing may be left of it.
+    /// Runs several operations in one transaction. Occasionally aborts it and checks that it left
+    /// no trace.
     fn transaction(&mut self, at: usize) -> Result<(), String> {
         let ops = Op::transaction(&mut self.rng);
         let gives_up = self.rng.chance(10);
@@ -333,7 +336,8 @@ impl World {
         };
         let id = replica.replica_id();
         let before = replica.state();
-        // Words about the ends of keys are events too: they are found in the state.
+        // Expiry records are events too, so with deadlines enabled we read the events from the
+        // state.
         let has_deadlines = self.deadlines.is_some();
         let mut seen = before.context().clone();
         let mut events = Vec::new();
@@ -365,7 +369,7 @@ impl World {
                     seen.insert_range(id, seen.max(id) + 1, dot.seq);
                 }
             }
-            // Any error will do.
+            // Any error aborts the transaction.
             if gives_up {
                 Err(UpdateError::Key(0))
             } else {
@@ -402,7 +406,7 @@ impl World {
         self.pump(at, &format!("{ops:?}"))
     }
 
-    /// Now and then some node is attacked.
+    /// Occasionally has the hostile peer attack a random node.
     fn attack(&mut self) -> Result<(), String> {
         let Some(rng) = &mut self.hostile else {
             return Ok(());
@@ -419,7 +423,7 @@ impl World {
         Ok(())
     }
 
-    /// How many nodes are a majority, as a node's process counts.
+    /// Returns the majority size as seen by node `at`.
     fn majority(&self, at: usize) -> usize {
         match (&self.members, &self.nodes[at].replica) {
             (Some(_), Some(replica)) => majority(replica.nodes()),
@@ -440,7 +444,7 @@ impl World {
 
     pub(super) fn mend_connection(&mut self, a: usize, b: usize) {
         if self.would_connect(a, b) && !self.network.is_connected(a, b) {
-            // Later than any notice of the former connection's end.
+            // Connect only after any delayed notification of the previous disconnect.
             self.network
                 .connect(self.now + Duration::from_millis(301), a, b);
         }
@@ -552,7 +556,8 @@ impl World {
         self.pump(at, "start")
     }
 
-    /// The id of an incarnation. Membership and regions find a node by it.
+    /// Returns the replica id of an incarnation. Membership and regions use it to identify the
+    /// node.
     pub(super) fn id(&self, at: usize, incarnation: u64) -> ReplicaId {
         match self.members.is_some() || self.regions.is_some() {
             true => self.nodes[at].id.incarnation(incarnation, 0),
@@ -611,14 +616,15 @@ impl World {
         }
     }
 
-    /// The region of a node, if there are any. The last of some regions is none: its nodes are near to all.
+    /// Returns the region of node `at`, if any. With more than two regions, nodes in the last one
+    /// have no region and count as close to all nodes.
     pub(super) fn region(&self, at: usize) -> Option<Region> {
         let regions = self.regions?;
         let is_in_one = regions == 2 || at % regions + 1 < regions;
         is_in_one.then(|| format!("r{}", at % regions).parse().ok())?
     }
 
-    /// Where there is no membership, the replica is told where all nodes are.
+    /// Gives the replica a static member list with regions, in runs without dynamic membership.
     pub(super) fn tell_regions(&mut self, at: usize) {
         if self.regions.is_none() || self.members.is_some() {
             return;
@@ -635,9 +641,9 @@ impl World {
 
     fn timing(&mut self) -> Timing {
         let standard = Timing::default();
-        // Short enough that some peers are not waited for, so that reconciliations are needed.
+        // Sometimes short enough to stop waiting for absent peers, which forces reconciliations.
         let away = Duration::from_secs([1, 5, 3600][self.rng.below(3)]);
-        // Often enough that what goes on while it is asked is cut, restarted and written to.
+        // Frequent enough that sealing rounds overlap with disconnects, restarts and writes.
         let seal = Duration::from_millis([200, 500, 10_000, 60_000][self.rng.below(4)]);
         let (members, owned) = (&mut self.members, &mut self.owned);
         Timing {
@@ -701,7 +707,7 @@ impl World {
             }
             (Arrival::Timer, _) => {
                 if self.nodes[at].timer != Some(now) {
-                    return Ok(()); // replaced by another
+                    return Ok(()); // superseded by a newer timer
                 }
                 self.nodes[at].timer = None;
                 self.timeout(at)?;
@@ -712,14 +718,14 @@ impl World {
             self.record_own_doing(at, &before)?;
         }
         self.pump(at, "input")?;
-        // A frame that arrived makes room for the next one of its sender.
+        // A delivered frame frees space in the sender's window.
         if let Some(peer) = peer {
             self.pump(peer, "room")?;
         }
         Ok(())
     }
 
-    /// Takes everything out of a replica that it has to say, and checks it.
+    /// Drains a replica's outgoing frames and events, then checks its state.
     pub(super) fn pump(&mut self, at: usize, after: &str) -> Result<(), String> {
         let now = self.now;
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != at).collect();
@@ -763,7 +769,7 @@ impl World {
         self.repair(at, damaged)
     }
 
-    /// Weighs the promises anew when a process has ended.
+    /// Re-evaluates the quorum guarantees after a process exits.
     pub(super) fn process_ended(&mut self) {
         let running = self.nodes.iter().filter_map(|node| node.replica.as_ref());
         let views: Vec<View<'_>> = match &self.members {

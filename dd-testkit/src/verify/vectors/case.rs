@@ -1,4 +1,4 @@
-//! One case, as it stands in a file.
+//! The file format of a test case.
 
 use std::fmt;
 
@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 
 use crate::verify::vectors::VectorType;
 
-/// A history, and what each replica reads at its end.
+/// A history and the value that each replica must read at the end.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Case {
-    /// The number of its line, from 1.
+    /// The case's 1-based line number.
     #[serde(skip)]
     pub(super) line: usize,
     pub(super) id: String,
@@ -54,21 +54,21 @@ impl fmt::Display for Step {
 }
 
 impl Case {
-    /// The number of a replica.
+    /// Returns the index of the replica called `name`.
     pub(super) fn replica(&self, name: &str) -> Result<usize, CaseError> {
         let at = self.replicas.iter().position(|replica| replica == name);
         at.ok_or_else(|| CaseError::Replica(name.to_owned()))
     }
 }
 
-/// An operation of a type.
+/// An operation on a value.
 #[derive(Clone, Copy, Debug)]
 pub struct Op<'a> {
-    /// Its name.
+    /// The operation's name.
     pub name: &'a str,
-    /// Its arguments, without the clock's reading.
+    /// The arguments, excluding the timestamp.
     pub args: &'a [Value],
-    /// The clock's reading, the beginning of time where the case has none.
+    /// The timestamp, or zero if the case gives none.
     pub clock: Timestamp,
 }
 
@@ -83,12 +83,13 @@ impl<'a> Op<'a> {
         Ok(Self { name, args, clock })
     }
 
-    /// There is no such operation.
+    /// Returns the error for an unknown operation.
     pub(super) fn unknown(&self) -> CaseError {
         CaseError::Op(self.name.to_owned())
     }
 
-    /// The first argument, and the operation without it, under another name.
+    /// Splits off the first argument as a key, and returns it with the remaining operation renamed
+    /// to `name`.
     pub(super) fn inner(&self, name: &'a str) -> Result<(&'a str, Self), CaseError> {
         let (key, args) = self.args.split_first().ok_or(CaseError::Arguments)?;
         let key = key.as_str().ok_or(CaseError::Arguments)?;
@@ -102,18 +103,18 @@ impl<'a> Op<'a> {
         ))
     }
 
-    /// All arguments.
+    /// Returns the arguments, of which there must be exactly `N`.
     pub(super) fn args<const N: usize>(&self) -> Result<&'a [Value; N], CaseError> {
         self.args.try_into().map_err(|_| CaseError::Arguments)
     }
 
-    /// The only argument, as text.
+    /// Returns the only argument as a string.
     pub(super) fn text(&self) -> Result<&'a str, CaseError> {
         let [text] = self.args()?;
         text.as_str().ok_or(CaseError::Arguments)
     }
 
-    /// The only argument, as a number.
+    /// Returns the only argument as a number.
     pub(super) fn number<N: TryFrom<i64>>(&self) -> Result<N, CaseError> {
         let [n] = self.args()?;
         number(n)
@@ -125,32 +126,32 @@ fn number<N: TryFrom<i64>>(value: &Value) -> Result<N, CaseError> {
     n.ok_or(CaseError::Arguments)
 }
 
-/// Why a case can't be run to its end.
+/// An error that prevents a case from running to completion.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CaseError {
-    /// The case names a replica that it does not list.
+    /// The case uses a replica that it does not declare.
     #[error("there is no replica {0}")]
     Replica(String),
-    /// The type has no such operation.
+    /// The type does not support the operation.
     #[error("there is no operation {0}")]
     Op(String),
-    /// The operation takes other arguments.
+    /// The operation's arguments are invalid.
     #[error("wrong arguments")]
     Arguments,
-    /// An update was refused.
+    /// An update was rejected.
     #[error("an update was refused: {0}")]
     Edit(#[from] EditError),
-    /// A delta was refused.
+    /// A delta was rejected.
     #[error("a delta was refused: {0}")]
     Apply(#[from] ApplyError),
-    /// Bytes were refused.
+    /// An encoded state or delta could not be loaded.
     #[error("what was sent was refused: {0}")]
     Load(#[from] LoadError),
-    /// A payload can't be read.
+    /// A payload could not be decoded.
     #[error("a payload can't be read: {0}")]
     Payload(#[from] PayloadError),
-    /// Anything else, of a method of its own.
+    /// Any other error, such as one from a custom replication method.
     #[error("{0}")]
     Other(String),
 }

@@ -1,4 +1,4 @@
-//! Replication by deltas alone, in any order, each more than once.
+//! Delta-only replication, with reordering and duplication.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use crate::rng::Rng;
 use crate::verify::vectors::whole::{update, values};
 use crate::verify::vectors::{CaseError, Level, Method, Op, VectorType};
 
-/// Each replica keeps every delta that it knows, and sends them all, each twice, shuffled. Who
-/// received one relays it later.
+/// Replicates by deltas only. Each replica keeps all deltas it has created or received, and a merge
+/// sends each of them twice in random order.
 #[derive(Clone, Copy, Debug)]
 pub struct DeltasOnly;
 
@@ -29,9 +29,9 @@ impl Method for DeltasOnly {
 
 struct Replicas<T> {
     values: Vec<Causal<T>>,
-    /// By replica, the numbers of the deltas that it knows.
+    /// Indexes of the deltas that each replica knows.
     known: Vec<BTreeSet<usize>>,
-    /// All deltas, as bytes.
+    /// All deltas, encoded.
     deltas: Vec<Vec<u8>>,
     rng: Rng,
 }

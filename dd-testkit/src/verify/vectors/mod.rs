@@ -1,7 +1,7 @@
-//! Conformance cases: short histories of a value, with what each replica reads at the end, run
-//! against every way in which values replicate.
+//! Conformance test vectors: short histories of one value, with each replica's expected result.
+//! Every case runs against every replication method.
 //!
-//! One case a line, as JSON:
+//! A file contains one JSON object per line. This example is wrapped for readability:
 //!
 //! ```json
 //! {"id": "removed", "type": "or_map<pn_counter>", "replicas": ["A", "B"],
@@ -9,13 +9,15 @@
 //!  "expect": {"A": {"k": 3}, "B": {"k": 3}}}
 //! ```
 //!
-//! (on one line). `args` may be left out where there are none. `merge A into B`: B receives all that A has. Sets are sorted lists, a register that
-//! holds nothing is null, maps are objects without absent keys. `set` of an `lww_register` and `put`
-//! of an `lww_map` end with the clock's reading.
+//! * `args` may be omitted if it is empty.
+//! * Merging A into B gives B everything that A has.
+//! * Sets are written as sorted arrays, an empty register as `null`, and maps as objects that omit
+//!   absent keys.
+//! * The last argument of `set` on an `lww_register` and of `put` on an `lww_map` is the timestamp.
 //!
-//! A [`Method`] is a way to replicate: [`WholeStates`], [`DeltasOnly`] and [`ThroughTheStore`]. What the operations
-//! do and how values read is written once per type, in [`VectorType`], against its `Edit` and `View`;
-//! a method brings only the replicas and what goes between them.
+//! The replication methods are [`WholeStates`], [`DeltasOnly`] and [`ThroughTheStore`]. A
+//! [`Method`] only provides the replicas and the communication between them. Operations and reads
+//! are implemented once per type in [`VectorType`], using the type's `Edit` and `View`.
 
 mod case;
 mod deltas;
@@ -38,106 +40,107 @@ pub use store::ThroughTheStore;
 pub use types::VectorType;
 pub use whole::WholeStates;
 
-/// The replicas of one case under way, numbered from 0.
+/// The replicas of a running case, indexed from 0.
 pub trait Level {
-    /// Does an operation at a replica.
+    /// Applies `op` on `replica`.
     ///
     /// # Errors
     ///
-    /// [`CaseError`] if there is no such operation, or it is refused.
+    /// Returns a [`CaseError`] if the operation is unknown or rejected.
     fn apply(&mut self, replica: usize, op: &Op<'_>) -> Result<(), CaseError>;
 
-    /// Lets `into` have all that `from` has.
+    /// Merges the state of `from` into `into`.
     ///
     /// # Errors
     ///
-    /// [`CaseError`] if it is refused.
+    /// Returns a [`CaseError`] if the receiver rejects the data.
     fn merge(&mut self, from: usize, into: usize) -> Result<(), CaseError>;
 
-    /// The value that a replica reads.
+    /// Reads the value on `replica`.
     ///
     /// # Errors
     ///
-    /// [`CaseError`] if it can't be read.
+    /// Returns a [`CaseError`] if the value cannot be decoded.
     fn read(&self, replica: usize) -> Result<Value, CaseError>;
 }
 
-/// A way to replicate.
+/// A replication method.
 pub trait Method {
-    /// Its name in reports.
+    /// The method's name in reports.
     const NAME: &'static str;
 
-    /// Replicas of an empty value. Whatever is left to chance depends on the seed alone.
+    /// Creates `replicas` replicas of an empty value. All randomness must derive from `seed`.
     fn begin<T: VectorType>(replicas: usize, seed: u64) -> Box<dyn Level>;
 }
 
-/// The outcome for a file of cases.
+/// The results of running a file of cases.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Report {
-    /// How many cases passed, by type and method.
+    /// Number of passed cases, by type and method.
     pub passed: BTreeMap<(String, &'static str), usize>,
-    /// Cases that gave something else.
+    /// The cases that failed.
     pub failed: Vec<Failure>,
-    /// Cases that were not run.
+    /// The cases that were skipped.
     pub skipped: Vec<Skipped>,
 }
 
-/// A case that gave something else than it should.
+/// A case that produced an unexpected result.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
-    /// The case.
+    /// The case's id.
     pub id: String,
-    /// The method with which it was run.
+    /// The name of the replication method.
     pub level: &'static str,
     /// The value that each replica read, or `{"error": …}`.
     pub got: Value,
-    /// The value that each should have read.
+    /// The expected value for each replica.
     pub expected: Value,
 }
 
-/// A case that was not run.
+/// A case that was skipped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
-    /// The case.
+    /// The case's id.
     pub id: String,
-    /// Its type.
+    /// The name of the case's data type.
     pub type_name: String,
-    /// Why.
+    /// The reason for skipping it.
     pub reason: String,
 }
 
-/// A file of cases that can't be read.
+/// An error reading a file of cases.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileError {
-    /// The reader failed.
+    /// An I/O error occurred.
     #[error("reading cases: {0}")]
     Io(#[from] io::Error),
-    /// A line is no text.
+    /// A line is not valid text.
     #[error(transparent)]
     Text(LineError),
-    /// A line is no case.
+    /// A line is not a valid case.
     #[error("line {line} is no case, which is one JSON object: {}", in_its_line(.error))]
     Line {
-        /// Its number, from 1.
+        /// The 1-based line number.
         line: usize,
-        /// The mistake.
+        /// The parse error.
         error: serde_json::Error,
     },
 }
 
-/// An error of a text that is a line of another, whose number is told beside it.
+/// Formats `error` without its line number, which is always 1 because lines are parsed separately.
 fn in_its_line(error: &serde_json::Error) -> String {
     error
         .to_string()
         .replace(" at line 1 column ", " at column ")
 }
 
-/// Runs a file of cases with whole states, with deltas only, and through the store.
+/// Runs a file of cases with all three replication methods: whole states, deltas only, and through
+/// the store.
 ///
 /// # Errors
 ///
-/// [`FileError`] if it can't be read.
+/// Returns a [`FileError`] if the file cannot be read or parsed.
 pub fn run_file(reader: impl BufRead) -> Result<Report, FileError> {
     let cases = read_cases(reader)?;
     let mut report = Report::default();
@@ -147,11 +150,11 @@ pub fn run_file(reader: impl BufRead) -> Result<Report, FileError> {
     Ok(report)
 }
 
-/// Runs a file of cases with one method.
+/// Runs a file of cases with the replication method `M`.
 ///
 /// # Errors
 ///
-/// [`FileError`] if it can't be read.
+/// Returns a [`FileError`] if the file cannot be read or parsed.
 pub fn run_file_with<M: Method>(reader: impl BufRead) -> Result<Report, FileError> {
     let mut report = Report::default();
     report.run::<M>(&read_cases(reader)?);
@@ -175,7 +178,7 @@ fn read_cases(reader: impl BufRead) -> Result<Vec<Case>, FileError> {
 }
 
 impl Report {
-    /// Whether nothing failed and something passed. Cases that were skipped don't count.
+    /// Returns true if no case failed and at least one passed. Skipped cases are ignored.
     pub fn is_good(&self) -> bool {
         self.failed.is_empty() && !self.passed.is_empty()
     }
@@ -215,7 +218,7 @@ impl Report {
     }
 }
 
-/// Runs a case of type `T`; what each replica reads at the end.
+/// Runs a case of type `T` and returns each replica's final value.
 fn run_case<M: Method, T: VectorType>(case: &Case, seed: u64) -> Result<Value, CaseError> {
     let mut level = M::begin::<T>(case.replicas.len(), seed);
     let mut run = |step: &Step| match step {

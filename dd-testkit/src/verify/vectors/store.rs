@@ -1,4 +1,4 @@
-//! Replication through the store: syncs between replicas that stop anywhere and resume.
+//! Replication through the store's sync protocol, with syncs that are interrupted and resumed.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -11,15 +11,15 @@ use crate::rng::Rng;
 use crate::verify::vectors::{CaseError, Level, Method, Op, VectorType};
 
 const KEY: &[u8] = b"value";
-/// Syncs that are cut before one goes through, at most.
+/// Maximum number of interrupted syncs before one is allowed to complete.
 const CUTS: usize = 3;
-/// Frames after which a sync is cut, at most.
+/// Maximum number of frames before a sync is interrupted.
 const CUT_AFTER: usize = 12;
-/// Virtual time for a sync that is not cut.
+/// Virtual-time timeout for an uninterrupted sync.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// Replicas of the store, connected for each merge. Frames are small, and the connection breaks up
-/// to three times at any frame before everything has arrived.
+/// Replicates through store replicas that connect for each merge. Frames are small, and the
+/// connection breaks at a random frame up to three times before the merge completes.
 #[derive(Clone, Copy, Debug)]
 pub struct ThroughTheStore;
 
@@ -89,7 +89,8 @@ impl<T: VectorType> Level for Replicas<T> {
 }
 
 impl<T: VectorType> Replicas<T> {
-    /// Connects two replicas until `into` has all that `from` has, or until so many frames have come.
+    /// Connects two replicas until `into` has everything from `from`, or until `frames` frames have
+    /// been sent.
     fn exchange(
         &mut self,
         from: usize,
@@ -125,8 +126,8 @@ impl<T: VectorType> Replicas<T> {
         context(from).is_subset(&context(into))
     }
 
-    /// One frame from one to the other. What the case does not say is merged is not: only the
-    /// receiver of the merge is sent data.
+    /// Transfers one frame. Data frames are dropped unless `data` is set, so that data only flows
+    /// in the direction of the merge.
     fn send(&mut self, from: usize, to: usize, data: bool) -> Result<usize, CaseError> {
         let Some(frame) = self.replicas[from].poll_transmit(self.now, &self.names[to]) else {
             return Ok(0);

@@ -1,4 +1,4 @@
-//! The operations and the readings of each type that cases are written in.
+//! Maps the operations and reads in test cases to each data type.
 
 use crdt_core::{
     CountedRegister, Crdt, DwFlag, EwFlag, GCounter, GSet, List, LwwMap, LwwRegister, MaxRegister,
@@ -9,39 +9,39 @@ use serde_json::Value;
 use crate::verify::vectors::case::{Case, CaseError, Op};
 use crate::verify::vectors::{Method, run_case};
 
-/// A type of value that cases are written in. Elements, keys and payloads are strings.
+/// A data type that test cases can use. Elements, keys and payloads are strings.
 pub trait VectorType: Crdt {
-    /// Does an operation.
+    /// Applies `op` to `edit`.
     ///
     /// # Errors
     ///
-    /// [`CaseError`] if there is no such operation, or it takes other arguments. The edit may have
-    /// been changed then: the update ought to be dropped with the case.
+    /// Returns a [`CaseError`] if the operation is unknown or its arguments are invalid. `edit` may
+    /// already have been modified, so the update should be discarded along with the case.
     fn apply(edit: &mut Self::Edit<'_>, op: &Op<'_>) -> Result<(), CaseError>;
 
-    /// The value, as cases write it.
+    /// Returns the value in the JSON format used by cases.
     ///
     /// # Errors
     ///
-    /// [`CaseError`] if a payload can't be read.
+    /// Returns a [`CaseError`] if a payload cannot be decoded.
     fn read(view: &Self::View<'_>) -> Result<Value, CaseError>;
 
-    /// Whether the last argument of this operation is the clock's reading.
+    /// Returns true if the operation's last argument is a timestamp.
     fn reads_clock(_op: &str) -> bool {
         false
     }
 }
 
-/// Runs a case.
+/// A function that runs a case with a seed.
 pub(super) type Runner = fn(&Case, u64) -> Result<Value, CaseError>;
 
 macro_rules! named {
     ($($name:literal => $type:ty,)*) => {
-        /// The names of all types.
+        /// The names of all supported types.
         #[cfg(test)]
         pub(super) const NAMES: &[&str] = &[$($name),*];
 
-        /// The runner for cases of the type of this name, if it is supported.
+        /// Returns the runner for `type_name`, or `None` if the type is unsupported.
         pub(super) fn runner<M: Method>(type_name: &str) -> Option<Runner> {
             match type_name {
                 $($name => Some(run_case::<M, $type>),)*
@@ -104,7 +104,7 @@ impl VectorType for PnCounter {
     }
 }
 
-/// A number, or its digits if it is beyond what cases write.
+/// Converts `n` to a JSON number, or to a decimal string if it does not fit in an `i64`.
 fn json_number<N: TryInto<i64> + ToString + Copy>(n: N) -> Value {
     match n.try_into() {
         Ok(n) => Value::from(n),
@@ -244,7 +244,7 @@ impl VectorType for LwwRegister<String> {
     }
 }
 
-/// Read as the value and what was added to it.
+/// Reads as a pair of the value and the amount added to it.
 impl VectorType for CountedRegister<String> {
     fn apply(edit: &mut Self::Edit<'_>, op: &Op<'_>) -> Result<(), CaseError> {
         match op.name {
@@ -304,7 +304,7 @@ impl VectorType for LwwMap<String, String> {
     }
 }
 
-/// Indexes count from 0, and an operation beyond the end does nothing.
+/// Indexes start at 0, and out-of-range operations have no effect.
 impl VectorType for List<String> {
     fn apply(edit: &mut Self::Edit<'_>, op: &Op<'_>) -> Result<(), CaseError> {
         let indexed = || -> Result<(usize, &str), CaseError> {
@@ -348,8 +348,8 @@ impl VectorType for List<String> {
     }
 }
 
-/// `remove(k)`, or an operation of the inner type behind a key. Where the inner type has a `remove`
-/// or `set` of its own, it is called `remove_from` or `remove_inner`, and `put`.
+/// Supports `remove(k)`, and the inner type's operations with a key as the first argument. The
+/// inner `remove` is spelled `remove_from` or `remove_inner`, and the inner `set` is spelled `put`.
 impl<V: VectorType> VectorType for OrMap<String, V> {
     fn apply(edit: &mut Self::Edit<'_>, op: &Op<'_>) -> Result<(), CaseError> {
         let name = match op.name {

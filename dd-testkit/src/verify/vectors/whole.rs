@@ -1,11 +1,11 @@
-//! Replication by whole states.
+//! Full-state replication.
 
 use crdt_core::{Causal, ReplicaId};
 use serde_json::Value;
 
 use crate::verify::vectors::{CaseError, Level, Method, Op, VectorType};
 
-/// Whole states are encoded, loaded and merged.
+/// Replicates by encoding, loading and merging entire states.
 #[derive(Clone, Copy, Debug)]
 pub struct WholeStates;
 
@@ -17,14 +17,14 @@ impl Method for WholeStates {
     }
 }
 
-/// Empty values, at replicas in the order of their numbers.
+/// Creates one empty value per replica, with ascending replica ids.
 pub(super) fn values<T: VectorType>(replicas: usize) -> Vec<Causal<T>> {
     (1..=replicas as u64)
         .map(|n| Causal::new(ReplicaId::new(n, 1)))
         .collect()
 }
 
-/// Does an operation as an update of its own, if it is one of the type's.
+/// Applies `op` as a single update and returns its delta. Fails if the type does not support it.
 pub(super) fn update<T: VectorType>(
     value: &mut Causal<T>,
     op: &Op<'_>,
@@ -42,7 +42,7 @@ impl<T: VectorType> Level for Replicas<T> {
 
     fn merge(&mut self, from: usize, into: usize) -> Result<(), CaseError> {
         let sent = self.0[from].encode();
-        // Under an id that never writes.
+        // Load the state under a replica id that never writes.
         let received = Causal::load(&sent, ReplicaId::new(u64::MAX, 1))?;
         self.0[into].merge(&received).expect("an id of its own");
         Ok(())

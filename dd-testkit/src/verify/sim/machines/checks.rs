@@ -1,4 +1,5 @@
-//! The end of a history: every write is there that nobody deleted and that has not ended, and later nothing is left but that.
+//! Final checks. Every write that was not deleted and has not expired must be present, and
+//! everything else must eventually be cleaned up.
 
 use std::time::Duration;
 
@@ -11,24 +12,25 @@ use crate::verify::sim::machines::history::Command;
 use crate::verify::sim::machines::machine::Begin;
 use crate::verify::sim::machines::world::{DAY, World};
 
-/// The time in which nodes that reach each other tell each other everything.
+/// Time allowed for connected nodes to sync completely.
 const MEETING: Duration = Duration::from_secs(60);
-/// The same where clients have written nothing that could be lost, and that in which all have heard who is a member.
+/// Replaces `MEETING` if clients wrote nothing that could be lost. `HEARD` is the time allowed for
+/// membership to propagate.
 const GREETING: Duration = Duration::from_secs(1);
 const HEARD: Duration = Duration::from_secs(15);
-/// By when nothing is left to clear up, once all deadlines have passed.
+/// Time allowed for cleanup after all deadlines have passed.
 const CLEARING: Duration = Duration::from_secs(3 * 60 * 60);
-/// Keys that last longer than this are deleted by a client in the end, so that nobody has to wait.
+/// Keys with a longer remaining TTL are deleted by a client at the end, to avoid waiting for them.
 const LONG: Duration = Duration::from_secs(5 * 60);
-/// A node that takes another's place has run for so long.
+/// Minimum uptime of a node that replaces another.
 const STEADY: Duration = Duration::from_secs(30);
-/// By then all others have noticed that a process has ended.
+/// Time within which all nodes notice that a process has exited.
 const NOTICED: Duration = Duration::from_secs(20);
-/// The shape of the word about the end of a key.
+/// Shape name of a key's expiry record.
 const DEADLINE: &[u8] = b"deadline";
 
 impl World {
-    /// Ends all faults, and checks what is there, and what is left after hours.
+    /// Stops all faults, then checks the state both after convergence and after cleanup.
     pub(super) fn finish(&mut self) -> Result<(), String> {
         if self.is_lost {
             return Ok(());
@@ -57,7 +59,7 @@ impl World {
         if self.is_anybody_away() {
             self.pass(HEARD)?;
         }
-        // Nobody else knows that they do not return.
+        // The cluster cannot know that these nodes will not return, so remove them explicitly.
         for at in 0..self.machines.len() {
             if self.machines[at].process.is_none() {
                 self.remove(0, at)?;
@@ -74,11 +76,11 @@ impl World {
         self.check_writes()
     }
 
-    /// Nodes that have reached each other for a while have the same, and nothing is lost.
+    /// Checks that connected nodes converge without losing writes.
     fn check_meeting(&mut self) -> Result<(), String> {
         let has_keys = self.clients.keys().next().is_some();
         self.pass(if has_keys { MEETING } else { GREETING })?;
-        // Clients go on writing, so replicas are equal only now and then.
+        // Clients keep writing, so the replicas are only equal intermittently.
         let deadline = self.now + MEETING;
         while let Err(differs) = self.check_equal() {
             if self.now > deadline {
@@ -108,7 +110,7 @@ impl World {
         }
     }
 
-    /// Each node shows what clients expect.
+    /// Checks that every node has the values that clients expect.
     fn check_writes(&self) -> Result<(), String> {
         let is_anybody_away = self.is_anybody_away();
         for (at, machine) in self.machines.iter().enumerate() {
@@ -132,7 +134,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a node knows one that does not run, and may have anything.
+    /// Returns true if any node knows a member that is not running, and so might hold unknown data.
     fn is_anybody_away(&self) -> bool {
         let processes = self.machines.iter().filter_map(|m| m.process.as_ref());
         let mut members = processes.flat_map(|process| process.membership.members());
@@ -158,11 +160,13 @@ impl World {
         deletes.try_for_each(|done| done)
     }
 
-    /// Nothing is left of keys that have ended, of processes that are gone, and of deletes that all know.
+    /// Checks that expired keys, context entries of dead processes and tombstones have all been
+    /// cleaned up.
     fn check_rest(&self) -> Result<(), String> {
         self.check_equal()?;
         let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
-        // A node that is killed a moment after its start has no folder yet: that is frequent only here.
+        // A node killed just after starting has no data directory yet. This is only common in
+        // ticket sales.
         let may_stay = self.has_gone_back && self.setting.tickets.is_some();
         for replica in self.replicas() {
             let (node, state) = (replica.node(), replica.state());
@@ -188,7 +192,7 @@ impl World {
         self.check_owned()
     }
 
-    /// Each node that runs has its own key, and no other node has one.
+    /// Checks that exactly the running members have their owned keys.
     fn check_owned(&self) -> Result<(), String> {
         let Some(first) = self.replicas().next() else {
             return Ok(());
@@ -211,7 +215,7 @@ impl World {
         Ok(())
     }
 
-    /// Nobody reads under the name of a member.
+    /// Checks that no read replica is being served under a member's name.
     pub(super) fn check_readers(&self) -> Result<(), String> {
         let readers = self.replicas().filter(|replica| replica.is_reader());
         for reader in readers.filter(|reader| reader.is_caught_up()) {
@@ -226,7 +230,8 @@ impl World {
         Ok(())
     }
 
-    /// A member is removed by itself only if others have taken its place: as many as there should be run, and have for a while.
+    /// Checks that a member is only removed automatically once it has been replaced: the expected
+    /// number of other nodes must have been running for a while.
     pub(super) fn weigh_removals(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
         let now = self.now;
         let removed = members.iter().filter(|m| m.state == MemberState::Removed);

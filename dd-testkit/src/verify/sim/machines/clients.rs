@@ -1,6 +1,7 @@
-//! Clients: their commands, and what they may expect to find.
+//! Simulated clients and the values they expect to read.
 //!
-//! Each write adds a number of its own: an element of a set, or a power of two in a counter. So it is known which one is lost.
+//! Each write adds a unique number, as a set element or as a power of two in a counter, so that
+//! lost writes can be identified.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,25 +14,25 @@ use crate::verify::sim::machines::world::{DAY, World};
 
 pub(super) type Set = OrSet<u64>;
 
-/// Keys that begin so end when nobody has written them for a time.
+/// Prefix of keys that have an idle timeout.
 pub(super) const CART: &str = "cart-";
 pub(super) const IDLE: Duration = Duration::from_secs(15);
 const COUNT: &str = "count-";
-/// Each node owns a key that begins so.
+/// Prefix of owned keys. Each node owns one.
 pub(super) const ONLINE: &[u8] = b"online-";
-/// Nobody is wrong by less.
+/// Timing errors below this tolerance are ignored.
 const SLACK: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Clients {
     keys: BTreeMap<String, Key>,
     writes: u64,
-    /// The first deadline of any key. Who does not know it takes no key to end.
+    /// The first deadline set on any key. A node that has not seen it assumes that no key expires.
     first_word: Option<Dot>,
     pub(super) regular: Vec<Regular>,
 }
 
-/// A command that is sent again and again.
+/// A command that is repeated periodically.
 pub(super) struct Regular {
     pub(super) every: Duration,
     pub(super) next: Time,
@@ -39,26 +40,27 @@ pub(super) struct Regular {
     pub(super) command: Command,
 }
 
-/// A key as clients know it.
+/// The clients' model of a key.
 #[derive(Default)]
 pub(super) struct Key {
     writes: Vec<Write>,
-    /// The last word about its end.
+    /// The latest expiry record.
     word: Option<Word>,
-    /// When clients of each node changed it last.
+    /// When the key was last modified through each node.
     touched: BTreeMap<usize, Time>,
-    /// Nobody can know what is to be there.
+    /// Whether the expected value is indeterminate.
     pub(super) is_unsure: bool,
 }
 
 struct Write {
     number: u64,
-    /// The nodes that have shown it.
+    /// The nodes on which this write has been observed.
     seen_at: BTreeSet<usize>,
-    /// When the key was written last at one of them. That keeps it in a cart.
+    /// When one of those nodes last wrote the key, which renews this write's idle timeout in a
+    /// cart.
     kept: Time,
     is_deleted: bool,
-    /// It has to be there as long as the key lasts.
+    /// Whether this write must be present until the key expires.
     counts: bool,
 }
 
@@ -66,17 +68,18 @@ struct Word {
     dot: Dot,
     at: Time,
     ends: Option<Time>,
-    /// The clocks were right by which it and all before it were written.
+    /// Whether this record and all earlier ones were written with correct clocks.
     is_timely: bool,
 }
 
 impl Key {
-    /// When the key ends, if it does.
+    /// Returns the key's deadline, if any.
     pub(super) fn ends(&self) -> Option<Time> {
         self.word.as_ref()?.ends
     }
 
-    /// The numbers that have to be there, and those that may be. `None` if nobody can know.
+    /// Returns the numbers that must be present and the numbers that may be, or `None` if this is
+    /// indeterminate.
     pub(super) fn expected(
         &self,
         name: &str,
@@ -89,7 +92,7 @@ impl Key {
             None => (true, false),
         };
         let is_cart = name.starts_with(CART);
-        // One that is away may have it.
+        // An absent member may still be keeping the cart alive.
         is_over |= is_cart && !is_anybody_away && now.since(last) > IDLE + SLACK * 6;
         let stands = |write: &&Write| !write.is_deleted && !is_over;
         let is_due = |write: &&Write| {
@@ -105,7 +108,7 @@ impl Key {
     }
 }
 
-/// The numbers that a replica shows under a key.
+/// Returns the write numbers that `replica` has under `key`.
 pub(super) fn shown(replica: &Replica, wall: u64, key: &str) -> BTreeSet<u64> {
     let values = replica.values(wall);
     if key.starts_with(COUNT) {
@@ -123,7 +126,7 @@ impl Clients {
 }
 
 impl World {
-    /// A client sends a command to a node, if it answers.
+    /// Sends `command` to node `at`, if that node is serving clients.
     pub(super) fn command(&mut self, at: usize, command: Command) -> Result<(), String> {
         let key = match command {
             Command::Buy(tickets) => return self.buy(at, tickets),
@@ -135,7 +138,7 @@ impl World {
         self.send_command(at, key, command)
     }
 
-    /// The same for the key of this name.
+    /// Like `command`, but for the key `name`.
     pub(super) fn send_command(
         &mut self,
         at: usize,
@@ -195,12 +198,14 @@ impl World {
         done.map_err(|error| format!("{command:?} was refused: {error}"))?;
         let (id, context) = (store.replica.replica_id(), store.replica.context());
         let dot = Dot::new(id, context.max(id));
-        // A node that has just started and has only its own clock adds to what it hides, and that may have ended.
+        // A node that has just started knows only its own clock. It adds to a value that it hides,
+        // and that value may have expired.
         let is_hidden = store.replica.is_over(key, wall) && now.since(store.began) < SLACK * 3;
 
         let removes = matches!(command, Replace(..) | Delete(_));
         let writes = matches!(command, Add(_) | Replace(..) | Count(_));
-        // A process that has not compared its clock repeats the deadline that it knows, and a newer word may have gone with a delete.
+        // A process that has not compared clocks yet repeats the deadline it knows, while a newer
+        // expiry record may have been deleted.
         let has_compared = !process.wires.is_empty() && now.since(store.began) >= SLACK * 3;
         let knows_word = known
             .word
@@ -213,7 +218,7 @@ impl World {
             let removed = removed.filter(|write| before.contains(&write.number));
             removed.for_each(|write| write.is_deleted = true);
         }
-        // A write where nothing is to be seen begins a new life of the key.
+        // Writing to an empty key starts a new lifetime.
         let begins = writes && before.is_empty() && known.word.is_some();
         let says = match command {
             Replace(_, lasts) => Some(lasts),
@@ -222,13 +227,14 @@ impl World {
             Add(_) | Count(_) if begins => Some(None),
             _ => None,
         };
-        // A value that this node does not show may have ended before.
+        // A value that is not visible on this node may have expired already.
         let ends = known.ends().filter(|_| says.is_some());
         let had_ended = ends.is_some_and(|ends| ends < now + SLACK);
         if let Some(lasts) = says {
-            // A word comes after the one that it replaces, so it is as far ahead.
+            // A record is timestamped after the one it replaces, so it inherits any clock error.
             let is_timely = ahead.abs() < 1_000 && known.word.as_ref().is_none_or(|w| w.is_timely);
-            // A new life says that it has no end if a member is away. Otherwise a word that is on its way counts.
+            // A new lifetime only writes a "no TTL" record if a member is absent. Otherwise a
+            // record that is still in flight applies.
             let is_away = || {
                 members
                     .iter()
@@ -263,14 +269,14 @@ impl World {
             if before.contains(&write.number) {
                 write.seen_at.insert(at);
             }
-            // Also if it was lost there since.
+            // This holds even if the node has since lost the write.
             let is_seen = write.seen_at.contains(&at);
             if writes && is_seen {
                 write.counts &= !name.starts_with(CART) || now.since(write.kept) + SLACK < IDLE;
                 write.kept = now;
             }
             write.counts &= before.contains(&write.number) || !had_ended;
-            // A word about the end is for values that its client could see.
+            // An expiry command only applies to values that its client could see.
             write.counts &= is_seen || !matches!(command, Expire(..) | Persist(_));
         }
         if writes {
@@ -285,7 +291,8 @@ impl World {
         self.turn(at)
     }
 
-    /// Whether a node can know the time: of two clocks that differ nobody knows which one is right.
+    /// Returns true if node `at` can determine the time. With only two clocks that disagree, it
+    /// cannot tell which is right.
     fn is_sure_of_time(&self, at: usize) -> bool {
         let is_right = |at: usize| self.machines[at].ahead.abs() < 1_000;
         let process = self.machines[at].process.as_ref();
@@ -293,7 +300,8 @@ impl World {
         others != 1 || (0..self.machines.len()).all(is_right)
     }
 
-    /// If a node was removed and returns too late, nobody knows what becomes of that which it did alone.
+    /// Stops checking the keys that node `at` modified if it was removed and returns too late,
+    /// because its unreplicated writes may be lost.
     pub(super) fn forgive_if_late(&mut self, at: usize) {
         let removed = self.removed.iter().filter(|((whom, _), _)| *whom == at);
         let since = removed.map(|(_, since)| self.now.since(*since)).min();
@@ -302,7 +310,8 @@ impl World {
         }
     }
 
-    /// A node may have lost what its clients did there since a time.
+    /// Stops checking the keys that node `at` modified at or after `since`, because it may have
+    /// lost those writes.
     pub(super) fn forgive(&mut self, at: usize, since: Time) {
         for key in self.clients.keys.values_mut() {
             key.is_unsure |= key.touched.get(&at).is_some_and(|then| *then >= since);

@@ -1,4 +1,4 @@
-//! Histories: what happens to machines, and what clients do meanwhile.
+//! Histories of machine faults and client commands.
 
 use Command::{Add, Count, Delete, Expire, Open, Set};
 use Node::{A, B, C, D};
@@ -7,7 +7,7 @@ use Step::{
     StartReader, Stop, Wipe,
 };
 
-/// A machine, and the node that runs there. The first three are the cluster at the beginning.
+/// A machine and the node that runs on it. The first three form the initial cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs, reason = "they are names")]
 pub enum Node {
@@ -22,87 +22,88 @@ impl Node {
     pub(super) const ALL: [Self; 5] = [Self::A, Self::B, Self::C, Self::D, Self::E];
 }
 
-/// A command of a client. Times are in seconds.
+/// A client command. Durations are in seconds.
 ///
-/// A key that begins with `cart-` ends when nobody has written it for 15 s. One that begins with `count-` is a counter.
+/// Keys with the prefix `cart-` have an idle timeout of 15 s. Keys with the prefix `count-` are
+/// counters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Adds an element.
+    /// Adds a set element.
     Add(&'static str),
-    /// Replaces the value, by one that ends after a time or does not.
+    /// Replaces the value, with an optional TTL.
     Set(&'static str, Option<u64>),
-    /// Writes a value under a new key, which ends after a time.
+    /// Creates a new key with this TTL.
     Open(u64),
-    /// Lets a value end after a time.
+    /// Sets a TTL.
     Expire(&'static str, u64),
-    /// Takes its end away.
+    /// Removes the TTL.
     Persist(&'static str),
-    /// Adds to a counter.
+    /// Increments a counter.
     Count(&'static str),
     /// Deletes a key.
     Delete(&'static str),
-    /// So many people want a ticket.
+    /// Requests one ticket each for this many buyers.
     Buy(u64),
-    /// Somebody counts the tickets that are left.
+    /// Counts the remaining tickets.
     CountTickets,
 }
 
-/// A step of a history.
+/// One step of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// So many seconds pass.
+    /// Advances time by this many seconds.
     Pass(u64),
-    /// A client of a node sends a command.
+    /// Sends a command to a node.
     At(Node, Command),
-    /// From now on it sends the command every so many seconds.
+    /// Repeats a command from now on, at this interval in seconds.
     Every(u64, Node, Command),
-    /// A process starts, with the folder of its node.
+    /// Starts a process with the node's data directory.
     Start(Node),
-    /// A process starts under the name of a node, and only reads.
+    /// Starts a read replica under the node's name.
     StartReader(Node),
-    /// A process joins, and ends after so many milliseconds, without having had a store.
+    /// Starts a process that joins, never opens a store, and exits after this many milliseconds.
     FailToStart(Node, u64),
-    /// A process writes all to its disk, ends its connections, and ends.
+    /// Stops a process gracefully: it flushes to disk and closes its connections.
     Stop(Node),
-    /// A process is killed. The others notice it later.
+    /// Kills a process. The other nodes only notice later.
     Kill(Node),
-    /// The same, and the folder of its node is lost.
+    /// Kills a process and deletes its data directory.
     Wipe(Node),
-    /// A process stands still.
+    /// Pauses a process.
     Pause(Node),
-    /// A machine stands still, and does not count the time.
+    /// Suspends a machine, which also stops its monotonic clock.
     Sleep(Node),
-    /// Either goes on.
+    /// Resumes after `Pause` or `Sleep`.
     Resume(Node),
-    /// From now on the clock of a machine is so many seconds ahead of the time.
+    /// Sets a machine's clock this many seconds ahead of true time.
     Clock(Node, i64),
-    /// A node reaches only others that are cut off too.
+    /// Partitions a node, so that it only reaches other nodes partitioned this way.
     Cut(Node),
-    /// Two nodes don't reach each other.
+    /// Breaks the link between two nodes.
     Part(Node, Node),
-    /// All reach each other.
+    /// Heals all partitions.
     Heal,
-    /// Somebody removes the second node at the first.
+    /// Has the first node remove the second from the cluster.
     Remove(Node, Node),
 }
 
-/// Steps with a name.
+/// A named sequence of steps.
 #[derive(Clone, Copy, Debug)]
 pub struct History {
-    /// The fault that follows if the store decides too early.
+    /// Describes the failure that would occur if the store acted too early.
     pub name: &'static str,
-    /// How many nodes the cluster is told to have.
+    /// The configured cluster size, if any.
     pub nodes: Option<usize>,
-    /// The steps.
+    /// The steps to run.
     pub steps: &'static [Step],
-    /// The store is known to go wrong here.
+    /// Whether the store is known to fail this history.
     pub goes_wrong: bool,
 }
 
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
-/// Histories in which a node could decide too early.
+/// Histories in which a node could act too early.
 pub const HISTORIES: &[History] = &[
     History {
         name: "nodes restart one after the other while clients write",

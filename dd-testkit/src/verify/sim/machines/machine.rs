@@ -1,4 +1,4 @@
-//! A machine: its clock, its folder, and the process of its node.
+//! A simulated machine with a clock, a data directory and a node process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::verify::sim::machines::store::{Store, WRITE};
 use crate::verify::sim::machines::wires::Input;
 use crate::verify::sim::machines::world::{DAY, World};
 
-/// As in a local network, with fewer probes, so that hours cost less.
+/// SWIM timing for a LAN, with fewer probes to make simulated hours cheaper.
 const PROBES: SwimTiming = SwimTiming {
     probe: Duration::from_secs(4),
     answer: Duration::from_millis(300),
@@ -21,68 +21,68 @@ const PROBES: SwimTiming = SwimTiming {
     gossip: Duration::from_secs(10),
     remove_after: DAY,
 };
-/// The wall clock at the beginning, in milliseconds.
+/// Initial wall clock time, in milliseconds.
 const START: u64 = 1_700_000_000_000;
 
 pub(super) struct Machine {
     pub(super) name: NodeId,
-    /// Its clock less the time, in milliseconds.
+    /// Offset of the wall clock from true time, in milliseconds.
     pub(super) ahead: i64,
     pub(super) process: Option<Process>,
-    /// Its process stands still, since then.
+    /// Set while the process is paused.
     pub(super) still: Option<Still>,
-    /// The frames that wait until it goes on.
+    /// Input that is queued until the process resumes.
     pub(super) inbox: Vec<Input>,
-    /// When something is due in its process.
+    /// When the process's next timer fires.
     pub(super) due: Time,
-    /// It is to run in the end.
+    /// Whether the node should be running at the end of the history.
     pub(super) belongs: bool,
-    /// The greatest time that its clock showed at a start.
+    /// The highest wall clock reading at any process start.
     started: u64,
-    /// Its folder knows of that start.
+    /// Whether the data directory has recorded that start.
     pub(super) keeps_start: bool,
-    /// It has had a store.
+    /// Whether the node has ever had a store.
     pub(super) has_run: bool,
-    /// The beginning and the end of its last store.
+    /// When the node's previous store started and stopped.
     pub(super) ran: Option<(Time, Time)>,
     pub(super) files: FaultyDisk,
     pub(super) members: Vec<Member>,
 }
 
-/// How a process stands still.
+/// Describes a process pause.
 #[derive(Clone, Copy)]
 pub(super) struct Still {
     pub(super) since: Time,
-    /// Its own clock does not count the time.
+    /// Whether the monotonic clock is stopped too.
     pub(super) sleeps: bool,
 }
 
 pub(super) struct Process {
     began: Time,
-    /// The time that its clock did not count.
+    /// Total time that the monotonic clock missed while suspended.
     pub(super) uncounted: Duration,
-    /// Its last turn, by its own clock.
+    /// When the driver loop last ran, in process time.
     last_turn: Time,
     pub(super) membership: Box<dyn Membership>,
     pub(super) store: Option<Store>,
-    /// When something is due in its store, by its own clock.
+    /// When the store's next timer fires, in process time.
     store_due: Option<Time>,
-    /// The connected nodes, with the numbers of their wires.
+    /// The connection number for each connected node.
     pub(super) wires: BTreeMap<usize, u64>,
-    /// The version of the members that was looked at last.
+    /// The last membership version that was handled.
     version: Option<u64>,
     has_store: bool,
     pub(super) founds: bool,
 }
 
-/// How a process begins.
+/// The role in which a process starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Begin {
-    /// It begins the cluster.
+    /// Bootstraps the cluster.
     Founder,
     Member,
     Reader,
-    /// It has no store.
+    /// Joins the cluster but never opens a store.
     Joiner,
 }
 
@@ -106,12 +106,12 @@ impl Machine {
         }
     }
 
-    /// Whether its process runs and does not stand still.
+    /// Returns true if the process is running and not paused.
     pub(super) fn is_awake(&self) -> bool {
         self.process.is_some() && self.still.is_none()
     }
 
-    /// Its process ends without a word, and perhaps its folder is lost.
+    /// Kills the process, and deletes the data directory if `is_wiped` is set.
     pub(super) fn kill(&mut self, now: Time, is_wiped: bool) {
         let store = self.process.take().and_then(|process| process.store);
         self.ran = store.map(|store| (store.began, now)).or(self.ran);
@@ -123,7 +123,7 @@ impl Machine {
         }
     }
 
-    /// Nothing of the cluster is left on it.
+    /// Returns true if the machine holds no cluster state.
     pub(super) fn has_nothing(&self) -> bool {
         self.members.is_empty() && self.replica().is_none()
     }
@@ -135,7 +135,7 @@ impl Machine {
 }
 
 impl Process {
-    /// The time by its own clock.
+    /// Converts `now` to the process's monotonic time.
     pub(super) fn time(&self, now: Time) -> Time {
         Time::from_start(now.since(self.began).saturating_sub(self.uncounted))
     }
@@ -157,7 +157,7 @@ impl World {
         wall.saturating_add_signed(self.machines[at].ahead)
     }
 
-    /// Starts a process, as `Cluster::join` does it.
+    /// Starts a process in the same way as `Cluster::join`.
     pub(super) fn start(&mut self, at: usize, begin: Begin) -> Result<(), String> {
         self.end(at)?;
         let (wall, random) = (self.wall(at), self.rng.next_u64());
@@ -205,7 +205,8 @@ impl World {
         self.look_at_wires()
     }
 
-    /// Until when all that was written on a machine surely is on its disk, and on other nodes if these were reached.
+    /// Returns the time up to which the machine's writes are certain to be on disk, and on any
+    /// reachable nodes.
     pub(super) fn written_until(&self, at: usize) -> Time {
         let machine = &self.machines[at];
         let ended = machine.ran.filter(|_| machine.process.is_none());
@@ -214,7 +215,8 @@ impl World {
         last.before(WRITE * 2)
     }
 
-    /// Deadlines by a wrong clock stay as they are if the process that wrote them ends before it has met the others.
+    /// Stops checking keys written by an isolated process with a wrong clock. Its deadlines are
+    /// never corrected if it exits before reaching a peer.
     pub(super) fn forgive_deadlines(&mut self, at: usize) {
         let machine = &self.machines[at];
         let is_wrong = machine.ahead.abs() >= 1_000;
@@ -224,7 +226,8 @@ impl World {
         }
     }
 
-    /// Ends a process, if there is one, and its connections. One that stands still can't write to its disk any more.
+    /// Stops the process, if any, and closes its connections. A paused process cannot flush to disk
+    /// first.
     pub(super) fn end(&mut self, at: usize) -> Result<(), String> {
         if self.machines[at].is_awake() {
             self.write(at)?;
@@ -239,12 +242,14 @@ impl World {
         Ok(())
     }
 
-    /// Does what is due on a machine, in the order in which the driver does it. A process that stands still does nothing.
+    /// Runs one iteration of the driver loop, in the same order as the real driver. Does nothing
+    /// while the process is paused.
     pub(super) fn turn(&mut self, at: usize) -> Result<(), String> {
         self.turn_after(at, true)
     }
 
-    /// The same after an input that was for the store too, or for the membership alone.
+    /// Like `turn`, after an input. `was_for_store` is false if the input only concerned
+    /// membership.
     pub(super) fn turn_after(&mut self, at: usize, was_for_store: bool) -> Result<(), String> {
         let machine = &mut self.machines[at];
         let is_awake = machine.is_awake();
@@ -272,7 +277,7 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the members have changed.
+    /// Drives the membership protocol and returns true if the member list changed.
     fn turn_of_members(&mut self, at: usize) -> Result<bool, String> {
         let now = self.now;
         let Some(process) = &mut self.machines[at].process else {

@@ -1,12 +1,14 @@
-//! Nodes as they run for people: on machines whose clocks are wrong, with processes that stand still, folders that outlive them,
-//! members that are removed and return, and days that pass.
+//! Simulates operational faults: wrong clocks, paused processes, restarts from a data directory,
+//! and removed members that return, over spans of days.
 //!
-//! Merging is checked elsewhere. Here it is checked what replicas decide by themselves: that a key has ended, that a member is
-//! gone, that a tombstone or an entry of a context is needed no longer. Each decision may only take away what nobody misses.
+//! Merging is tested elsewhere. This module checks the decisions that replicas make on their own:
+//! that a key has expired, that a member is gone, or that a tombstone or context entry is no longer
+//! needed. None of these may discard data that is still needed.
 //!
-//! Replicas, membership and files are the real ones. Each machine does by itself what the driver of a store does, in its order.
-//! Clients write values that can be told from each other. In the end all machines run and reach each other. Then every write is
-//! there that nobody deleted and that has not ended, and after some hours nothing else.
+//! The replica, membership and storage code is real, and each machine mimics the store's driver, in
+//! the same order. Clients write distinguishable values. At the end, all machines are running and
+//! connected. Every write that was not deleted and has not expired must then be present, and after
+//! a few hours nothing else may remain.
 
 mod checks;
 mod clients;
@@ -25,11 +27,11 @@ use crate::verify::sim::{Failure, Tally};
 use random::Use;
 use world::{Setting, World};
 
-/// Plays a history, and checks what is left in the end.
+/// Runs `history` and checks the final state.
 ///
 /// # Errors
 ///
-/// A text that says what went wrong, with all that happened before.
+/// Returns a description of the failure, with a log of the preceding steps.
 pub fn play(history: &History) -> Result<Tally, String> {
     let setting = Setting {
         nodes: history.nodes,
@@ -38,20 +40,20 @@ pub fn play(history: &History) -> Result<Tally, String> {
     World::new(0, setting).play(history.steps)
 }
 
-/// Plays the random history of a seed.
+/// Runs the random history for `seed`.
 ///
 /// # Errors
 ///
-/// [`Failure`], with the shortest history that goes wrong.
+/// Returns a [`Failure`] with a minimized failing history.
 pub fn run(seed: u64) -> Result<Tally, Failure> {
     run_with(seed, Use::Sessions)
 }
 
-/// The same, where clients buy tickets of a [budget](dd_gossip::Budget).
+/// Runs a random history in which clients buy tickets from a [budget](dd_gossip::Budget).
 ///
 /// # Errors
 ///
-/// [`Failure`], with the shortest history that goes wrong.
+/// Returns a [`Failure`] with a minimized failing history.
 pub fn run_sale(seed: u64) -> Result<Tally, Failure> {
     run_with(seed, Use::Tickets)
 }

@@ -1,13 +1,15 @@
-//! Random histories: a few things that clients do, and a few faults. Many end with somebody's return.
+//! Generates random histories from a few client commands and faults. Many end with a node
+//! returning.
 
 use crate::rng::Rng;
 use crate::verify::sim::machines::history::{Command, Node, Step};
 use crate::verify::sim::machines::world::HASTE;
 
-/// How long faults last, in seconds. The longest is longer than a removed member may return.
+/// Fault durations in seconds. The longest exceeds the time within which a removed member may
+/// return.
 const LASTS: [u64; 7] = [2, 5, 15, 60, 120, 250, 400];
 
-/// The steps of a seed.
+/// Generates the steps of a random history.
 pub(super) fn steps(rng: &mut Rng, clients: Use) -> Vec<Step> {
     let first = [Use::Sessions, Use::Carts, Use::Counters][rng.below(3)];
     let haste = match clients {
@@ -43,7 +45,7 @@ pub(super) fn steps(rng: &mut Rng, clients: Use) -> Vec<Step> {
     plan.finish()
 }
 
-/// The use that clients make of the store.
+/// A client workload.
 #[derive(Clone, Copy)]
 pub(super) enum Use {
     Sessions,
@@ -52,14 +54,15 @@ pub(super) enum Use {
     Tickets,
 }
 
-/// Steps with their times, in seconds.
+/// A history under construction, with each step's time in seconds.
 struct Plan<'r> {
     rng: &'r mut Rng,
     length: usize,
     lasts: [u64; LASTS.len()],
     nodes: usize,
     uses: Vec<Use>,
-    /// Nodes lose their folders, and all clocks are right: a node that has lost both takes an earlier incarnation.
+    /// Whether nodes lose their data directories. If so, clocks stay correct, because a node that
+    /// loses both would start with an earlier incarnation.
     loses_folders: bool,
     has_wrong_clock: bool,
     steps: Vec<(u64, Step)>,
@@ -121,7 +124,7 @@ impl Plan<'_> {
         }
     }
 
-    /// A node is out of touch for a while. Its clients may go on.
+    /// Partitions `node` for a while. Its clients may keep sending commands.
     fn add_absence(&mut self, at: u64, node: Node, cut: Step) {
         let lasts = self.lasts[self.rng.below(LASTS.len())];
         self.add(at, cut);

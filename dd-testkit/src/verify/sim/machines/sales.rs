@@ -1,5 +1,5 @@
-//! Tickets: units of a [budget](dd_gossip::Budget) that clients buy at every node. No more may be sold than there are, and in the
-//! end nobody is told that there are none while some are left.
+//! A ticket sale, in which clients on every node buy units of a [budget](dd_gossip::Budget).
+//! Tickets must never be oversold, and at the end no buyer may be turned away while tickets remain.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,36 +10,38 @@ use crate::rng::Rng;
 use crate::verify::sim::machines::store::Store;
 use crate::verify::sim::machines::world::World;
 
-/// The tickets of a history, or of a window of time.
+/// Number of tickets per history, or per time window.
 const TICKETS: u64 = 20;
-/// The length of a window, in milliseconds.
+/// Length of a window, in milliseconds.
 const WINDOW: u64 = 10_000;
-/// For how long it is tried in the end to sell what is left.
+/// Time allowed at the end for selling the remaining tickets.
 const SELLS_OUT: Duration = Duration::from_secs(5 * 60);
-/// A count waits for a node that was removed, which may return for a shorter time than this.
+/// Timeout for a count. A count waits for removed nodes, so this exceeds the time within which they
+/// may return.
 const COUNTS: Duration = Duration::from_secs(90);
-/// With this many counts or windows everything can be sold, if anybody can buy. What is lost would come back with more of them.
+/// Number of counts or windows within which everything must sell, if buying is possible at all.
+/// More attempts would hide lost units by replenishing them.
 const TRIES: usize = 2;
-/// In each round some people want a ticket at every node. All of these take less than a window.
+/// Number of rounds in which buyers request tickets on every node. All rounds fit in one window.
 const ROUNDS: usize = 16;
 const ROUND: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Sales {
-    /// How many were sold, in each window. A stock has one window.
+    /// Tickets sold per window. A fixed stock has a single window.
     sold: BTreeMap<u64, u64>,
-    /// Somebody has begun to count.
+    /// Whether a client has started a count, which opens the sale.
     is_on: bool,
 }
 
-/// The sale of one process.
+/// One process's sales state.
 pub(super) struct Counter {
     hand: Hand,
     count: Option<Count>,
     buyers: u64,
-    /// The number of the claim that the buyers wait for.
+    /// The number of the claim that the buyers are waiting for.
     claim: Option<u64>,
-    /// How many claims had ended when it was looked last.
+    /// Number of finished claims at the last check.
     ended: u64,
 }
 
@@ -59,7 +61,7 @@ impl Counter {
     }
 }
 
-/// Where the tickets of a random history come from.
+/// Picks the ticket supply for a random history.
 pub(super) fn supply(rng: &mut Rng) -> Supply {
     let every = |forgives| Supply::Every {
         millis: WINDOW,
@@ -77,7 +79,8 @@ fn budget(supply: Supply) -> Budget {
     Budget { key, supply }
 }
 
-/// The same budget where nothing is granted once more that most nodes have forgotten.
+/// Returns a variant of the budget that does not grant units again after most nodes have forgotten
+/// them.
 fn strict(supply: Supply) -> Budget {
     budget(match supply {
         Supply::Every { millis, limit, .. } => Supply::Every {
@@ -89,7 +92,8 @@ fn strict(supply: Supply) -> Budget {
     })
 }
 
-/// The window in which a node sells. `None` if it may sell there once more what most nodes have forgotten.
+/// Returns the window in which `replica` is selling, or `None` if it may resell units that most
+/// nodes have forgotten.
 fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
     let Supply::Every { millis, .. } = supply else {
         return Some(0);
@@ -99,7 +103,7 @@ fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
 }
 
 impl World {
-    /// So many people want a ticket at a node.
+    /// Adds `tickets` buyers on node `at`.
     pub(super) fn buy(&mut self, at: usize, tickets: u64) -> Result<(), String> {
         if let Some(store) = self.open_store(at) {
             store.tickets.buyers += tickets;
@@ -107,7 +111,7 @@ impl World {
         self.turn(at)
     }
 
-    /// Somebody counts the tickets that are left of a stock.
+    /// Opens the sale and, for a fixed stock, starts counting the remaining tickets on node `at`.
     pub(super) fn count_tickets(&mut self, at: usize) -> Result<(), String> {
         self.sales.is_on = true;
         let (now, wall, supply) = (self.now, self.wall(at), self.setting.tickets);
@@ -125,8 +129,11 @@ impl World {
         self.turn(at)
     }
 
-    /// A node is about to remove another one. Nothing is promised if it does not reach most members, or if those that it does
-    /// not reach are most of the members that one of them knows: there are two majorities then.
+    /// Records whether a removal by node `at` creates two majorities, which voids the budget's
+    /// guarantees.
+    ///
+    /// This happens if `at` cannot reach a majority, or if the unreachable nodes form a majority of
+    /// the members that one of them knows.
     pub(super) fn weigh_removal(&mut self, at: usize) {
         let is_there = |other: &usize| self.machines[*other].is_awake() && self.reach(at, *other);
         let sides = |by: usize| {
@@ -142,7 +149,7 @@ impl World {
         self.tally.two_majorities |= u64::from(has_two_majorities);
     }
 
-    /// Does for the sale at a node what is due.
+    /// Advances the count, the claims and the sales on node `at`.
     pub(super) fn sell(&mut self, at: usize, time: Time) -> Result<(), String> {
         let wall = self.wall(at);
         let Some(supply) = self.setting.tickets.filter(|_| self.sales.is_on) else {
@@ -173,7 +180,7 @@ impl World {
                 break;
             }
             if sale.claim.is_some() && how != Some(Ended::Void) {
-                // They are told that there are none, or that no majority answers.
+                // The buyers are turned away: either no tickets are left or no majority responded.
                 (sale.buyers, sale.claim) = (0, None);
                 break;
             }
@@ -185,7 +192,7 @@ impl World {
                 break;
             }
         }
-        // Only a claim that has ended brings units.
+        // New units only arrive when a claim finishes.
         let (ended, _) = sale.hand.ended();
         if sold == 0 && std::mem::replace(&mut sale.ended, ended) == ended {
             return Ok(());
@@ -196,7 +203,7 @@ impl World {
         self.check_sales(supply)
     }
 
-    /// No more tickets are sold than there are, and would be if each node sold now what it has in hand.
+    /// Checks that sold and leased tickets together do not exceed the supply.
     fn check_sales(&self, supply: Supply) -> Result<(), String> {
         let mut sold = self.sales.sold.clone();
         let awake = self.machines.iter().filter(|machine| machine.is_awake());
@@ -221,7 +228,7 @@ impl World {
         }
     }
 
-    /// Sells what is left of a stock, or all of a window, until nothing is left.
+    /// Checks that the rest of the stock, or one whole window, can be sold.
     pub(super) fn sell_out(&mut self) -> Result<(), String> {
         if !self.sales.is_on || self.tally.two_majorities > 0 {
             return Ok(());
@@ -240,13 +247,14 @@ impl World {
                     return Ok(());
                 }
             }
-            // Otherwise a node that was removed can return, or most had lost their memory: nobody could buy.
+            // The attempt does not count if buying was impossible, because a removed node may still
+            // return or a majority lost its state.
             failed += usize::from(self.is_selling(0));
         }
         Err(format!("only {sold} of {TICKETS} tickets can be sold"))
     }
 
-    /// Whether a node knows how many tickets are left.
+    /// Returns true if node `at` knows how many tickets are left.
     fn is_selling(&self, at: usize) -> bool {
         let (process, supply) = (self.machines[at].process.as_ref(), self.setting.tickets);
         let left = process.zip(supply).and_then(|(process, supply)| {
@@ -256,11 +264,11 @@ impl World {
         left.is_some()
     }
 
-    /// Counts a stock, or waits for the next window. Returns its number.
+    /// Counts the stock or waits for the next window. Returns the window's number.
     fn begin_to_sell(&mut self) -> Result<u64, String> {
         if self.setting.tickets != Some(Supply::Stock) {
             let rest = WINDOW - self.wall(0) % WINDOW;
-            // By some clocks it begins a little later.
+            // The window starts slightly later on some clocks.
             self.pass(Duration::from_millis(rest) + ROUND)?;
             return Ok(self.wall(0) / WINDOW);
         }

@@ -1,4 +1,4 @@
-//! The store of a process: its replica, driven as a store drives it, and its files.
+//! A process's replica and files, driven in the same way as by the real store.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::verify::sim::machines::clients::{CART, IDLE, ONLINE, Set};
 use crate::verify::sim::machines::sales::Counter;
 use crate::verify::sim::machines::world::World;
 
-/// A store is written to its disk so long after a change.
+/// Delay between a change and writing it to disk.
 pub(super) const WRITE: Duration = Duration::from_secs(1);
 
 pub(super) struct Store {
@@ -25,7 +25,7 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// When something is due, by the clock of the process.
+    /// Returns when the next timer fires, in process time.
     pub(super) fn due(&self) -> Time {
         let dues = [self.write_at, self.tickets.due()];
         let dues = dues.into_iter().flatten();
@@ -34,7 +34,7 @@ impl Store {
 }
 
 impl World {
-    /// Starts the store of a process that has joined, as `DistributedData::start` does it.
+    /// Starts the store of a process that has joined, in the same way as `DistributedData::start`.
     pub(super) fn start_store(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let setting = self.setting;
@@ -49,7 +49,7 @@ impl World {
         let cluster = "sim"
             .parse::<ClusterId>()
             .map_err(|error| format!("{error}"))?;
-        // A reader has a folder of its own, and begins with nothing here.
+        // A read replica has a separate data directory, which starts empty here.
         let files = if is_reader { FaultyDisk::new() } else { files };
         let opened = DiskLog::open(files, &cluster, &name, seed);
         let mut opened = opened.map_err(|error| format!("the disk of {name}: {error}"))?;
@@ -109,7 +109,7 @@ impl World {
         Ok(())
     }
 
-    /// The store of a node that answers its clients.
+    /// Returns the store of node `at` if it is serving clients.
     pub(super) fn open_store(&mut self, at: usize) -> Option<&mut Store> {
         let machine = &mut self.machines[at];
         let is_awake = machine.is_awake();
@@ -118,7 +118,7 @@ impl World {
         store.filter(|store| !store.replica.is_reader())
     }
 
-    /// Does in a turn what the driver of a store does. `is_due`: a timer is over.
+    /// Runs the store's part of the driver loop. `is_due` is true if a timer has fired.
     pub(super) fn turn_of_store(&mut self, at: usize, is_due: bool) -> Result<(), String> {
         let (now, wall) = (self.now, self.wall(at));
         let Some(process) = &mut self.machines[at].process else {
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// Brings the disk of a node up to date, as the thread that writes does it.
+    /// Commits the state of node `at` to disk, like the real disk writer thread.
     pub(super) fn write(&mut self, at: usize) -> Result<(), String> {
         let now = self.now;
         let machine = &mut self.machines[at];
@@ -213,7 +213,7 @@ impl World {
         Ok(())
     }
 
-    /// Makes a replica anew that has found itself damaged, as the driver does it.
+    /// Resets a replica that has reported damage, like the real driver.
     fn reset(&mut self, at: usize) -> Result<(), String> {
         let (now, wall, nonce) = (self.now, self.wall(at), self.rng.next_u64());
         let names: Vec<NodeId> = self.machines.iter().map(|m| m.name.clone()).collect();

@@ -1,4 +1,4 @@
-//! Connections between processes. They end when one side says so, or when nothing came through for a while.
+//! Simulated connections, which last until either side closes them or they time out.
 
 use std::time::Duration;
 
@@ -7,25 +7,25 @@ use dd_gossip::{MemberState, NodeId, Region, Time, membership_message};
 
 use crate::verify::sim::machines::world::World;
 
-/// The time that a frame takes, within a region and between two.
+/// One-way delay within a region (`NEAR`) and between regions (`FAR`).
 const NEAR: Duration = Duration::from_millis(1);
 const FAR: Duration = Duration::from_millis(40);
-/// A connection ends when nothing came through for so long: `QuicConfig::idle_timeout`.
+/// Idle timeout of a connection, matching `QuicConfig::idle_timeout`.
 const SILENCE: Duration = Duration::from_secs(10);
-/// Frames that a driver takes before it looks at its timers again.
+/// Number of frames that the driver handles before checking its timers again.
 const BATCH: usize = 64;
 
-/// A connection of two processes.
+/// A connection between two processes.
 #[derive(Default)]
 pub(super) struct Wire {
     number: u64,
-    /// Nothing comes through, since then.
+    /// When the connection stopped carrying traffic, if it has.
     silent: Option<Time>,
-    /// The frames that are sent again once something does.
+    /// Frames to retransmit when the connection recovers.
     stalled: Vec<Frame>,
 }
 
-/// A frame on its way.
+/// A frame in flight.
 pub(super) struct Frame {
     from: usize,
     to: usize,
@@ -34,10 +34,10 @@ pub(super) struct Frame {
     may_be_lost: bool,
 }
 
-/// Something that a process reads from its connections.
+/// An input from a process's connections.
 pub(super) enum Input {
     Frame(Frame),
-    /// The connection with a node has ended.
+    /// The connection to a node was closed.
     End(usize, u64),
 }
 
@@ -52,13 +52,13 @@ impl World {
         self.apart.contains(&a) == self.apart.contains(&b) && !is_parted
     }
 
-    /// The region of a machine, if there are any.
+    /// Returns the region of machine `at`, if regions are enabled.
     pub(super) fn region(&self, at: usize) -> Option<Region> {
         let name = ["east", "west"][at % 2];
         name.parse().ok().filter(|_| self.setting.are_in_regions)
     }
 
-    /// Puts a frame on its way.
+    /// Schedules the delivery of `frame`.
     fn launch(&mut self, frame: Frame) {
         let is_near = !self.setting.are_in_regions || frame.from % 2 == frame.to % 2;
         let delay = if is_near { NEAR } else { FAR };
@@ -66,7 +66,7 @@ impl World {
         self.frames.insert((self.now + delay, self.order), frame);
     }
 
-    /// Whether a process tries to reach another node. The addresses of all members are its seeds.
+    /// Returns true if `from` is trying to connect to `to`. Every member's address is a seed.
     fn dials(&self, from: usize, to: usize) -> bool {
         let membership = |at: usize| Some(&self.machines[at].process.as_ref()?.membership);
         let (Some(own), Some(other)) = (membership(from), membership(to)) else {
@@ -79,7 +79,7 @@ impl World {
         own.needs_seeds() && !other.is_reader() || is_known()
     }
 
-    /// Connects those that reach each other, and ends connections that are silent for long.
+    /// Connects reachable nodes and closes connections that have timed out.
     pub(super) fn look_at_wires(&mut self) -> Result<(), String> {
         for b in 0..self.machines.len() {
             for a in 0..b {
@@ -103,7 +103,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether a node takes another for one that was removed.
+    /// Returns true if node `at` considers `whom` removed.
     fn has_removed(&self, at: usize, whom: usize) -> bool {
         let process = self.machines[at].process.as_ref();
         let members = process.map(|process| process.membership.members());
@@ -143,7 +143,7 @@ impl World {
         self.turn(b)
     }
 
-    /// Ends a connection. Both sides are told; one that stands still is when it goes on.
+    /// Closes a connection and notifies both sides. A paused process is notified when it resumes.
     pub(super) fn end_wire(&mut self, a: usize, b: usize) -> Result<(), String> {
         let Some(wire) = self.wires.remove(&(a.min(b), a.max(b))) else {
             return Ok(());
@@ -166,7 +166,7 @@ impl World {
         });
     }
 
-    /// A frame arrives, if there is a way.
+    /// Delivers `frame` if its connection still exists and the receiver is reachable.
     pub(super) fn arrive(&mut self, frame: Frame) -> Result<(), String> {
         let (from, to) = (frame.from, frame.to);
         let carries = self.reach(from, to);
@@ -195,7 +195,8 @@ impl World {
         self.turn_after(to, was_for_store)
     }
 
-    /// A process that stood still goes on. Its timers run before it reads the frames that wait.
+    /// Resumes a paused process. Its timers fire before it reads queued frames, unless
+    /// `reads_first` is set.
     pub(super) fn go_on(&mut self, at: usize) -> Result<(), String> {
         if !self.setting.reads_first {
             self.turn(at)?;
@@ -210,7 +211,7 @@ impl World {
         self.look_at_wires()
     }
 
-    /// Returns whether the input was for the store, and not for the membership alone.
+    /// Handles `input`. Returns false if it did not concern the store.
     fn take(&mut self, at: usize, input: Input) -> Result<bool, String> {
         let now = self.now;
         let other = match &input {

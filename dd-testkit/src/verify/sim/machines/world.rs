@@ -1,4 +1,4 @@
-//! The world: time, and what happens in it.
+//! The event loop that advances time and executes the steps of a history.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,37 +14,39 @@ use crate::verify::sim::machines::sales::Sales;
 use crate::verify::sim::machines::wires::{Frame, Wire};
 use crate::verify::trace::Trace;
 
-/// The time for which a removed member may return, and for which tombstones wait for one that is away: a day of a real
-/// cluster, made short.
+/// How long a removed member may return, and how long tombstones are kept for an absent one. A real
+/// cluster uses one day.
 pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
-/// Days, faults and quiet times are so many times shorter while tickets are sold: a claim takes milliseconds, and goes wrong then.
+/// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim takes only
+/// milliseconds, and that is when it can go wrong.
 pub(super) const HASTE: u32 = 8;
-/// How often it is looked who reaches whom.
+/// Interval between reachability checks.
 const LOOK: Duration = Duration::from_secs(1);
-/// The nodes of the cluster at the beginning, and the time in which they find each other.
+/// Initial cluster size (`FIRST`), and the time allowed for the cluster to form (`BEGINNING`).
 const FIRST: usize = 3;
 const BEGINNING: Duration = Duration::from_secs(20);
 
-/// How machines run.
+/// The configuration of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Setting {
-    /// How many nodes the cluster is told to have.
+    /// The configured cluster size, if any.
     pub(super) nodes: Option<usize>,
-    /// Every second machine is in another region.
+    /// Whether machines alternate between two regions.
     pub(super) are_in_regions: bool,
-    /// A process that stood still reads some frames before its timers run. Mostly it is the other way round.
+    /// Whether a resumed process reads some frames before its timers fire. Usually the timers come
+    /// first.
     pub(super) reads_first: bool,
-    /// Where the tickets come from, if clients buy some.
+    /// The ticket supply, if this run is a ticket sale.
     pub(super) tickets: Option<Supply>,
 }
 
 impl Setting {
-    /// A day or a quiet time, as long as it takes in this history.
+    /// Scales a day or a quiet period to its length in this run.
     pub(super) fn shorten(&self, time: Duration) -> Duration {
         time / self.tickets.map_or(1, |_| HASTE)
     }
 
-    /// The intervals of the stores.
+    /// Returns the timing configuration of the stores.
     pub(super) fn timing(&self) -> Timing {
         let usual = Timing {
             away: self.shorten(DAY),
@@ -53,7 +55,7 @@ impl Setting {
         if self.tickets.is_none() {
             return usual;
         }
-        // Half of the frames would otherwise compare what is equal.
+        // Otherwise half of all frames would compare states that are already equal.
         Timing {
             exchange: usual.exchange * 4,
             relay: usual.relay * 2,
@@ -68,28 +70,29 @@ pub(super) struct World {
     pub(super) now: Time,
     pub(super) machines: Vec<Machine>,
     pub(super) setting: Setting,
-    /// Frames on their way, by the time and the order in which they arrive.
+    /// Frames in flight, keyed by arrival time and send order.
     pub(super) frames: BTreeMap<(Time, u64), Frame>,
     pub(super) order: u64,
     pub(super) carried: u64,
-    /// The connections, each by its two machines.
+    /// Open connections, keyed by their pair of machines.
     pub(super) wires: BTreeMap<(usize, usize), Wire>,
     look_at: Time,
-    /// Machines that reach only each other.
+    /// Machines that are partitioned from the rest.
     pub(super) apart: BTreeSet<usize>,
-    /// Pairs that don't reach each other.
+    /// Pairs of machines whose link is broken.
     pub(super) parted: BTreeSet<(usize, usize)>,
     pub(super) clients: Clients,
     pub(super) sales: Sales,
-    /// All nodes have lost their folders at one time. Somebody has to begin a new cluster.
+    /// Whether all nodes lost their data directories at once, so that a new cluster would have to
+    /// be bootstrapped.
     pub(super) is_lost: bool,
-    /// A node was started with a clock ahead, has nothing of that on its disk, and goes on under an earlier incarnation. The later one
-    /// stays in contexts.
+    /// Whether a node restarted with an earlier incarnation, because it had run with a fast clock
+    /// and had no record of that on disk. The later incarnation then stays in contexts.
     pub(super) has_gone_back: bool,
-    /// The lives of nodes that were removed, and when.
+    /// Removal times, keyed by node and generation.
     pub(super) removed: BTreeMap<(usize, u64), Time>,
     pub(super) tally: Tally,
-    /// Everything that arrived.
+    /// A hash of all delivered frames.
     pub(super) trace: Trace,
     said: Vec<String>,
 }
@@ -119,13 +122,13 @@ impl World {
         }
     }
 
-    /// Notes something for people.
+    /// Appends a line to the log that is shown on failure.
     pub(super) fn say(&mut self, what: String) {
         let seconds = self.now.since_start().as_secs_f32();
         self.said.push(format!("{seconds:9.1}  {what}"));
     }
 
-    /// Plays some steps, and checks what is left.
+    /// Runs `steps` and checks the final state.
     pub(super) fn play(mut self, steps: &[Step]) -> Result<Tally, String> {
         let done = self.play_on(steps);
         done.map_err(|what| format!("{}\n=> {what}", self.said.join("\n")))?;
@@ -188,7 +191,8 @@ impl World {
             Step::Kill(node) | Step::Wipe(node) => {
                 let (at, is_wiped) = (node as usize, matches!(step, Step::Wipe(_)));
                 self.tally.crashes += 1;
-                // The last second is not on its disk, and all that it wrote alone is lost with that.
+                // The last second of writes is not on disk yet. A wipe also loses all writes made
+                // while partitioned.
                 let is_alone = !self.apart.is_empty() || !self.parted.is_empty();
                 let since = if is_wiped && is_alone {
                     Time::ZERO
@@ -250,7 +254,7 @@ impl World {
         self.go_on(at)
     }
 
-    /// Somebody removes a node at another one.
+    /// Has node `at` remove `whom` from the cluster.
     pub(super) fn remove(&mut self, at: usize, whom: usize) -> Result<(), String> {
         self.weigh_removal(at);
         let (now, name) = (self.now, self.machines[whom].name.clone());
@@ -270,7 +274,7 @@ impl World {
         self.turn(at)
     }
 
-    /// Lets time pass, from one thing that is due to the next.
+    /// Advances time by `lasts`, processing events in order.
     pub(super) fn pass(&mut self, lasts: Duration) -> Result<(), String> {
         let until = self.now + lasts;
         loop {

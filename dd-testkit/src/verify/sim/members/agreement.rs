@@ -1,4 +1,5 @@
-//! The end of a run: all agree on who lives and who belongs to the cluster, and nothing of who is gone is left unsealed.
+//! Final membership checks. All nodes must agree on liveness and membership, and all dead
+//! incarnations must be sealed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,23 +8,23 @@ use dd_gossip::Membership;
 
 use crate::verify::sim::world::{World, name};
 
-/// By when all agree on who lives, after healing.
+/// Time allowed for agreeing on liveness after healing.
 const AGREEMENT: Duration = Duration::from_secs(120);
 
 impl World {
-    /// Connects all who know of each other, until all agree on who lives, and takes out who will not return.
+    /// Reconnects the nodes until they agree on liveness, then removes those that will not return.
     pub(in crate::verify::sim) fn await_agreement(&mut self) -> Result<(), String> {
         match &mut self.members {
             Some(members) => members.healing = true,
             None => return Ok(()),
         }
-        // A cut between two sides that know each other as alive ends only now.
+        // This also ends partitions whose two sides still consider each other alive.
         self.mend_connections();
         self.await_that("who lives", World::disagreement)?;
         let gone = (0..self.nodes.len()).filter(|at| !self.runs(*at));
         let gone: Vec<usize> = gone.collect();
         let first = (0..self.nodes.len()).find(|at| self.runs(*at));
-        // Nobody else knows that they are gone for good.
+        // The cluster cannot know that these nodes are gone permanently, so remove them explicitly.
         if let (Some(members), Some(first)) = (&mut self.members, first) {
             let now = self.now;
             for whom in gone {
@@ -36,7 +37,7 @@ impl World {
         self.await_that("who belongs to the cluster", World::dead_member)
     }
 
-    /// Waits until nothing is wrong any more.
+    /// Advances time until `wrong` returns `None`, or fails after a timeout.
     pub(in crate::verify::sim) fn await_that(
         &mut self,
         what: &str,
@@ -57,7 +58,8 @@ impl World {
         Ok(())
     }
 
-    /// Where a process does not take for alive exactly those who run.
+    /// Describes a process whose set of live members differs from the running nodes, if there is
+    /// one.
     fn disagreement(&self) -> Option<String> {
         let members = self.members.as_ref()?;
         let all = 0..self.nodes.len();
@@ -72,7 +74,7 @@ impl World {
         wrong.map(|wrong| format!("{wrong}; those run: {running:?}"))
     }
 
-    /// Where a node that is gone for good still counts.
+    /// Describes a process that still counts a permanently gone node as a member, if there is one.
     fn dead_member(&self) -> Option<String> {
         self.disagreement().or_else(|| {
             let members = self.members.as_ref()?;
@@ -83,7 +85,7 @@ impl World {
         })
     }
 
-    /// An incarnation that is gone and not sealed, after there was time for it.
+    /// Describes a dead incarnation that has not been sealed, if there is one.
     pub(in crate::verify::sim) fn unsealed_incarnation(&self) -> Option<String> {
         self.members.as_ref()?;
         let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
