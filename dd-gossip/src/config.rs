@@ -1,4 +1,4 @@
-//! The configuration of a replica.
+//! Replica configuration.
 
 use std::time::Duration;
 
@@ -7,44 +7,46 @@ use crdt_core::{Limits, ReplicaId};
 use crate::transport::MAX_FRAME;
 use crate::{ClusterId, NodeId};
 
-/// Longest key, in bytes; the shortest has one.
+/// Maximum key length in bytes. The minimum is 1.
 pub const MAX_KEY: usize = 1024;
 
-/// From so many events on it is worth while to ask several members for a share each: some ten round trips with each.
+/// Default value of the `shared` field of `Config`, which is ignored.
 pub const MIN_SHARED: usize = 4096;
 
-/// Bytes of a piece, about, that go in one message.
+/// Approximate maximum number of bytes of a piece (the events at one path) in a single message.
 pub const MAX_PART: usize = 8 * 1024 * 1024;
 
-/// Most bytes of a chunk, so that its frame stays within [`MAX_FRAME`].
+/// Maximum chunk size in bytes, chosen so that the frame fits in [`MAX_FRAME`].
 pub const MAX_CHUNK: usize = MAX_FRAME - 64;
 
-/// Least bytes of data in a frame.
+/// Minimum chunk size in bytes. A chunk is the data carried by one frame.
 pub const MIN_CHUNK: usize = 64;
 
-/// Longest time of any setting: a year. Longer ones would pass what times are counted in; what is to be never is rare
-/// enough once a year.
+/// Maximum value of any duration setting: one year.
+///
+/// Longer durations could overflow the time representation. To effectively disable a periodic task,
+/// set its interval to this value.
 pub const MAX_INTERVAL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// Shortest time after which something is done again: less would keep a processor busy with it.
+/// Minimum interval of a periodic task. A shorter one would keep a CPU busy.
 pub const MIN_INTERVAL: Duration = Duration::from_millis(1);
 
-/// A setting that is out of range.
+/// The error returned for an out-of-range setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("setting {setting} {rule}")]
 pub struct ConfigError {
-    /// Its field.
+    /// The name of the setting's field.
     pub setting: &'static str,
-    /// The rule that the setting breaks.
+    /// The rule that the setting violates.
     pub rule: &'static str,
 }
 
 impl ConfigError {
-    /// That a setting breaks a rule, unless it keeps it.
+    /// Checks a validation rule. `keeps` is whether `setting` satisfies `rule`.
     ///
     /// # Errors
     ///
-    /// The error, if it does not.
+    /// Returns an error with `setting` and `rule` if `keeps` is `false`.
     pub fn unless(keeps: bool, setting: &'static str, rule: &'static str) -> Result<(), Self> {
         if keeps {
             Ok(())
@@ -54,7 +56,7 @@ impl ConfigError {
     }
 }
 
-/// Checks times after which something is done again.
+/// Checks that the intervals of periodic tasks are in range.
 pub(crate) fn check_intervals(
     settings: impl IntoIterator<Item = (&'static str, Duration)>,
 ) -> Result<(), ConfigError> {
@@ -65,46 +67,52 @@ pub(crate) fn check_intervals(
     })
 }
 
-/// A replica's identity, its peers, and its timing.
+/// A replica's identity, peers and timing.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The cluster. Part of what fingerprints are keyed with.
+    /// The cluster name. Fingerprints are keyed with it, among other inputs.
     pub cluster: ClusterId,
-    /// This node.
+    /// The local node's name.
     pub node: NodeId,
-    /// This incarnation: an id that nobody has used before. It shows up elsewhere with the first
-    /// write under it, and not before. In a cluster with regions it has to be one of
-    /// [`NodeId::incarnation`].
+    /// The ID of this incarnation, which must never have been used before.
+    ///
+    /// It only appears on other replicas after the first write under it. In a cluster with regions,
+    /// it must come from [`NodeId::incarnation`].
     pub replica: ReplicaId,
-    /// A random number of this process. What others know of it is forgotten when it changes.
+    /// A random number that identifies this process. When it changes, peers discard what they knew
+    /// about the previous process.
     pub nonce: u64,
-    /// Seed of the machine's own random numbers: same inputs and seed, same frames.
+    /// Seed for the state machine's random number generator. The same inputs and seed produce the
+    /// same frames.
     pub seed: u64,
-    /// The other members of the cluster, as far as they are known; later
-    /// [`Replica::set_members`](crate::Replica::set_members) says who they are. Tombstones are kept until all of them have
-    /// them.
+    /// The other cluster members known at startup. Use
+    /// [`Replica::set_members`](crate::Replica::set_members) to update them later. Tombstones are
+    /// kept until all members have received them.
     pub peers: Vec<NodeId>,
-    /// Whether this process begins a new cluster: it has a vote in reads from the start, because
-    /// there is nothing yet that its node could have acknowledged. Otherwise it gets one when it has what the
-    /// other nodes have. At any later start this must be `false`, or a read can miss what a
-    /// majority had confirmed.
+    /// Whether this process bootstraps a new cluster.
+    ///
+    /// If `true`, it votes in quorum reads immediately, because its node cannot have acknowledged
+    /// any writes yet. Otherwise it starts voting once it has caught up with the other nodes. This
+    /// must be `false` on every later start, or a read can miss a write that a majority confirmed.
     pub bootstrap: bool,
     /// Intervals and timeouts.
     pub timing: Timing,
-    /// How large values may be.
+    /// Size limits for values.
     pub limits: Limits,
-    /// Bytes of data in a frame, [`MIN_CHUNK`] to [`MAX_CHUNK`]; default the
-    /// greatest. Smaller frames let small updates overtake sooner and cost more overhead.
+    /// Maximum bytes of data per frame, from [`MIN_CHUNK`] to [`MAX_CHUNK`] (the default). Smaller
+    /// frames let small updates overtake large ones sooner, but add overhead.
     pub chunk: usize,
-    /// Has no effect: who joins gets everything from one peer.
+    /// Ignored: a joining node syncs from a single peer.
     pub shared: usize,
-    /// A piece of so many bytes, about, or more goes in several messages, of which both sides hold one at a time in bytes.
-    /// It takes effect as one all the same. Default [`MAX_PART`].
+    /// Approximate size in bytes at which a piece is split across several messages. Each side holds
+    /// only one encoded message at a time, and the piece is still applied atomically. Defaults to
+    /// [`MAX_PART`].
     pub part: usize,
 }
 
 impl Config {
-    /// The configuration of a node that knows no peers, with every setting at its default. `nonce` is also the seed.
+    /// Creates a configuration with no peers and default settings. `nonce` is also used as the
+    /// seed.
     ///
     /// ```
     /// use crdt_core::ReplicaId;
@@ -136,44 +144,51 @@ impl Config {
     }
 }
 
-/// Intervals and timeouts. [`Timing::default`] suits a local network.
+/// Intervals and timeouts. [`Timing::default`] is suitable for a local network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How long own writes are collected before they are pushed; the first after a pause goes at
-    /// once. Default 1 ms. Longer saves bytes, shorter saves time.
+    /// How long local writes are batched before they are pushed. The first write after an idle
+    /// period is pushed immediately. A longer interval saves bandwidth, and a shorter one reduces
+    /// latency. Defaults to 1 ms.
     pub flush: Duration,
-    /// How long after events of others arrive some peers are asked whether they lack them. Default 500 ms. In a full mesh the
-    /// origin itself is faster. Elsewhere this is the delay of a hop.
+    /// Delay between receiving other replicas' events and checking whether some peers are missing
+    /// them. In a full mesh, the origin's own push arrives first. In other topologies, this is the
+    /// latency per hop. Defaults to 500 ms.
     pub relay: Duration,
-    /// How often contexts are compared with a random peer, give or take a quarter. Default 1 s.
+    /// The anti-entropy interval: how often contexts are compared with a random peer, with 25%
+    /// jitter. Defaults to 1 s.
     pub exchange: Duration,
-    /// The longest interval between comparisons while they find nothing. Default 8 s.
+    /// Maximum anti-entropy interval while comparisons find no differences. Defaults to 8 s.
     pub exchange_idle: Duration,
-    /// How long a sync or an answer may make no progress before it is given up and tried again. Default 5 s; at least a few
-    /// round trips.
+    /// How long a sync or a response may stall before it is abandoned and retried. Should be at
+    /// least a few round trips. Defaults to 5 s.
     pub retry: Duration,
-    /// How long a push may wait for events of others that it builds on before they are asked for.
-    /// Default 250 ms.
+    /// How long a received push may wait for the events it depends on before we request them.
+    /// Defaults to 250 ms.
     pub hold: Duration,
-    /// How long tombstones are kept for a peer that is away. After that it catches up by a reconciliation. Default 24 h. There is
-    /// no least time: a tombstone goes as soon as every member has it.
+    /// How long tombstones are kept for an absent peer. A peer that returns later catches up
+    /// through a reconciliation. This is not a minimum: a tombstone is collected as soon as every
+    /// member has it. Defaults to 24 h.
     pub away: Duration,
-    /// How often to look for departed incarnations whose events every member has: contexts shrink by them. Default 60 s.
+    /// How often to look for dead incarnations whose events have reached every member. Sealing them
+    /// shrinks the contexts. Defaults to 60 s.
     pub seal: Duration,
-    /// How often the fingerprint is computed anew and compared with the one that is kept. Default 10 min. It runs in steps, and
-    /// costs time for each live event.
+    /// How often the fingerprint is recomputed and compared with the stored one. This runs
+    /// incrementally and takes time proportional to the number of live events. Defaults to 10 min.
     pub scrub: Duration,
-    /// How long a node may be dead before what it owned is deleted. Default 2 s.
+    /// How long a node may be dead before its owned keys are deleted. Defaults to 2 s.
     pub orphaned: Duration,
 }
 
 impl Timing {
-    /// Checks that the times make sense together: what is done again and again lasts
-    /// [`MIN_INTERVAL`] to [`MAX_INTERVAL`], and nothing is waited for longer than that.
+    /// Checks that the settings are in range and consistent.
+    ///
+    /// Periodic intervals must be between [`MIN_INTERVAL`] and [`MAX_INTERVAL`], and no delay may
+    /// exceed that maximum. `exchange_idle` must be at least `exchange`.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the setting and what it must be.
+    /// Returns a [`ConfigError`] with the first invalid setting and the rule it violates.
     pub fn validate(&self) -> Result<(), ConfigError> {
         check_intervals([
             ("timing.exchange", self.exchange),

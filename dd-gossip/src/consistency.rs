@@ -1,38 +1,43 @@
-//! How many nodes a write has to be on, or a read has to have heard.
+//! Consistency levels for quorum reads and writes.
 
 use std::num::NonZeroUsize;
 
-/// How many nodes have to take part, this one included.
+/// The number of nodes that must take part in a read or write, including the local node.
 ///
-/// A read at one level has what a write at another has confirmed if the two numbers together are more
-/// than there are nodes: two majorities, or all and one.
+/// A read is guaranteed to see a confirmed write if their two node counts add up to more than the
+/// cluster size. For example, both can use a majority, or one can use all nodes and the other a
+/// single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// This node alone.
+    /// Only the local node.
     Local,
-    /// So many nodes: [`Consistency::nodes`] makes it from a number.
+    /// A fixed number of nodes. [`Consistency::nodes`] creates this variant from a `usize`.
     Nodes(NonZeroUsize),
-    /// More than half of the nodes, and `plus` beyond that; at least `least`, as long as there are so
-    /// many nodes. A majority of few nodes is small: with `least` 3 a cluster of three waits for all.
+    /// A majority plus `plus` nodes, but no fewer than `least`, capped at the cluster size.
+    ///
+    /// `least` is useful in small clusters, where a majority is only a few nodes. With `least` set
+    /// to 3, a three-node cluster waits for all of them.
     Majority {
-        /// Nodes beyond a majority.
+        /// Number of nodes required in addition to a majority.
         plus: usize,
-        /// At least so many.
+        /// Minimum number of nodes.
         least: usize,
     },
-    /// Every node.
+    /// All nodes.
     All,
 }
 
 impl Consistency {
-    /// A plain majority.
+    /// Returns the level for a simple majority.
     pub const fn majority() -> Self {
         Self::Majority { plus: 0, least: 0 }
     }
 
-    /// So many nodes, this one included; `None` for 0, since this one always takes part. To ask for more than there are
-    /// is an error where it is used, and not here.
+    /// Returns the level that requires `n` nodes, including the local node.
+    ///
+    /// Returns `None` if `n` is 0, because the local node always takes part. If `n` exceeds the
+    /// cluster size, the error is reported by the operation that uses the level.
     ///
     /// ```
     /// use dd_gossip::Consistency;
@@ -48,7 +53,9 @@ impl Consistency {
         }
     }
 
-    /// How many of `nodes` it takes. More than there are if it asks for more.
+    /// Returns the number of nodes that this level requires in a cluster of size `nodes`.
+    ///
+    /// For a fixed number of nodes, the result can exceed `nodes`.
     ///
     /// ```
     /// use dd_gossip::Consistency;

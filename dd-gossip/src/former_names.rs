@@ -1,4 +1,4 @@
-//! Names that were released and have better ones now. Programs that use them go on working.
+//! Deprecated aliases that keep released names working.
 #![allow(missing_docs, reason = "each note says what it is")]
 
 use crdt_core::ReplicaId;

@@ -1,4 +1,4 @@
-//! Names of nodes, clusters and regions.
+//! Node, cluster and region names.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -9,14 +9,17 @@ use std::sync::Arc;
 use crdt_core::ReplicaId;
 use siphasher::sip::SipHasher24;
 
-/// Longest name of a node or a cluster, in bytes: a DNS label, because both stand in certificates
-/// as `<node>.<cluster>.dd`.
+/// Maximum length of a node or cluster name in bytes. This is the limit for a DNS label, because
+/// both names appear in certificates as `<node>.<cluster>.dd`.
 pub const MAX_NAME: usize = 63;
 
-/// The name of a node. It survives restarts, and a certificate binds it; what a restart changes is the incarnation in
-/// the node's [`ReplicaId`](crdt_core::ReplicaId).
+/// The name of a node.
 ///
-/// A name is 1 to 63 characters of `a-z`, `0-9` and `-`, not beginning or ending with `-`.
+/// The name is stable across restarts and is bound to the node's certificate. A restart only
+/// changes the incarnation in the node's [`ReplicaId`](crdt_core::ReplicaId).
+///
+/// A name consists of 1 to 63 characters from `a-z`, `0-9` and `-`, and must not start or end with
+/// `-`.
 ///
 /// ```
 /// use dd_gossip::NodeId;
@@ -29,7 +32,8 @@ pub const MAX_NAME: usize = 63;
 pub struct NodeId(Arc<str>);
 
 impl Ord for NodeId {
-    /// A replica looks its peer up many times for each frame, mostly by a copy of the same name.
+    /// Compares pointers first. A replica looks up its peer many times per frame, usually with a
+    /// clone of the same name.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match Arc::ptr_eq(&self.0, &other.0) {
@@ -45,18 +49,20 @@ impl PartialOrd for NodeId {
     }
 }
 
-/// Which cluster a node belongs to. Same alphabet and length as [`NodeId`]. Nodes of different
-/// clusters refuse each other, even under one certificate authority.
+/// The name of a cluster, with the same syntax as a [`NodeId`].
+///
+/// Nodes from different clusters reject each other, even if they share a certificate authority.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(Arc<str>);
 
-/// Where a node is: a data centre, or a region of a provider. Same alphabet and length as [`NodeId`].
+/// A node's location, such as a data centre or cloud region, with the same syntax as a [`NodeId`].
 ///
-/// Changes cross between two regions once, and spread in each. A node without a region is near to all.
+/// Each change is sent between two regions once and then spreads within the receiving region. A
+/// node without a region is treated as local to every region.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Region(Arc<str>);
 
-/// A name that can't be that of a node, a cluster or a region.
+/// The error returned for an invalid node, cluster or region name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{name:?} can't name a node, cluster or region: use 1 to 63 characters of a-z, 0-9 and '-', \
@@ -67,14 +73,15 @@ pub struct NameError {
 }
 
 impl NodeId {
-    /// The id under which a process of this node writes. Incarnations of a node are ordered by the
-    /// time of their start, in milliseconds since 1970; `random` tells apart those of one
-    /// millisecond.
+    /// Returns the replica ID under which a process of this node writes.
+    ///
+    /// A node's incarnations are ordered by `started`, the start time in milliseconds since the
+    /// Unix epoch. `random` distinguishes incarnations that started in the same millisecond.
     pub fn incarnation(&self, started: u64, random: u16) -> ReplicaId {
         ReplicaId::new(self.hashed(), (started << 16) | u64::from(random))
     }
 
-    /// The half of a [`ReplicaId`] that names this node.
+    /// Returns the half of a [`ReplicaId`] that identifies this node.
     pub(crate) fn hashed(&self) -> u64 {
         hashed(self.as_str())
     }
@@ -95,7 +102,7 @@ fn hashed(name: &str) -> u64 {
 macro_rules! name_type {
     ($type:ident) => {
         impl $type {
-            /// The name as text.
+            /// Returns the name as a string slice.
             pub fn as_str(&self) -> &str {
                 &self.0
             }

@@ -1,7 +1,7 @@
-//! The machine's own pseudo-random numbers: SplitMix64 (Steele, Lea, Flood, 2014), seeded by the
-//! driver. Used to spread timers and to choose peers, never for secrets.
+//! The state machine's pseudo-random number generator: SplitMix64 (Steele, Lea and Flood, 2014),
+//! seeded by the driver. Used for timer jitter and peer selection, never for secrets.
 
-/// The step from one state to the next.
+/// The increment between two successive states.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 #[derive(Clone, Debug)]
@@ -18,18 +18,19 @@ impl Rng {
         next
     }
 
-    /// A number below `n`, which is not 0.
+    /// Returns a number in `0..n`. `n` should not be 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
         (self.next() % n.max(1) as u64) as usize
     }
 
-    /// `wait`, up to a quarter shorter or longer.
+    /// Returns `wait` with up to 25% jitter in either direction.
     pub(crate) fn spread(&mut self, wait: std::time::Duration) -> std::time::Duration {
         wait.mul_f64(0.75 + 0.5 * (self.next() >> 11) as f64 / (1u64 << 53) as f64)
     }
 }
 
-/// The finaliser of `SplitMix64` (Steele, Lea and Flood, *Fast Splittable Pseudorandom Number Generators*, 2014).
+/// The finaliser of `SplitMix64` (Steele, Lea and Flood, *Fast Splittable Pseudorandom Number
+/// Generators*, 2014).
 pub(crate) const fn mix(n: u64) -> u64 {
     let n = n.wrapping_add(STEP);
     let n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -37,7 +38,7 @@ pub(crate) const fn mix(n: u64) -> u64 {
     n ^ (n >> 31)
 }
 
-/// The number of which [`mix`] makes this one.
+/// The inverse of [`mix`].
 pub(crate) const fn unmix(n: u64) -> u64 {
     let n = n ^ (n >> 31) ^ (n >> 62);
     let n = n.wrapping_mul(0x3196_42b2_d24d_8ec3);

@@ -1,33 +1,34 @@
-//! Points in time as the driver tells them.
+//! Monotonic time, as supplied by the driver.
 
 use std::ops::Add;
 use std::time::Duration;
 
-/// A point on the driver's monotonic clock, counted from any start of its choice. The machine never
-/// asks for the time; it is told with every input.
+/// An instant on the driver's monotonic clock, measured from an origin that the driver chooses.
+///
+/// The state machine never reads a clock. The driver passes the current time with every input.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(Duration);
 
 impl Time {
-    /// The start of the clock.
+    /// The clock's origin.
     pub const ZERO: Self = Self(Duration::ZERO);
 
-    /// So long after the start.
+    /// Returns the instant that is `since` after the origin.
     pub const fn from_start(since: Duration) -> Self {
         Self(since)
     }
 
-    /// How long after the start it is.
+    /// Returns the time elapsed since the origin.
     pub const fn since_start(self) -> Duration {
         self.0
     }
 
-    /// How long after `earlier` it is; zero if it is not later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later than `self`.
     pub const fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 
-    /// So long before; at least the start.
+    /// Subtracts `span`, saturating at the origin.
     pub const fn before(self, span: Duration) -> Self {
         Self(self.0.saturating_sub(span))
     }

@@ -1,4 +1,4 @@
-//! The trait [`Transport`], which carries frames between nodes.
+//! The [`Transport`] trait, which carries frames between nodes.
 
 use std::fmt::Debug;
 use std::task::{Context, Poll};
@@ -8,46 +8,56 @@ use bytes::Bytes;
 
 use crate::NodeId;
 
-/// Largest frame that a transport must carry, in bytes: 64 KiB. The replica never makes a larger one; a
-/// transport refuses a larger one from a peer before it holds it in memory.
+/// Maximum frame size that a transport must support, in bytes (64 KiB).
+///
+/// A replica never produces a larger frame. A transport must reject a larger incoming frame before
+/// buffering it.
 pub const MAX_FRAME: usize = 64 * 1024;
 
-/// Carries whole frames between authenticated nodes. Poll-shaped and dyn-compatible; it names no
-/// runtime.
+/// Carries whole frames between authenticated nodes.
+///
+/// The trait is poll-based, dyn-compatible and independent of any async runtime.
 ///
 /// # Contract
 ///
-/// * A frame arrives whole or not at all, at most [`MAX_FRAME`] bytes, and never empty. Frames may
-///   be lost, duplicated or reordered: that costs time, never correctness. An ordered, reliable
-///   transport is the fast path.
-/// * The [`NodeId`] of an event is authenticated by the transport: a peer can't speak as another.
-/// * For one peer, events come as `Connected`, then frames, then `Disconnected`; then possibly
-///   `Connected` again. Nothing of a former connection comes after its `Disconnected`.
-/// * Buffers are bounded. [`send`](Transport::send) answers [`SendError::Full`] instead of growing
-///   one, and [`TransportEvent::Writable`] says when to try again.
-/// * It reconnects by itself, with backoff, to the nodes given to [`connect`](Transport::connect).
-/// * Dropping it closes everything at once; [`close`](Transport::close) followed by
-///   [`poll_closed`](Transport::poll_closed) first delivers what was accepted for sending, within
-///   a limit of the transport's own.
+/// * A frame is delivered whole or not at all. It is never empty and has at most [`MAX_FRAME`]
+///   bytes.
+/// * Frames may be lost, duplicated or reordered. This slows replication down but does not affect
+///   correctness. An ordered, reliable transport is the fast path.
+/// * The transport authenticates the [`NodeId`] in each event, so a peer cannot impersonate
+///   another.
+/// * The events for a peer are `Connected`, any number of frames, then `Disconnected`, possibly
+///   followed by another `Connected`. Nothing from a connection is delivered after its
+///   `Disconnected`.
+/// * Buffers are bounded. When one is full, [`send`](Transport::send) returns [`SendError::Full`],
+///   and [`TransportEvent::Writable`] signals when to retry.
+/// * The transport reconnects automatically, with backoff, to the nodes passed to
+///   [`connect`](Transport::connect).
+/// * Dropping the transport closes all connections immediately. Calling [`close`](Transport::close)
+///   and then [`poll_closed`](Transport::poll_closed) delivers queued frames first, up to a limit
+///   that the transport chooses.
 ///
 /// `dd-testkit` has a conformance suite for implementations.
 pub trait Transport: Send + Debug {
-    /// Keeps a connection to `node` at `address` from now on (an address in the transport's own
-    /// notation, for QUIC `host:port`). Calling it again for the same node replaces the address.
+    /// Connects to `node` at `address` and maintains the connection.
+    ///
+    /// The address format depends on the transport; QUIC uses `host:port`. Calling this again for
+    /// the same node replaces its address.
     ///
     /// # Errors
     ///
-    /// The address can't be understood.
+    /// Returns an error if `address` is invalid.
     fn connect(&mut self, node: &NodeId, address: &str) -> Result<(), AddressError>;
 
-    /// Keeps trying an address where some node of the cluster is expected, whichever that is, until there
-    /// is a connection; and again later, when it is lost. A name may stand for the addresses of several
-    /// nodes. What is this node's own address is passed over.
+    /// Adds a seed: an address at which any node of the cluster may be listening.
+    ///
+    /// The transport retries until it is connected, and again if the connection is lost. A host
+    /// name may resolve to several nodes. The local node's own address is skipped.
     ///
     /// # Errors
     ///
-    /// The address can't be understood, or this kind of transport reaches nodes by their names only,
-    /// which is so unless it says otherwise.
+    /// Returns an error if `address` is invalid, or if the transport can only reach nodes by name.
+    /// The default implementation always fails for the latter reason.
     fn seed(&mut self, address: &str) -> Result<(), AddressError> {
         Err(AddressError {
             address: address.to_owned(),
@@ -55,138 +65,143 @@ pub trait Transport: Send + Debug {
         })
     }
 
-    /// Tries no [seeds](Transport::seed) any more. The connections with the nodes that they led to stay.
+    /// Stops dialling all [seeds](Transport::seed). Connections made through them stay open.
     fn forget_seeds(&mut self) {}
 
-    /// Undoes [`connect`](Transport::connect): ends the connection with a node, if there is one, and keeps
-    /// none any more. One that the node makes is accepted all the same.
+    /// Undoes [`connect`](Transport::connect): closes any connection to `node` and stops
+    /// reconnecting. Incoming connections from `node` are still accepted.
     fn forget(&mut self, node: &NodeId);
 
-    /// Queues a frame for a connected peer.
+    /// Queues `frame` for a connected `peer`.
     ///
     /// # Errors
     ///
-    /// [`SendError`] says why the frame was not taken; nothing of it was sent.
+    /// Returns a [`SendError`] if the frame was rejected. No part of it was sent.
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError>;
 
-    /// Sends a frame of at most [`MAX_PACKET`](crate::MAX_PACKET) bytes and a few more that may be lost, and
-    /// does not wait behind others: what it says is soon old. Without such a way it is
-    /// [sent](Transport::send) as any other.
+    /// Sends a time-sensitive `frame` unreliably, without queueing it behind other frames.
+    ///
+    /// The frame is at most a few bytes larger than [`MAX_PACKET`](crate::MAX_PACKET). The default
+    /// implementation, for transports without an unreliable channel, calls
+    /// [`send`](Transport::send).
     ///
     /// # Errors
     ///
-    /// [`SendError`] says why the frame was not taken; nothing of it was sent.
+    /// Returns a [`SendError`] if the frame was rejected. No part of it was sent.
     fn send_lossy(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
         self.send(peer, frame)
     }
 
-    /// Ends the connection with a peer that sent what can't be accepted, giving it the reason. Frames
-    /// on their way are dropped, `Disconnected` follows. Whether and when there is a connection again
-    /// is decided as after any other loss, with backoff. Does nothing if the peer is not connected.
+    /// Closes the connection to a `peer` that sent unacceptable data, and sends it `reason`.
+    ///
+    /// Frames in flight are dropped, and a `Disconnected` event follows. Reconnection works as
+    /// after any other connection loss, with backoff. Does nothing if `peer` is not connected.
     fn disconnect(&mut self, peer: &NodeId, reason: &str);
 
-    /// The next event, or `Pending` with the waker registered. After [`close`](Transport::close)
-    /// there are no more events.
+    /// Returns the next event, or registers the waker and returns `Pending`. No events are produced
+    /// after [`close`](Transport::close).
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent>;
 
-    /// Begins a clean close: no more frames are accepted or delivered.
+    /// Starts a graceful shutdown. No further frames are accepted for sending or received.
     fn close(&mut self);
 
-    /// Ready when everything that was accepted for sending was delivered or given up, and all
-    /// connections are closed.
+    /// Returns `Ready` once all queued frames have been delivered or abandoned and all connections
+    /// are closed.
     fn poll_closed(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// Counts since the start.
+    /// Returns the traffic counters accumulated since the transport started.
     fn stats(&self) -> TransportStats;
 
-    /// How long a packet to a connected peer and back takes, where the transport knows.
+    /// Returns the round-trip time to a connected `peer`, if known.
     fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
         let _ = peer;
         None
     }
 }
 
-/// How the reason of a [`TransportEvent::Refused`] begins if nobody was there who could refuse: the other node is down, or
-/// restarts. The store does not call that a refusal.
+/// Prefix of the reason in a [`TransportEvent::Refused`] when there was no response at all, because
+/// the other node is down or restarting. The store does not report this as a refusal.
 pub const NOBODY_ANSWERED: &str = "nobody answered";
 
-/// An event of a transport.
+/// An event produced by a transport.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransportEvent {
-    /// A peer is there, authenticated as this node.
+    /// A peer has connected and authenticated.
     Connected {
-        /// The peer.
+        /// The peer's authenticated name.
         peer: NodeId,
     },
-    /// A frame from a peer.
+    /// A frame was received.
     Frame {
-        /// The peer.
+        /// The sender.
         peer: NodeId,
-        /// The frame.
+        /// The frame's bytes.
         frame: Bytes,
     },
-    /// A peer for which [`Transport::send`] answered [`SendError::Full`] has room again.
+    /// Buffer space is available again after [`Transport::send`] returned [`SendError::Full`].
     Writable {
-        /// The peer.
+        /// The peer that can be sent to again.
         peer: NodeId,
     },
-    /// A peer is gone; frames that were accepted for it may be lost.
+    /// A connection was closed. Frames queued for the peer may have been lost.
     Disconnected {
-        /// The peer.
+        /// The peer that was disconnected.
         peer: NodeId,
-        /// Why, for a person.
+        /// A human-readable reason.
         reason: String,
     },
-    /// Somebody was refused, or could not be reached, before there was a connection.
+    /// A connection attempt was refused, or its target was unreachable.
     Refused {
-        /// The name or address that the attempt went to or came from.
+        /// The name or address of the remote side.
         whom: String,
-        /// Why, for a person, with what to do about it.
+        /// A human-readable reason, including how to fix the problem.
         reason: String,
     },
 }
 
-/// Why a frame was not taken.
+/// The reason why a transport rejected an outgoing frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
-    /// The buffer for this peer is full; wait for [`TransportEvent::Writable`].
+    /// The peer's send buffer is full. Wait for [`TransportEvent::Writable`].
     #[error("the send buffer is full; wait until the peer is writable")]
     Full,
-    /// There is no connection to this peer.
+    /// The peer is not connected.
     #[error("the peer is not connected")]
     NotConnected,
-    /// The frame is empty or longer than [`MAX_FRAME`].
+    /// The frame is empty or larger than [`MAX_FRAME`].
     #[error("a frame of {0} bytes; frames have 1 to {MAX_FRAME}")]
     Size(usize),
 }
 
-/// An address that a transport can't understand.
+/// The error returned for an address that a transport cannot use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("address {address:?} can't be used: {reason}")]
 pub struct AddressError {
-    /// The address as given.
+    /// The rejected address.
     pub address: String,
-    /// The mistake, and the right form.
+    /// A description of the problem and the expected format.
     pub reason: String,
 }
 
-/// Counts of a transport since its start. Bytes are those of frames, without the transport's own
-/// headers, unless said otherwise.
+/// Traffic counters, accumulated since the transport started.
+///
+/// Unless noted otherwise, byte counts exclude the transport's own headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TransportStats {
-    /// Frames accepted for sending.
+    /// Number of frames accepted for sending.
     pub frames_sent: u64,
-    /// Bytes of frames accepted for sending.
+    /// Total size of the frames accepted for sending.
     pub bytes_sent: u64,
-    /// Frames delivered.
+    /// Number of frames received.
     pub frames_received: u64,
-    /// Bytes of frames delivered.
+    /// Total size of the frames received.
     pub bytes_received: u64,
-    /// Bytes handed to the network below, with all headers, where the transport knows them.
+    /// Bytes sent to the underlying network, including all headers, if the transport tracks them.
     pub wire_bytes_sent: u64,
-    /// Bytes taken from the network below, with all headers, where the transport knows them.
+    /// Bytes received from the underlying network, including all headers, if the transport tracks
+    /// them.
     pub wire_bytes_received: u64,
 }

@@ -1,6 +1,6 @@
-//! That a replica gives back what it took: the memory of keys that were deleted and forgotten.
+//! Checks that a replica frees the memory of deleted keys once their tombstones are collected.
 //!
-//! In a program of its own, with one test: an allocator that counts is the whole program's.
+//! This is a separate binary with a single test, because the counting allocator is process-wide.
 
 use std::alloc::System;
 use std::time::Duration;
@@ -15,7 +15,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const WALL: u64 = 1_000;
 const KEYS: usize = 20_000;
-/// Writes before what they make is carried.
+/// Number of writes between two rounds of frame delivery.
 const AT_ONCE: usize = 64;
 
 struct Three {
@@ -41,7 +41,7 @@ impl Three {
         three
     }
 
-    /// Carries frames until nobody has any.
+    /// Delivers frames until none are left.
     fn settle(&mut self) {
         let mut carried = true;
         while std::mem::take(&mut carried) {
@@ -73,7 +73,8 @@ impl Three {
         self.now = end;
     }
 
-    /// So many keys come to be, and are deleted everywhere when all are there.
+    /// Creates `keys` keys, replicates them and deletes them again. Returns the number of bytes
+    /// allocated while all keys existed.
     fn churn(&mut self, name: &str, keys: usize) -> usize {
         let name = |n: usize| format!("key-{name}-{n}");
         for n in 0..keys {
@@ -129,7 +130,7 @@ fn config(name: &str) -> Config {
     }
 }
 
-/// Bytes that are allocated and not freed.
+/// Returns the number of bytes currently allocated.
 fn live() -> usize {
     let stats = ALLOCATOR.stats();
     stats.bytes_allocated - stats.bytes_deallocated

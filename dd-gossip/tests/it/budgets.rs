@@ -1,4 +1,4 @@
-//! Budgets: no more is spent than there is, and nothing is left that nobody can spend.
+//! Budgets are never overspent, and no units become unspendable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn tickets() -> Budget {
     }
 }
 
-/// Nodes that sell units of one budget.
+/// A cluster whose nodes sell units from a shared budget.
 struct Shop {
     net: Net,
     hands: BTreeMap<&'static str, Hand>,
@@ -65,7 +65,7 @@ impl Shop {
         self.run(Duration::from_secs(1));
     }
 
-    /// Buys so many one by one, as one caller. Returns how many there were.
+    /// Buys up to `units` units one at a time, as a single caller. Returns the number bought.
     fn buy(&mut self, name: &'static str, units: u64) -> u64 {
         (0..units).take_while(|_| self.buy_one(name)).count() as u64
     }

@@ -1,4 +1,5 @@
-//! Situations of several nodes: those of which a cluster in production had one, by their numbers in the list.
+//! Multi-node scenarios that have occurred in production clusters. Test names start with the
+//! scenario's number.
 
 use crdt_core::{LwwRegister, OrSet};
 use dd_gossip::{Member, MemberState, Replica};
@@ -20,14 +21,14 @@ fn has(net: &Net, name: &str, key: &str, element: &str) -> bool {
         .contains(element)
 }
 
-/// Carries so many frames.
+/// Delivers exactly `frames` frames.
 fn carry(net: &mut Net, frames: usize) {
     for _ in 0..frames {
         assert!(net.carry_one().is_some(), "it takes more frames than that");
     }
 }
 
-/// One of 20 000 elements, and one of 10 MB.
+/// Writes a set of 20 000 elements and a 10 MB register.
 fn with_large_values(net: &mut Net, name: &str) {
     net.write::<OrSet<String>>(name, "many", |set| {
         for n in 0..20_000 {
@@ -40,7 +41,7 @@ fn with_large_values(net: &mut Net, name: &str) {
     });
 }
 
-/// The length of the large value.
+/// Returns the length of the large register's value.
 fn large(net: &Net, name: &str) -> Option<usize> {
     let large = net[name].view::<LwwRegister<String>>(b"large").get();
     large.expect("a text").map(|text| text.len())

@@ -1,4 +1,4 @@
-//! Same inputs, times and seed: same frames, one by one.
+//! The same inputs, times and seed produce exactly the same frames.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::{Rng, config, restarted};
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Writes, cuts, restarts and time, chosen by `choices`.
+/// Runs a random sequence of writes, partitions, restarts and delays, seeded by `choices`.
 fn run(choices: u64, seed: u64) -> (Vec<Sent>, Vec<u128>) {
     let configs = NAMES.map(|name| {
         let mut config = config(name, &NAMES);

@@ -1,4 +1,4 @@
-//! The store on disk: every state that is read back is one that was written, whatever fails.
+//! Persistence: whatever fails, the state read back from disk is one that was written.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -17,7 +17,7 @@ pub(crate) fn open(disk: &FaultyDisk) -> Opened<FaultyDisk> {
     DiskLog::open(disk.clone(), &cluster, &node, 1).unwrap()
 }
 
-/// The state that is on a disk, read from a copy of it.
+/// Returns the state stored on `disk`, reading from a copy to leave it unmodified.
 pub(crate) fn on_disk(disk: &FaultyDisk) -> Option<DotStore> {
     let copy = FaultyDisk::new();
     disk.files()
@@ -26,7 +26,7 @@ pub(crate) fn on_disk(disk: &FaultyDisk) -> Option<DotStore> {
     open(&copy).restored.map(|restored| restored.state())
 }
 
-/// Equal but for tombstones, of which fewer may be kept.
+/// Asserts that the states are equal, except that `read` may have fewer tombstones.
 pub(crate) fn assert_same(read: &DotStore, written: &DotStore) {
     assert_eq!(read.context(), written.context());
     assert_eq!(read.root(), written.root());
@@ -38,7 +38,7 @@ pub(crate) fn assert_same(read: &DotStore, written: &DotStore) {
     );
 }
 
-/// Writes, deletes, counts and transactions at node a, some with what b did.
+/// Performs random writes, deletes, counter updates and transactions, mostly on a and some on b.
 fn work(net: &mut Net, rng: &mut Rng) {
     for _ in 0..1 + rng.below(6) {
         let key = format!("key {}", rng.below(12));
@@ -78,7 +78,7 @@ fn every_state_that_is_read_was_written_whatever_the_power_leaves() {
             net["a"].handle_kept(now, &kept);
             assert_same(&on_disk(&disk).unwrap(), &written[written.len() - 1]);
         }
-        // The last one is cut off.
+        // Interrupt the last commit.
         work(&mut net, &mut rng);
         disk.fail_at(disk.calls() + 2 + rng.below(2) as u64);
         let last = net["a"].state();
@@ -157,19 +157,19 @@ fn damaged_files_are_set_aside_and_what_is_whole_before_them_counts() {
             expected.map(DotStore::context)
         );
         drop(opened.log);
-        // Until a new file is written the next start finds the same.
+        // Until a new file is written, every start recovers the same state.
         let mut opened = open(&disk);
         let again = opened.restored.take().map(|restored| restored.state());
         assert_eq!(
             again.as_ref().map(DotStore::context),
             expected.map(DotStore::context)
         );
-        // The damaged file stays, beside the new one.
+        // The damaged file is kept alongside the new one.
         opened.log.commit(&net["a"].disk_snapshot()).unwrap();
         assert_eq!(disk.files().len(), 2);
         assert_same(&on_disk(&disk).unwrap(), &net["a"].state());
     }
-    // A tail that was cut off never counted.
+    // A torn tail was never committed, so it is discarded.
     let disk = FaultyDisk::new();
     disk.put(&name, bytes[..bytes.len() - 5].to_vec());
     let opened = open(&disk);
@@ -180,7 +180,8 @@ fn damaged_files_are_set_aside_and_what_is_whole_before_them_counts() {
     );
 }
 
-/// A file of format 1. Whoever changes the bytes makes a new format; files of this one are read for ever.
+/// A file in format 1, which must always remain readable. Changing these bytes requires a new
+/// format version.
 const FORMAT_1: &str = "\
     c15c028909000000a28157944449cc41010104746573740161c15c028927000000ec9f4a9ba91f7a74020200000000000000\
     610000000000000001020000000000000000620000000000000001010000c15c0289890000007b071cc0d06e925a03020000\
@@ -242,7 +243,7 @@ fn files_of_others_are_left_alone() {
     assert_eq!(disk.files(), before);
 }
 
-/// The header that a file of format 2 has, and something behind it.
+/// A format 2 header followed by a few more bytes.
 const FORMAT_2: &str = "c15c028909000000e3f0b9fe3f0effba010204746573740161c15c0289ffff";
 
 #[test]
@@ -263,7 +264,7 @@ fn a_file_of_a_later_version_is_left_alone() {
     assert_eq!(disk.files(), before);
 }
 
-/// The replica was reset because others had sealed what they knew of a process, and it knew more.
+/// The replica was reset because it had more events from an incarnation than the others had sealed.
 #[test]
 fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
     for is_same in [true, false] {
@@ -286,8 +287,8 @@ fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
     }
 }
 
-/// Each state that a commit returned for is there from then on, also when the base fails. Removals that were made meanwhile
-/// are in the new file too.
+/// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file
+/// also includes removals made while the snapshot was being written.
 #[test]
 fn commits_go_on_while_a_new_base_is_written() {
     let (mut between, mut bases) = (0, 0);
@@ -298,7 +299,7 @@ fn commits_go_on_while_a_new_base_is_written() {
         log.compact_from(200);
         let now = net.now;
         net["a"].handle_kept(now, &log.kept());
-        // Those that may be on disk: the first is the last that was confirmed.
+        // The states that may be on disk, starting with the last confirmed one.
         let mut states = vec![DotStore::new()];
         for _ in 0..25 {
             work(&mut net, &mut rng);
@@ -334,7 +335,8 @@ fn commits_go_on_while_a_new_base_is_written() {
     assert!(between > 200 && bases > 50, "{between} {bases}");
 }
 
-/// Nothing else is to be written then, and the file is too long already.
+/// Covers the case in which there is nothing else to write and the file is already due for
+/// compaction.
 #[test]
 fn what_was_forgotten_is_on_disk_also_if_the_file_is_not_compacted() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
@@ -359,14 +361,14 @@ fn what_was_forgotten_is_on_disk_also_if_the_file_is_not_compacted() {
     assert_same(&on_disk(&disk).unwrap(), &after);
 }
 
-/// The disk of a node, and its log.
+/// A node's disk and its log.
 struct NodeDisk {
     name: &'static str,
     disk: FaultyDisk,
     log: DiskLog<FaultyDisk>,
 }
 
-/// Three replicas whose disks acknowledge.
+/// Creates three replicas that only acknowledge persisted writes.
 fn with_disks() -> (Net, [NodeDisk; 3]) {
     let names = ["a", "b", "c"];
     let mut net = Net::of(&names);
@@ -415,7 +417,7 @@ fn disks_confirm_a_write_and_vote_after_a_loss_of_power() {
         again.put(Replica::resume(config, restored.unwrap(), again.now));
         assert!(again[name].votes(), "{name}");
     }
-    // A majority of which one lacks the write reads it.
+    // A majority read sees the write even though one of its nodes is missing it.
     again.connect("b", "c");
     let refresh = again["c"].begin_refresh().unwrap();
     again.run_millis(5_000);
@@ -464,7 +466,7 @@ fn tombstones_are_kept_for_the_disk_so_that_commits_are_enough() {
         net.run_millis(600);
         let now = net.now;
         net["b"].delete(now, key.as_bytes()).unwrap();
-        // Longer than tombstones are collected for.
+        // Wait longer than the tombstone collection interval.
         net.run_millis(600);
         let kept = log.commit(&net["a"].disk_snapshot()).unwrap();
         let now = net.now;
@@ -501,7 +503,7 @@ fn a_process_that_resumes_is_a_later_incarnation_whatever_its_clock_says() {
     let disk = FaultyDisk::new();
     open(&disk).log.commit(&net["a"].disk_snapshot()).unwrap();
     let restored = open(&disk).restored.unwrap();
-    // The clock was set back: it would take its former id.
+    // The clock was set back, so the node would reuse its previous replica ID.
     let mut again = Replica::resume(restarted("a", 1, &["a", "b"]), restored, net.now);
     assert!(again.replica_id() > incarnation("a", 1));
     assert_eq!(again.view::<PnCounter>(b"hits").value(), 3);

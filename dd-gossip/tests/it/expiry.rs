@@ -1,4 +1,4 @@
-//! Values that end at a time, or when nobody writes them.
+//! Key expiry: absolute deadlines (TTL) and idle timeouts.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 const START: u64 = 1_700_000_000_000;
 const SECOND: u64 = 1_000;
 
-/// Replicas whose clocks are so far ahead, in milliseconds.
+/// Creates a mesh whose wall clocks are offset by `ahead` milliseconds.
 fn with_clocks(ahead: [i64; 3]) -> Net {
     let mut net = Net::mesh(&NAMES);
     for (name, ahead) in NAMES.into_iter().zip(ahead) {
@@ -79,7 +79,7 @@ fn what_has_a_deadline_is_hidden_and_then_gone_everywhere() {
         assert!(!has(&net, name, "hits"), "{name}");
         assert_eq!(net[name].deadline(b"hits"), None);
     }
-    // One deleted it, and what comes afterwards stays.
+    // Only one node deleted the key, and later writes to it survive.
     let tombstones: u64 = NAMES.map(|name| net[name].context().len()).iter().sum();
     assert_eq!(
         tombstones,
@@ -148,7 +148,7 @@ fn a_deadline_that_is_under_way_does_not_end_a_life_that_began_after_it() {
     expire(&mut net, "a", "hits", Some(at));
     net.settle();
     expire(&mut net, "b", "hits", Some(at + SECOND));
-    // Nobody has heard of that yet.
+    // No other node has received the new deadline yet.
     net.now = net.now + Duration::from_secs(1);
     net.delete("a", "hits");
     let (now, later) = (net.now, wall(&net));
@@ -165,7 +165,7 @@ fn a_deadline_that_is_under_way_does_not_end_a_life_that_began_after_it() {
     }
 }
 
-/// Cut off, so that nobody deletes what is over.
+/// The node is partitioned, so the expired keys are not deleted in the background.
 #[test]
 fn a_transaction_sees_what_is_over_as_gone_and_begins_anew() {
     let mut net = with_clocks([0, 0, 0]);
@@ -193,7 +193,7 @@ fn a_transaction_sees_what_is_over_as_gone_and_begins_anew() {
     assert_eq!(seen, Ok((0, 6, 0)));
     assert_eq!(net["a"].deadline(b"hits"), None);
     assert!(!net["a"].is_over(b"hits", late));
-    // A transaction that fails leaves nothing, not even the deletion of an expired value.
+    // A failed transaction has no effect. It doesn't even delete the expired value.
     let failed = net["a"].transaction::<(), UpdateError>(now, late, |tx| {
         tx.edit::<PnCounter>(b"untouched").add(1);
         Err(UpdateError::Reserved)
@@ -271,7 +271,7 @@ fn one_clock_that_runs_ahead_takes_nothing_away() {
     assert!(NAMES.iter().all(|name| !has(&net, name, "hits")));
 }
 
-/// The known clocks of others do not move when the own one is set.
+/// Changing the local clock does not shift our estimates of the peers' clocks.
 #[test]
 fn one_clock_that_is_set_ahead_takes_nothing_away() {
     let mut net = with_clocks([0, 0, 0]);
@@ -331,7 +331,7 @@ fn what_nobody_writes_ends_and_what_somebody_does_lasts() {
     insert(&mut net, "b", "other", "apple");
     for _ in 0..10 {
         net.run_millis(20 * SECOND);
-        // The same element once more: a write.
+        // Inserting the same element again counts as a write.
         insert(&mut net, "c", "cart/bob", "apple");
     }
     for name in NAMES {
@@ -342,7 +342,7 @@ fn what_nobody_writes_ends_and_what_somebody_does_lasts() {
             .collect();
         assert_eq!(keys, ["cart/bob", "cart/vip/eve", "other"], "{name}");
     }
-    // It is kept in the store, and counts for a node that comes later.
+    // The idle timeout is kept in the store, so it also applies to a node that joins later.
     net.put(Replica::new(restarted("c", 2, &NAMES), net.now));
     net.connect_all();
     net.run_millis(100 * SECOND);
@@ -379,7 +379,7 @@ fn families_that_end_have_limits() {
     for short in [Duration::ZERO, MIN_IDLE - Duration::from_nanos(1)] {
         assert_eq!(lasts(short), (Err(UpdateError::Idle(short)), false));
     }
-    // It is kept in milliseconds, and the same once more makes no event.
+    // The timeout is stored in milliseconds, and setting the same value again creates no event.
     let odd = MIN_IDLE + Duration::from_nanos(1);
     assert_eq!(lasts(odd), (Ok(()), true));
     assert_eq!(lasts(odd), (Ok(()), false));
@@ -410,7 +410,7 @@ fn an_owned_key_ends_as_any_other_and_its_owner_does_not_write_it_again() {
     net.assert_equal();
 }
 
-/// Puts a new process of a node in the place of the former one, with its state and a clock that is so far ahead.
+/// Restarts a node with its previous state and a clock offset of `ahead` milliseconds.
 fn restart(net: &mut Net, name: &str, ahead: i64) {
     let state = net[name].state();
     let replica = Replica::restore(restarted(name, 2, &NAMES), state, net.now);
@@ -434,7 +434,8 @@ fn a_node_that_starts_with_its_clock_ahead_ends_nothing() {
         }
         net.settle();
         restart(&mut net, "a", ahead as i64);
-        // It has heard nobody yet. Its write does not take away what it believes to have ended.
+        // Node a has not heard from any peer yet. Its write must not remove a value that has
+        // expired only by its own clock.
         let (now, late) = (net.now, wall(&net) + ahead);
         net["a"]
             .update::<PnCounter, _, UpdateError>(now, late, b"session 0", |hits| {
@@ -466,7 +467,7 @@ fn sessions_of_a_node_that_starts_with_its_clock_behind_last() {
         let began = net["a"].expire_at(now, own, key.as_bytes(), ends);
         assert_eq!(began, Ok(true));
     };
-    // The first one before it has heard anybody.
+    // The first session starts before a has heard from any peer.
     begin(&mut net, 0);
     net.connect_all();
     for n in 1..=60 {
@@ -485,7 +486,7 @@ fn sessions_of_a_node_that_starts_with_its_clock_behind_last() {
 fn a_statement_that_waited_does_not_make_a_clock_slow() {
     let mut net = with_clocks([0, 0, 0]);
     net.run_millis(20 * SECOND);
-    // Digests of both others wait while a runs a long script.
+    // Digests from both peers queue up while a runs a long script.
     for from in ["b", "c"] {
         net[from].push_now(Time::ZERO);
         net.hold_up(from, "a");
@@ -515,7 +516,7 @@ fn a_statement_that_waited_does_not_make_a_clock_slow() {
     assert_eq!(net["b"].deadline(b"hits"), Some(ends));
 }
 
-/// Node c is no member to the others, or is one again.
+/// Marks c as removed on the other nodes, or as a member again.
 fn remove_c(net: &mut Net, is_removed: bool) {
     for name in ["a", "b"] {
         let members = NAMES.map(|of| {
@@ -587,7 +588,7 @@ fn a_key_that_ends_after_the_others_were_asked_waits() {
         expire(&mut net, "a", key, Some(ends));
     }
     net.run_millis(20 * SECOND + SECOND);
-    // The others are asked for the first key two seconds after its end.
+    // The peers are polled about the first key two seconds after it expires.
     net.hold_up("b", "a");
     net.run_millis(2 * SECOND);
     for other in ["a", "b"] {
@@ -616,7 +617,7 @@ fn who_hears_nothing_for_a_while_deletes_no_idle_key() {
     net["a"].expire_idle(now, START, b"hits", lasts).unwrap();
     hits(&mut net, "b", 100);
     net.run_millis(SECOND);
-    // Its connections look as before: it is paused, or they have not ended yet.
+    // Node a still appears connected: it is paused, or its connections have not timed out yet.
     for other in ["b", "c"] {
         net.hold_up(other, "a");
         net.hold_up("a", other);
@@ -650,7 +651,7 @@ fn an_idle_key_that_an_absent_node_may_write_stays() {
         net.run_millis(5 * SECOND);
         net.write::<PnCounter>("c", "cart 1", |cart| cart.add(1));
         if n == 10 {
-            // One that it can't know.
+            // Write a key that c cannot know about.
             net.write::<PnCounter>("a", "cart 2", |cart| cart.add(1));
         }
     }
@@ -671,7 +672,7 @@ fn what_a_new_process_counts_in_a_key_that_ended_meanwhile_ends_too() {
     net.settle();
     net.take("c");
     let state = net["a"].state();
-    // The others may clear it without c: it is no member for them.
+    // The others no longer consider c a member, so they can delete the key without it.
     for name in ["a", "b"] {
         let now = net.now;
         let members = ["a", "b"].map(|of| Member::new(node(of), String::new(), 1, MemberState::Up));
@@ -702,7 +703,7 @@ fn a_process_that_was_paused_asks_anew() {
     net.hold_up("b", "a");
     net.now = net.now + Duration::from_secs(18);
     net.write::<PnCounter>("b", "cart", |cart| cart.add(1));
-    // Its timers run before it reads what waits.
+    // Node a's timers fire before it reads the queued frames.
     let now = net.now;
     net["a"].handle_timeout(now);
     net.release("b", "a");
@@ -738,7 +739,7 @@ fn a_node_that_was_here_for_a_moment_may_have_taken_an_idle_key_along() {
     assert_eq!(net["a"].view::<PnCounter>(b"cart 2").value(), 101);
 }
 
-/// Begins a session of half an hour at a, by its own clock, which is so far ahead.
+/// Starts a 30-minute session on a, using a's clock, which is offset by `ahead` milliseconds.
 fn begin_session(net: &mut Net, key: &str, ahead: i64) {
     net.write::<PnCounter>("a", key, |hits| hits.add(1));
     let (now, own) = (net.now, wall(net).saturating_add_signed(ahead));
@@ -778,7 +779,7 @@ fn a_session_of_a_node_with_a_wrong_clock_lasts_while_others_leave_and_return() 
     for behind in [-(27 * 60 * MINUTE as i64), -(50 * MINUTE as i64)] {
         let mut net = with_clocks([behind, 0, 0]);
         begin_session(&mut net, "session", behind);
-        // Nobody could tell which one of two clocks is right.
+        // With only two clocks, there is no way to tell which one is right.
         net.disconnect("a", "c");
         net.disconnect("b", "c");
         net.run_millis(MINUTE);
@@ -798,7 +799,7 @@ fn a_session_lasts_that_began_beside_one_other_clock_that_is_wrong() {
     net.run_millis(MINUTE);
     begin_session(&mut net, "session", 0);
     net.run_millis(SECOND);
-    // The process that wrote the deadline can't say it anew.
+    // After the restart, the process that wrote the deadline is no longer there to rewrite it.
     restart(&mut net, "a", 0);
     net.connect_all();
     lasts_half_an_hour(&mut net, "one wrong clock");
@@ -871,7 +872,7 @@ fn a_node_that_hears_nobody_after_its_start_soon_goes_by_its_own_clock() {
     net.settle();
     restart(&mut net, "a", 0);
     net.run_millis(20 * SECOND);
-    // A counter that has ended begins anew there, and what is counted stays.
+    // The expired counter restarts from zero on a, and the new increment survives.
     let (now, late) = (net.now, wall(&net));
     net["a"]
         .update::<PnCounter, _, UpdateError>(now, late, b"hits", |hits| {
@@ -937,7 +938,7 @@ fn a_session_of_which_reads_show_nothing_is_not_deleted() {
 #[test]
 fn a_session_that_begins_just_after_a_machine_slept_lasts() {
     let mut net = with_clocks([0, 0, 0]);
-    // Its monotonic clock stood still: for the others the hour has passed, too.
+    // The monotonic clock stopped during the sleep, but the hour has passed on the other nodes too.
     let slept = 60 * MINUTE;
     let (now, wall) = (net.now, wall(&net) + slept);
     for name in NAMES {
@@ -954,7 +955,7 @@ fn a_session_that_begins_just_after_a_machine_slept_lasts() {
 fn what_a_node_writes_while_most_are_gone_leaves_only_its_deadline() {
     let mut net = with_clocks([0, 0, 0]);
     restart(&mut net, "a", 0);
-    // At the end of the first one it finds out what absent nodes may have.
+    // When the first session expires, a determines which events the absent nodes may have.
     begin_session(&mut net, "first", 0);
     net.run_millis(31 * MINUTE);
     begin_session(&mut net, "second", 0);
@@ -977,7 +978,7 @@ fn readers_that_come_and_go_keep_no_key() {
     net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
     net.disconnect("a", "c");
     net.disconnect("b", "c");
-    // When this could end they find out what c may have.
+    // When this key is due to expire, the nodes determine which events c may have.
     net.write::<PnCounter>("b", "cart 1", |cart| cart.add(1));
     net.run_millis(30 * SECOND);
     net.write::<PnCounter>("b", "cart 2", |cart| cart.add(1));

@@ -1,4 +1,4 @@
-//! Disks that lose what they were given, are full, or can't keep a name.
+//! Disks that lose writes, run out of space or fail to persist a file name.
 
 use crdt_core::{LwwMap, LwwRegister, PnCounter};
 use dd_gossip::{DiskError, Files};
@@ -7,7 +7,8 @@ use dd_testkit::{FaultyDisk, Rng};
 use crate::disk::{assert_same, on_disk, open};
 use crate::support::net::Net;
 
-/// The system shows what a killed process wrote and did not sync, until the power fails.
+/// Data that a killed process wrote without an fsync stays readable, but only until a power
+/// failure.
 #[test]
 fn what_a_process_read_from_its_disk_survives_a_loss_of_power() {
     for seed in 0..10 {
@@ -28,11 +29,12 @@ fn what_a_process_read_from_its_disk_survives_a_loss_of_power() {
     }
 }
 
-/// After a sync that failed, the system goes on to show the data, reports the next sync as fine, and loses the data with the
-/// power. The process that starts in between must not take it for durable.
+/// After a failed fsync, the OS still serves the data and reports success for the next fsync, but
+/// loses the data on power failure. A process that starts in between must not treat it as durable.
 #[test]
 fn what_a_sync_failed_to_write_is_cut_off() {
-    // Where the system keeps its cache, a cut that fails too can't be made good.
+    // There is no way to recover if the truncation also fails and the OS keeps its cache, so that
+    // case is left out.
     for (is_cut, keeps_cache) in [(true, false), (true, true), (false, false)] {
         for seed in 0..20 {
             let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
@@ -40,14 +42,14 @@ fn what_a_sync_failed_to_write_is_cut_off() {
                 disk.keep_cache();
             }
             let mut log = open(&disk).log;
-            // So that other parts of it reach the disk.
+            // Vary which parts of the commit reach the disk.
             for _ in 0..seed % 4 {
                 net.write::<PnCounter>("a", "hits", |hits| hits.add(1));
                 log.commit(&net["a"].disk_snapshot()).unwrap();
             }
             log.commit(&net["a"].disk_snapshot()).unwrap();
             net.write::<LwwRegister<String>>("a", "text", |text| text.set("x"));
-            // Two records, the sync, and the cut.
+            // The calls are two record writes, the fsync and the truncation.
             disk.fail_at(disk.calls() + 3);
             if !is_cut {
                 disk.fail_at(disk.calls() + 4);
@@ -107,7 +109,7 @@ fn a_full_disk_keeps_what_it_has_and_goes_on_when_there_is_room() {
     }
 }
 
-/// A file with a longer record can't be read, and the former one would be gone.
+/// A file with an oversized record would be unreadable, and the previous file would be gone.
 #[test]
 fn a_key_that_is_too_large_for_a_file_leaves_the_former_one() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
@@ -118,7 +120,7 @@ fn a_key_that_is_too_large_for_a_file_leaves_the_former_one() {
     log.commit(&net["a"].disk_snapshot()).unwrap();
     let before: Vec<_> = disk.files().into_keys().collect();
 
-    // Commits take it in pieces. A new base can't, so the file goes on.
+    // Commits write the key in pieces. A new snapshot can't, so the current file stays in use.
     for part in 0..4 {
         net.write::<LwwMap<u64, String>>("a", "large", |map| {
             (0..60).for_each(|n| map.insert(&(60 * part + n), &"x".repeat(1000)));
@@ -128,7 +130,7 @@ fn a_key_that_is_too_large_for_a_file_leaves_the_former_one() {
     }
     assert_eq!(disk.files().into_keys().collect::<Vec<_>>(), before);
 
-    // A payload stands in one piece.
+    // A single payload can't be split.
     let last = net["a"].state();
     net.write::<LwwRegister<String>>("a", "text", |text| text.set(&"x".repeat(100_000)));
     let error = log.commit(&net["a"].disk_snapshot()).unwrap_err();
@@ -137,7 +139,7 @@ fn a_key_that_is_too_large_for_a_file_leaves_the_former_one() {
         "{error}"
     );
     assert_same(&on_disk(&disk).unwrap(), &last);
-    // A disk with nothing gets no file that nobody can read.
+    // No unreadable file is created on an empty disk either.
     let empty = FaultyDisk::new();
     let mut other = open(&empty).log;
     other.limit_keys(100_000);

@@ -1,4 +1,4 @@
-//! Former names go on working.
+//! Deprecated names still work.
 #![expect(deprecated, reason = "that is what is tested")]
 
 use std::ops::Bound;

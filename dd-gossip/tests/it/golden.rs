@@ -1,5 +1,5 @@
-//! Golden bytes: frames of every kind as they were first sent. Whoever changes one makes a new
-//! version of the wire format.
+//! Golden tests for the encoding of every frame kind. Changing these bytes requires a new wire
+//! format version.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::support::craft::{ASIDE, Stranger};
 use crate::support::recording::{Recording, comparison, sync_and_push};
 use crate::support::{assert_sound, config, craft, hex, incarnation, node, unhex, write};
 
-/// The frames to a replica that is synced, then pushed a write to, then idle.
+/// The frames sent to a replica that is synced, receives a push and then goes idle.
 const SYNC: &[(&str, &str)] = &[
     (
         "hello",
@@ -58,7 +58,7 @@ const SYNC: &[(&str, &str)] = &[
     ),
 ];
 
-/// The frames to a replica that lacks collected tombstones.
+/// The frames sent to a replica that is missing tombstones that were already collected.
 const COMPARISON: &[(&str, &str)] = &[
     (
         "hello",
@@ -78,7 +78,7 @@ const COMPARISON: &[(&str, &str)] = &[
     ),
 ];
 
-/// The answers to a question for the context: with an equal context, and with another.
+/// Responses to a context query: one for an equal context and one for a different context.
 const ANSWERS: &[(&str, &str)] = &[
     ("answer", "01080bd3ac863dcd62cc81010000"),
     (
@@ -87,7 +87,7 @@ const ANSWERS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The answer to a question about two incarnations, one of them the own one.
+/// The response to a seal request for two incarnations, one of which is the responder's own.
 const SEALS: &[(&str, &str)] = &[
     (
         "seal-answer",
@@ -99,7 +99,7 @@ const SEALS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The frames of a replica that cuts each piece, and that writes while it sends.
+/// The frames from a replica that splits every piece and writes while it is sending.
 const PARTS: &[(&str, &str)] = &[
     (
         "part of a unit",
@@ -119,7 +119,7 @@ const PARTS: &[(&str, &str)] = &[
     ),
 ];
 
-/// The questions and answers of a reconciliation.
+/// The requests and responses of a reconciliation.
 const RANGES: &[(&str, &str)] = &[
     (
         "ranges of a comparison",
@@ -128,7 +128,7 @@ const RANGES: &[(&str, &str)] = &[
     ("differs", "010c0c6d448acdecb2d7e301010202"),
 ];
 
-/// A frame by name: its kind, for data that of the message too.
+/// Returns a name for the kind of `frame`, including the message kind for data frames.
 fn name(frame: &[u8]) -> &'static str {
     let message = craft::data_frame(frame).map(|data| (data.flags & (3 | ASIDE), data.chunk[0]));
     match (craft::kind(frame), message) {
@@ -178,8 +178,8 @@ fn bytes_of_a_full_comparison() {
     assert_golden(&comparison(), COMPARISON);
 }
 
-/// A question about what lives of some keys, of which every third was written again, and the answer of one who lacks
-/// that two of those were deleted.
+/// Covers a range request for keys of which every third was overwritten, and the response from a
+/// replica that has missed the deletion of two of them.
 #[test]
 fn bytes_of_ranges() {
     let small = |name, peer| Config {
@@ -229,7 +229,7 @@ fn bytes_of_ranges() {
     carry(&mut a, &mut c, Time::ZERO);
     a.handle_disconnected(Time::ZERO, &node("c"));
     c.handle_disconnected(Time::ZERO, &node("a"));
-    // The fingerprint tells differences of one event or two, and not of three.
+    // A fingerprint can identify one or two differing events, but not three.
     for key in ["set", "87"] {
         a.delete(Time::ZERO, key.as_bytes()).expect("a key");
     }

@@ -1,5 +1,5 @@
-//! Counters do not grow with restarts: a node takes over what its former processes had counted, and what others remove
-//! meanwhile stays removed.
+//! Counter inheritance: a node takes over the counts of its previous incarnations, so counters
+//! don't grow with restarts. Counts that other nodes remove concurrently stay removed.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::support::net::Net;
 use crate::support::restarted;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// Long enough for everything that is gone to be sealed, and known to be.
+/// Milliseconds until all dead incarnations are sealed and every node knows it.
 const SEALED: u64 = 200_000;
 
 fn count(net: &mut Net, name: &str, n: i64) {
@@ -23,7 +23,7 @@ fn value(net: &Net, name: &str) -> i128 {
     net[name].view::<PnCounter>(b"hits").value()
 }
 
-/// Runs in all counters of a replica.
+/// Returns the total number of runs in a replica's counters.
 fn runs(net: &Net, name: &str) -> usize {
     let mut runs = 0;
     let state = net[name].state();
@@ -39,7 +39,7 @@ fn restart(net: &mut Net, name: &str, n: u64) {
     net.run_millis(3_000);
 }
 
-/// A cluster whose node c has counted 10 and was restarted, and may take that over.
+/// Creates a cluster in which c counted 10, restarted, and is now allowed to inherit that count.
 fn with_an_heir() -> Net {
     let mut net = Net::mesh(&NAMES);
     count(&mut net, "a", 100);
@@ -58,7 +58,7 @@ fn a_counter_has_a_share_for_each_node_however_often_it_was_restarted() {
             count(&mut net, name, 1);
         }
         net.run_millis(1_000);
-        // Before what was there is sealed, and after.
+        // Count both before and after the previous incarnation is sealed.
         restart(&mut net, "c", n);
         count(&mut net, "c", 1);
         net.run_millis(SEALED);
@@ -90,7 +90,7 @@ fn a_node_that_is_alone_inherits_too() {
     assert_eq!((runs(&net, "a"), value(&net, "a")), (1, 12));
 }
 
-/// The remover has seen what the former process counted, and not that it was taken over.
+/// The removing node has seen the previous incarnation's count, but not the inheritance.
 #[test]
 fn what_was_removed_while_it_was_taken_over_stays_removed() {
     for first in ["a", "b"] {
@@ -100,7 +100,7 @@ fn what_was_removed_while_it_was_taken_over_stays_removed() {
         count(&mut net, "c", 3);
         assert_eq!(runs(&net, "c"), 2, "c has taken over");
         assert!(net.delete("b", "hits"));
-        // It comes to a before or after the removal.
+        // The inheritance reaches a either before or after the removal.
         let other = if first == "a" { "c" } else { "a" };
         net.connect("b", other);
         net.run_millis(5_000);
@@ -128,13 +128,14 @@ fn of_an_own_share_that_was_taken_over_too_as_much_is_removed_as_was_seen() {
     net.connect_all();
     net.converge();
     assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
-    // And it goes on as any other.
+    // The counter works normally afterwards.
     count(&mut net, "c", 4);
     net.converge();
     assert_eq!(NAMES.map(|name| value(&net, name)), [7; 3]);
 }
 
-/// The first release of frame version 1 passes the frame over in which a process says what it can do, and sends none.
+/// The first release with frame version 1 ignores the frame that advertises capabilities, and never
+/// sends one.
 #[test]
 fn nothing_is_taken_over_beside_a_node_that_does_not_know_of_it() {
     let mut net = Net::mesh(&NAMES);
@@ -152,7 +153,8 @@ fn nothing_is_taken_over_beside_a_node_that_does_not_know_of_it() {
     assert_eq!(value(&net, "c"), 13);
 }
 
-/// Lets time pass while some frames from b to c are lost. Returns how many.
+/// Runs for `millis`, dropping the frames from b to c that match `is_lost`. Returns the number of
+/// dropped frames.
 fn run_without(net: &mut Net, millis: u64, is_lost: fn(&[u8]) -> bool) -> usize {
     let mut lost = 0;
     for _ in 0..millis / 100 {
@@ -168,8 +170,8 @@ fn run_without(net: &mut Net, millis: u64, is_lost: fn(&[u8]) -> bool) -> usize 
     lost
 }
 
-/// Node c, whose former process is sealed, and b, whose data does not reach c any more. What b has and c lacks may be a
-/// removal of a part of what that process had counted.
+/// Creates two nodes: c, whose previous incarnation is sealed, and b, whose data no longer reaches
+/// c. Any event that c is missing from b could be a partial removal of that incarnation's count.
 fn cut_off_from_data() -> Net {
     let two = &NAMES[1..];
     let mut net = Net::mesh(two);
@@ -198,7 +200,7 @@ fn nothing_is_taken_over_while_others_have_what_is_not_here() {
     }
 }
 
-/// Acknowledgements overtake the data of their sender.
+/// Acknowledgements overtake data from the same sender.
 #[test]
 fn a_removal_is_known_until_what_was_taken_over_without_it_has_come() {
     let mut net = with_an_heir();
@@ -236,7 +238,7 @@ fn a_removal_by_a_node_that_was_away_for_longer_than_a_day_takes_what_it_saw() {
     assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
 }
 
-/// Its disk has the former runs, and not the tombstone that names them.
+/// The old disk has the original runs, but not the tombstone that refers to them.
 #[test]
 fn a_removal_by_a_process_from_an_older_disk_takes_what_it_saw() {
     let mut net = with_an_heir();
@@ -251,7 +253,7 @@ fn a_removal_by_a_process_from_an_older_disk_takes_what_it_saw() {
     assert_eq!(NAMES.map(|name| value(&net, name)), [3; 3]);
 }
 
-/// Carries the frames of c that are no data, and returns the others with their receivers.
+/// Delivers c's control frames, and returns its data frames with their recipients.
 fn carry_small(net: &mut Net) -> Vec<(&'static str, Bytes)> {
     let mut held = Vec::new();
     for to in ["a", "b"] {

@@ -1,4 +1,5 @@
-//! An empty replica that joins several full ones: who sends what, and how much of it twice.
+//! An empty replica joins a populated cluster. Checks which members send data and how much of it is
+//! duplicated.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ fn small_frames(name: &str, away: Duration) -> Config {
     }
 }
 
-/// Three that have the same: keys of which every second event is dead, sets, counters, removals and a transaction.
-/// The fourth is a member that is away.
+/// Creates three replicas with the same state: keys with every second event dead, sets, counters,
+/// removals and a transaction. The fourth member is absent.
 fn full(keys: usize, away: Duration) -> Net {
     let mut net = Net::with(FULL.map(|name| small_frames(name, away)).to_vec());
     net.connect_all();
@@ -82,7 +83,7 @@ fn is_here(net: &mut Net) -> bool {
     net["d"].is_caught_up() && net["d"].status().context_hash == theirs
 }
 
-/// Frames and bytes of data from one to who joins.
+/// Returns the number of data frames and bytes that `from` sent to the joining node.
 fn data(net: &Net, since: usize, from: &str) -> (usize, usize) {
     let frames = net.frames(since, from, "d");
     let frames: Vec<_> = frames
@@ -98,7 +99,7 @@ fn all_data(net: &Net, since: usize) -> (usize, usize) {
     sum.expect("there are some")
 }
 
-/// The frames and bytes that one source alone sends.
+/// Returns the number of frames and bytes needed to join from a single source.
 fn alone(keys: usize) -> (usize, usize) {
     let mut net = full(keys, FOR_EVER);
     let since = join(&mut net, &["a"]);
@@ -107,7 +108,7 @@ fn alone(keys: usize) -> (usize, usize) {
     data(&net, since, "a")
 }
 
-/// The node that sends everything to the one that joins, once it has begun.
+/// Runs until a node starts the full sync to the joining node, and returns its name.
 fn source(net: &mut Net, since: usize) -> &'static str {
     loop {
         assert!(net.carry_one().is_some());
@@ -132,7 +133,7 @@ fn one_member_sends_everything_and_nothing_comes_twice() {
     let sent = FULL.map(|name| data(&net, since, name).0);
     let one = sent.iter().filter(|sent| **sent > 0).count();
     assert_eq!(one, 1, "{sent:?}");
-    // Pushes follow, of all.
+    // After the sync, every member pushes its writes.
     let since = net.sent.len();
     for name in FULL {
         set(&mut net, name, 5, 5);
@@ -268,7 +269,7 @@ fn of_who_fails_in_the_middle_of_a_reconciliation_another_begins_anew() {
     }
 }
 
-/// Two that join know of each other that they have the same, which is nothing.
+/// Two joining nodes see that their states are equal, but both are empty.
 #[test]
 fn two_that_join_together_are_not_taken_for_caught_up() {
     let names = ["a", "b", "c", "d", "e"];
@@ -321,7 +322,7 @@ fn who_was_caught_up_asks_one() {
     assert_eq!(net["d"].counts().events_known, 0);
 }
 
-/// A process that begins with a state that was kept is not sent that again, whatever gaps it has.
+/// A process that starts from a saved state is not sent that state again, even if it has gaps.
 #[test]
 fn what_was_kept_is_not_sent_again() {
     let mut net = full(KEYS, FOR_EVER);
@@ -373,7 +374,7 @@ fn two_that_have_nothing_do_not_take_each_other_for_the_cluster() {
     net.connect("a", "b");
     net.run_millis(5_000);
     assert!(!net["a"].is_caught_up() && !net["b"].is_caught_up());
-    // If the third is down they have all that there is.
+    // If the third node is down, the two have everything that is available.
     let mut without = Net::of(&all);
     tell(&mut without, MemberState::Up);
     without.connect("a", "b");

@@ -1,4 +1,4 @@
-//! Values that no single message holds.
+//! Values that are too large for a single message.
 
 use crdt_core::kernel::{Entry, Unit, Value};
 use crdt_core::{Dot, Limits, MvRegister, OrSet};
@@ -10,7 +10,7 @@ use crate::support::{assert_sound, config, replica_id};
 
 const MIB: usize = 1024 * 1024;
 
-/// The sizes of the messages that a node was sent.
+/// Returns the sizes of the messages sent to `to`.
 fn messages_to(net: &Net, to: &str) -> Vec<usize> {
     let (mut sizes, mut open) = (Vec::new(), 0);
     let sent = net.sent.iter().filter(|sent| sent.to.as_str() == to);
@@ -77,7 +77,8 @@ fn a_payload_may_be_as_large_as_the_nodes_are_told() {
     assert_eq!(sizes, [140 * MIB]);
 }
 
-/// A node with so small a payload that limits are reached soon, and a peer that agrees with it on nothing.
+/// Creates a replica with a low payload limit, and a scripted peer that agrees with it on the empty
+/// context.
 fn scene() -> (Replica, Stranger, Limits) {
     let limits = Limits {
         payload: MIB,
@@ -140,12 +141,12 @@ fn parts_without_the_rest_of_their_unit_are_nothing() {
         let frame = stranger.data(1, 0, kind | ENDS_MESSAGE, &first);
         assert_eq!(stranger.say(&mut b, &frame), Ok(()));
         assert!(b.state().context().is_empty());
-        // A part is no end, whatever its flags say.
+        // A part cannot end a sync, regardless of its flags.
         let frame = stranger.data(1, 1, kind | ENDS_SESSION, &first);
         let error = FrameError::Untrue("a message that does not belong into its sync");
         assert_eq!(stranger.say(&mut b, &frame), Err(error));
         assert!(b.state().context().is_empty());
-        // Nor is a unit whose last part never came.
+        // A sync also cannot end while a unit is missing its last part.
         let (mut b, stranger, _) = scene();
         let end = craft::end(
             &Default::default(),
@@ -157,7 +158,7 @@ fn parts_without_the_rest_of_their_unit_are_nothing() {
         let error = FrameError::Untrue("a unit without its last part");
         assert_eq!(stranger.say(&mut b, &end), Err(error));
         assert!(b.state().context().is_empty());
-        // Nor does it wait for the next sync.
+        // An incomplete unit is not carried over to the next sync.
         let (mut b, mut stranger, _) = scene();
         assert_eq!(
             stranger.say(&mut b, &frame_of(&stranger, kind, &first)),

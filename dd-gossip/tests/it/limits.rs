@@ -1,4 +1,4 @@
-//! Each named limit, at it and one past it.
+//! Tests each named limit at its value and one beyond.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn keys_have_1_to_1024_bytes() {
 
 #[test]
 fn no_frame_is_longer_than_the_chunk_allows() {
-    // Sizes beyond either end of the range count as that end.
+    // Out-of-range sizes are clamped.
     for (chunk, expected) in [
         (0, MIN_CHUNK),
         (MIN_CHUNK, MIN_CHUNK),
@@ -104,14 +104,14 @@ fn a_context_that_fits_no_frame_is_stated_in_parts() {
     assert!(wants.len() > 2, "{}", wants.len());
     assert!(wants.iter().all(|want| want.frame.len() <= MAX_FRAME));
     for want in wants {
-        // Whatever is left out, the sender's own events are not: their peer relies on it.
+        // The sender's own events are never omitted, because its peer relies on them.
         let own = net[want.from.as_str()].replica_id().to_bytes();
         assert!(want.frame.windows(16).any(|bytes| bytes == own));
     }
     assert_eq!(net["a"].view::<PnCounter>(b"count").value(), 2);
 }
 
-/// A replica, and a peer that agrees with it on having seen nothing.
+/// Creates a replica, and a scripted peer that agrees with it on the empty context.
 fn scene() -> (Replica, Stranger) {
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
@@ -142,7 +142,7 @@ fn a_message_has_at_most_128_mib() {
     assert!(b.state().context().is_empty());
 }
 
-/// The `n`-th push of a peer that builds on an event of z, which only c has.
+/// Builds a peer's `n`-th push, which depends on an event from z that only c has.
 fn needing(stranger: &mut Stranger, n: u64) -> Vec<Bytes> {
     let z = Dot::new(replica_id("z"), 1);
     let mut news = craft::dots(&[theirs(n)]);
@@ -167,7 +167,7 @@ fn at_most_256_pushes_are_held() {
         }
         assert!(b.keys(b"", None, 1).is_empty(), "all wait");
         assert_eq!(b.counts().sessions_broken, extra);
-        // Another peer brings the events that they wait for.
+        // Another peer delivers the event that the buffered pushes depend on.
         let mut other = Stranger::meet("c", &mut b, config("b", &[]).nonce);
         let z = Dot::new(replica_id("z"), 1);
         let unit = craft::unit(&craft::add(&element(b"z"), z));
@@ -176,7 +176,7 @@ fn at_most_256_pushes_are_held() {
             assert_eq!(other.say(&mut b, &frame), Ok(()));
         }
         let size = b.view::<OrSet<String>>(b"key").len();
-        // One too many costs asking anew, for all of them.
+        // One push over the limit drops all buffered pushes, which must then be requested again.
         assert_eq!(size as u64, if extra == 0 { held + 1 } else { 1 });
         assert_sound(&mut b);
     }
@@ -185,7 +185,7 @@ fn at_most_256_pushes_are_held() {
 #[test]
 fn at_most_256_mib_of_pushes_are_held() {
     let (mut b, stranger) = scene();
-    // Units with a large payload each, of a push that never ends.
+    // Send a push that never ends, with a large payload in each unit.
     let payload = 60 * 1024 * 1024;
     let most = max_held_bytes(&Limits::default());
     let units = (most / payload) as u64;
@@ -307,7 +307,7 @@ fn events_that_nobody_asks_for_are_dropped_and_counted() {
     assert_eq!(b.counts().events_dropped, 0);
     come_and_go(&mut b, 1);
     assert_eq!(b.counts().events_dropped, 2);
-    // Changes of keys are never lost.
+    // Key change events are never dropped.
     write::<PnCounter>(&mut b, Time::ZERO, "key", |count| count.add(1));
     assert!(matches!(b.poll_event(), Some(Event::Changed(_))));
     let kept = std::iter::from_fn(|| b.poll_event()).count();
@@ -336,10 +336,10 @@ fn too_many_changed_keys_are_all_keys() {
     assert_eq!(b.poll_event(), None);
 }
 
-/// Within this time what may be forgotten is.
+/// The time by which eligible tombstones are collected.
 const FORGET: Time = Time::from_start(Duration::from_millis(250));
 
-/// A store in which so many elements were removed, each with a tombstone that is still kept.
+/// Creates a store with `count` removed elements, each of which still has its tombstone.
 fn with_tombstones(count: usize) -> DotStore {
     let mut store = DotStore::new();
     let mut unit = Unit::default();
@@ -353,7 +353,7 @@ fn with_tombstones(count: usize) -> DotStore {
 
 #[test]
 fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
-    // c is away, and a has acknowledged nothing; both would be waited for.
+    // Node c is absent and a has acknowledged nothing, so collection would normally wait for both.
     let store = with_tombstones(MAX_TOMBSTONES);
     let context = store.context().clone();
     let config = config("b", &["a", "c"]);
@@ -371,7 +371,7 @@ fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
     assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
     let mut now = FORGET + FORGET.since_start();
     b.handle_timeout(now);
-    // Later removals are still on their way to the others, and are kept.
+    // Later removals are still in flight to the peers, so their tombstones are kept.
     write::<OrSet<String>>(&mut b, now, "zz", |set| {
         set.insert("x");
     });
@@ -385,7 +385,7 @@ fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
         now = now + Duration::from_millis(1);
     }
     assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64 + 1);
-    // a is behind what was forgotten, so its push is none.
+    // Node a is missing collected tombstones, so it gets a reconciliation instead of a push.
     let heard = stranger.hear(&mut b);
     let data = heard.iter().find_map(|frame| craft::data_frame(frame));
     let kind = data.expect("own events are due").flags & 3;
@@ -400,7 +400,7 @@ fn tombstones_are_forgotten_some_at_a_time_and_what_was_heard_meanwhile_counts()
     let nonce = config.nonce;
     let mut b = Replica::restore(config, store, Time::ZERO);
     let stranger = Stranger::meet_as("a", incarnation("a", 2), &mut b, nonce);
-    // It is not known yet that all have the first event.
+    // The first event is not yet known to have reached all members.
     let mut others = all.clone();
     others.set(theirs(1).replica, Seqs::default());
     (2..=3_000).for_each(|n| others.insert(theirs(n)));

@@ -1,4 +1,4 @@
-//! Membership by SWIM and the roster, in virtual time.
+//! Membership with SWIM and the roster, in virtual time.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn states(members: &Members, at: usize) -> Vec<MemberState> {
     members.members(at).iter().map(|m| m.state).collect()
 }
 
-/// A cluster in which each node has joined through the first.
+/// Creates a cluster in which every node joined through the first.
 fn cluster(count: usize, loss: usize, seed: u64) -> Members {
     let mut members = Members::new(count, SwimTiming::default(), seed);
     members.loss = loss;
@@ -70,13 +70,13 @@ fn newcomers_that_meet_have_joined_nothing() {
         "they see each other"
     );
     assert_eq!(joined(&mut members), [false; 3]);
-    // One meets the cluster, and the other has joined it with that.
+    // When one of them reaches the cluster, the other has joined as well.
     members.start(0, true);
     members.connect(0, 2);
     members.pass(SECOND);
     assert_eq!(joined(&mut members), [true; 3]);
     assert_eq!(members.members(1).len(), 3);
-    // So has one that begins it.
+    // The same applies when one of them bootstraps the cluster.
     let mut members = Members::new(3, SwimTiming::default(), 1);
     members.start(1, false);
     members.start(2, false);
@@ -107,7 +107,7 @@ fn a_process_that_goes_on_knows_its_members() {
             .collect()
     };
     assert_eq!(others(&again.members()), others(&known));
-    // A node that left before does not come back.
+    // A node that had left is not revived.
     let gone = [Member::new(
         Members::name(1),
         String::new(),
@@ -119,7 +119,7 @@ fn a_process_that_goes_on_knows_its_members() {
     assert_eq!(again.members()[1].state, MemberState::Left);
 }
 
-/// It deletes what that owned, if nobody else is left who knew it.
+/// The new node has to delete the departed node's owned keys if no other node that knew it remains.
 #[test]
 fn who_joins_learns_of_a_node_that_has_left() {
     let mut members = Members::new(4, SwimTiming::default(), 4);
@@ -177,7 +177,7 @@ fn a_node_that_leaves_is_gone_at_once_everywhere() {
         });
         assert!(!ever_down, "at {at}");
     }
-    // It may come back.
+    // The node can rejoin.
     members.start(3, false);
     members.connect(3, 1);
     for _ in 0..3 {
@@ -264,7 +264,8 @@ fn whoever_is_removed_and_runs_comes_back_in_a_new_life() {
     );
 }
 
-/// By the roster, which goes over the connection, and not only by SWIM.
+/// The removal also spreads through the roster, which uses the reliable connection, and not only
+/// through SWIM.
 #[test]
 fn whoever_is_removed_hears_of_it_though_every_packet_is_lost() {
     let mut members = cluster(3, 0, 6);
@@ -280,7 +281,7 @@ fn whoever_is_removed_hears_of_it_though_every_packet_is_lost() {
     }
 }
 
-/// Days pass sooner where hardly anybody is probed.
+/// Creates a cluster that rarely probes, so that simulating days is fast.
 fn slow_cluster(count: usize) -> Members {
     let timing = SwimTiming {
         probe: 60 * SECOND,
@@ -302,7 +303,8 @@ fn slow_cluster(count: usize) -> Members {
     members
 }
 
-/// Neither half of the nodes, nor one among many that answer: it may only be cut off, and write.
+/// This holds both for half of the cluster and for a single node among many responsive ones. A
+/// silent node may just be partitioned and still accepting writes.
 #[test]
 fn nobody_is_removed_for_being_silent_however_long_that_lasts() {
     let day = SwimTiming::default().remove_after;
@@ -357,7 +359,7 @@ fn who_was_removed_may_return_for_a_day_and_is_forgotten_after_another() {
     for at in [0, 1] {
         assert_eq!(seen(&members, at), Some((MemberState::Removed, true)));
     }
-    // A process that starts meanwhile with what a disk says is told by the others.
+    // A process that restarts from its persisted member list learns this from the others.
     let mut known = members.members(1);
     known
         .iter_mut()
@@ -435,7 +437,7 @@ fn what_a_stranger_to_the_truth_sends_is_refused() {
     a.handle_connected(now, &peer);
     a.handle_connected(now, &"c".parse().unwrap());
     c.handle_connected(now, &own);
-    // The messages of c in the name of b.
+    // Collect c's messages, to replay them as if they came from b.
     let mut all = Vec::new();
     for second in 0..10 {
         let now = Time::from_start(second * SECOND);
@@ -470,7 +472,7 @@ fn what_a_stranger_to_the_truth_sends_is_refused() {
     }
     for message in &all {
         for cut in 1..message.bytes.len() {
-            // Some beginnings are whole messages; none may panic.
+            // Some prefixes are valid messages. None may cause a panic.
             let _ = a.handle_message(now, &peer, &message.bytes[..cut]);
         }
     }
@@ -503,7 +505,7 @@ fn a_list_says_who_is_connected() {
 
 #[test]
 fn two_processes_of_one_name_do_not_outbid_each_other_without_end() {
-    // Two of n0, each connected to another node; those two are connected to each other.
+    // Two processes named n0 are connected to different nodes, which are connected to each other.
     let name = |at: usize| Members::name([0, 1, 2, 0][at]);
     let mut swims: Vec<Swim> = (0..4)
         .map(|at| {
@@ -547,8 +549,8 @@ fn two_processes_of_one_name_do_not_outbid_each_other_without_end() {
     assert!(sent < 1_000, "{sent}");
 }
 
-/// As when a network fails for longer than it takes to be taken for down, and for less than it takes a transport
-/// to give its connections up.
+/// Simulates an outage that is long enough for nodes to be declared down, but too short for the
+/// transport to drop its connections.
 #[test]
 fn nodes_that_took_each_other_for_down_find_each_other_over_the_connections_that_they_have() {
     for count in 2..=3 {
@@ -568,7 +570,7 @@ fn nodes_that_took_each_other_for_down_find_each_other_over_the_connections_that
     }
 }
 
-/// The nodes that began a cluster, and whether each one that runs has joined one.
+/// Returns the nodes that bootstrapped a cluster, and whether every running node has joined one.
 fn begun(members: &mut Members, count: usize) -> (Vec<usize>, bool) {
     let has = |members: &mut Members, at, asks: fn(&Swim) -> bool| {
         members.with(at, |swim, _| asks(swim)).unwrap_or(false)
@@ -585,7 +587,7 @@ fn begun(members: &mut Members, count: usize) -> (Vec<usize>, bool) {
 
 #[test]
 fn nodes_that_are_started_alike_begin_one_cluster() {
-    // In any order, each some time after the other, and connected some time later.
+    // Try every start order, with various delays between the starts and before connecting.
     let times = [0, 900, 1_100, 9_800, 10_100];
     for at in 0..5 * 5 * 5 {
         for slow in [0, 1, 2] {
@@ -633,12 +635,12 @@ fn a_part_of_the_nodes_begins_a_cluster_if_it_is_most_of_them() {
     );
     members.pass(2 * SECOND);
     assert_eq!(begun(&mut members, 3), (vec![1], true));
-    // The third joins it, though its name is the first.
+    // The third node joins the existing cluster, even though it has the lowest name.
     members.start(0, false);
     members.connect(0, 2);
     members.pass(20 * SECOND);
     assert_eq!(begun(&mut members, 3), (vec![1], true));
-    // While one of them runs the others come back to it.
+    // As long as one node keeps running, the others rejoin its cluster.
     members.kill(1);
     members.kill(2);
     members.start(1, false);
@@ -665,18 +667,18 @@ fn nodes_that_come_under_new_names_take_the_places_of_those_that_are_lost() {
         members.pass(SECOND);
         members.connect_known();
         members.pass(20 * SECOND);
-        // A node that has just started may fail again.
+        // The member is not removed yet, because a node that has just started may fail again.
         assert_eq!(members.state(new, new - 3), Some(MemberState::Down));
         members.pass(50 * SECOND);
         let counted = members.members(new).into_iter();
         let counted = counted.filter(|member| member.state.is_member());
         assert_eq!(counted.count(), 3, "{new}");
     }
-    // Their writes are waited for, should they only be cut off.
+    // The cluster still waits for their writes, in case they are only partitioned.
     let gone = members.members(7).into_iter();
     let gone: Vec<Member> = gone.filter(|member| !member.state.is_member()).collect();
     assert!(gone.len() == 5 && gone.iter().all(|member| member.may_return));
-    // While nobody takes its place, who is down is waited for.
+    // A down member is kept until another node replaces it.
     members.kill(7);
     members.pass(60 * SECOND);
     assert_eq!(members.state(6, 7), Some(MemberState::Down));
@@ -708,7 +710,7 @@ fn nobody_takes_the_place_of_a_region_that_is_silent() {
     let state = |members: &Members, of| members.state(0, of);
     assert_eq!(state(&members, 3), Some(MemberState::Down));
     assert_eq!(state(&members, 4), Some(MemberState::Down));
-    // One of them answers again, so the other is lost.
+    // One node of the region responds again, so the other is considered lost.
     members.kill(4);
     [0, 1, 2, 5].iter().for_each(|a| members.connect(*a, 3));
     members.pass(60 * SECOND);
@@ -725,7 +727,7 @@ fn a_node_that_starts_without_its_region_has_none() {
     members.pass(5 * SECOND);
     let region = |members: &Members| members.members(0)[1].region.clone();
     assert!(region(&members).is_some());
-    // A connection that ends and comes back changes nothing, not even for a moment.
+    // Reconnecting does not change the region, not even briefly.
     members.disconnect(0, 1);
     members.connect(0, 1);
     assert!(region(&members).is_some());
@@ -763,7 +765,7 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
     assert_eq!(members.state(0, 2), Some(MemberState::Down));
 }
 
-/// A cluster whose roster takes several messages.
+/// Uses a cluster whose roster spans several messages.
 #[test]
 fn a_newcomer_has_joined_when_it_knows_all_members() {
     const COUNT: usize = 150;
@@ -819,11 +821,11 @@ fn a_node_of_the_first_release_is_told_everything() {
         rosters.map(|message| message.bytes[1]).collect()
     };
     assert_eq!(told(&mut swim), [1], "itself");
-    // One entry: its name, its life, that it is there, its address, and that it answers.
+    // A roster with one entry: name, generation, presence, address and reachability.
     let entry = b"\x01\x01\x03old\x01\x00\x04host\x01";
     swim.handle_message(now, &old, entry).unwrap();
     assert_eq!(told(&mut swim), [3], "itself, b and c");
-    // And of each change.
+    // The old node is also sent every change.
     let new = b"\x01\x01\x03new\x01\x00\x04host\x01";
     swim.handle_connected(now, &"b".parse().unwrap());
     while swim.poll_message().is_some() {}
@@ -852,7 +854,7 @@ fn a_reader_under_the_name_of_a_member_is_refused() {
     let named = looks(&mut members, Members::name(1));
     assert_eq!(named, Err(FrameError::ReaderName));
     assert_eq!(looks(&mut members, "reader".parse().unwrap()), Ok(()));
-    // A node that left can come back as one.
+    // A removed node can return as a read replica.
     members.with(0, |swim, now| swim.remove(now, &Members::name(1)));
     assert_eq!(looks(&mut members, Members::name(1)), Ok(()));
 }

@@ -1,4 +1,4 @@
-//! Members that have no memory left.
+//! Members that have run out of memory.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ fn all_nodes_know_who_has_no_memory_left_until_it_has_or_has_ended() {
     tell(&mut net, "a", false);
     assert_eq!(out(&net, "c"), ["b"]);
 
-    // Its process ends, and the next one has memory.
+    // Restarting b clears its out-of-memory state.
     net.disconnect("b", "a");
     net.disconnect("b", "c");
     assert!(out(&net, "c").is_empty());

@@ -1,4 +1,4 @@
-//! Owned keys of processes that begin with a state, or are reset.
+//! Owned keys on processes that start from a saved state or are reset.
 
 use crdt_core::{LwwRegister, Name, PnCounter};
 use dd_gossip::{Member, MemberState, Replica};
@@ -9,7 +9,7 @@ use crate::support::{WALL, incarnation, restarted, write};
 const NAMES: [&str; 2] = ["a", "b"];
 const KEY: &str = "session/a/ann";
 
-/// `a` owns a key, and both have it.
+/// Creates two replicas that both hold a key owned by `a`.
 fn owning() -> Net {
     let mut net = Net::mesh(&NAMES);
     let now = net.now;
@@ -60,7 +60,8 @@ fn what_a_node_owned_goes_also_after_the_cluster_has_forgotten_the_node() {
     drop(net.take("a"));
     let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 1, state);
     let [down, left, up] = [MemberState::Down, MemberState::Left, MemberState::Up];
-    // `z` has nothing, but is dead for so long that its keys are looked for as soon as `a` leaves.
+    // `z` owns nothing, but has been dead long enough that the scan for orphaned keys runs as soon
+    // as `a` leaves.
     for (members, millis) in [
         (vec![member("b", up), member("z", down)], 20_000),
         (
@@ -76,7 +77,8 @@ fn what_a_node_owned_goes_also_after_the_cluster_has_forgotten_the_node() {
     assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
 }
 
-/// Others delete what they take for a dead node's, and that has to be written again.
+/// An explicit delete differs from orphan cleanup. If other nodes delete a key because they believe
+/// its owner is dead, the owner has to write it again.
 #[test]
 fn the_owner_lets_go_of_what_another_node_deletes_on_purpose() {
     let mut net = owning();
@@ -87,7 +89,7 @@ fn the_owner_lets_go_of_what_another_node_deletes_on_purpose() {
         Ok(1)
     );
     assert!(net["b"].keys(KEY.as_bytes(), None, 1).is_empty());
-    // At the same time, so it is not deleted.
+    // This write is concurrent with the delete, so it survives.
     write::<LwwRegister<u32>>(&mut net["a"], now, KEY, |register| register.set(&7));
     net.converge();
     for name in NAMES {

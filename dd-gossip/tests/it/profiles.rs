@@ -1,4 +1,4 @@
-//! Profiles of nodes: facts that each tells all others.
+//! Node profiles: facts that each node publishes to all others.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Pushes: when own writes are pushed, what they wait for, and in which order they become visible.
+//! Pushes: when local writes are sent, what they wait for, and the order in which they become
+//! visible.
 
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ fn the_first_write_goes_at_once_and_later_ones_are_collected() {
     net.run_millis(10);
     assert_eq!(flushes(&net, since, "a", "b"), 2, "ten writes, one flush");
     assert!((0..10).all(|n| has(&net, "b", &format!("more-{n}"))));
-    // After a pause the next goes at once again.
+    // After an idle period, the next write is pushed immediately again.
     net.run_millis(100);
     insert(&mut net, "a", "later", "x");
     net.settle();
@@ -94,7 +95,8 @@ fn a_write_crosses_each_link_of_a_mesh_once() {
     }
 }
 
-/// A push of 20 keys is due from `a` to `b`, in more than 20 frames: as one message, and as many.
+/// Creates two networks in which `a` has a pending push for `b` of 20 keys and more than 20 frames.
+/// The push is a single message in the first network, and many in the second.
 fn long_pushes() -> [Net; 2] {
     [MAX_PART, 200].map(|part| {
         let mut config_a = config("a", &["b"]);
@@ -138,8 +140,8 @@ fn a_push_that_is_cut_shows_nothing() {
     }
 }
 
-/// c has written, and its push to b is under way; a has got it, and has written something that
-/// builds on it.
+/// Creates a network in which c's write is still in flight to b, while a has received it and made a
+/// write that depends on it.
 fn overtaken() -> (Net, Vec<Bytes>) {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(5_000);
@@ -198,7 +200,7 @@ fn two_pushes_that_wait_for_each_other_are_asked_for() {
     net.settle();
     insert(&mut net, "a", "answer", "x");
     net.settle();
-    // c's push is made only now, and its context has a's event by now.
+    // The push from c is only built now, when c's context already includes a's event.
     net.release("c", "b");
     net.run_millis(300);
     assert!(has(&net, "b", "question") && has(&net, "b", "answer"));
@@ -226,7 +228,8 @@ fn held_pushes_take_effect_in_their_order() {
 
 #[test]
 fn nobody_sees_an_effect_without_its_cause() {
-    // A chain over keys: each replica adds an atomic group when it sees the one before.
+    // Build a causal chain across keys: each replica writes the next link once it sees the previous
+    // one.
     let names = ["a", "b", "c"];
     for held in [None, Some(("a", "b")), Some(("b", "c")), Some(("c", "a"))] {
         let mut net = Net::mesh(&names);
@@ -270,7 +273,7 @@ fn in_a_line_events_are_relayed() {
         net.settle();
         assert!(has(&net, "b", from));
         assert!(!has(&net, to, from), "they are not connected");
-        // A hop takes the time of `relay`, however long comparisons have found nothing.
+        // A hop takes the `relay` delay, no matter how far anti-entropy has backed off.
         net.run_millis(510);
         assert!(has(&net, to, from), "from {from} to {to}");
     }
@@ -287,12 +290,13 @@ fn in_a_large_mesh_a_change_is_asked_about_by_few() {
     net.run_millis(60_000);
     let since = net.sent.len();
     insert(&mut net, "a", "key", "x");
-    // Until long after `relay`, and before the next comparisons.
+    // Run well past `relay`, but stop before the next anti-entropy round.
     net.run_millis(700);
     let frames = net.sent[since..].iter().map(|sent| &sent.frame);
     let digests = frames.filter(|frame| craft::kind(frame) == craft::DIGEST);
     let digests = digests.count();
-    // Each of 15 asks 4, and the next comparisons may begin; without a limit it would be 105.
+    // Each of the 15 receivers checks 4 peers, and the next anti-entropy round may have started.
+    // Without the limit there would be 105 digests.
     assert!((1..=15 * 4 + 16).contains(&digests), "{digests}");
     net.assert_equal();
 }
@@ -300,7 +304,7 @@ fn in_a_large_mesh_a_change_is_asked_about_by_few() {
 #[test]
 fn what_comes_through_one_node_spreads_among_many() {
     let mut net = Net::of(&MANY);
-    // Two groups, connected within, that have only "a" in common.
+    // Two fully connected groups that have only "a" in common.
     for group in [&MANY[..8], &[&MANY[..1], &MANY[8..]].concat()] {
         for (at, one) in group.iter().enumerate() {
             group[at + 1..]
@@ -348,7 +352,7 @@ fn changes_are_told_once_per_unit() {
     let changed = Event::Changed(Changed::Keys(expected.into_iter().collect()));
     assert_eq!(net["b"].poll_event(), Some(changed));
     assert_eq!(net["b"].poll_event(), None);
-    // At the writer each update counts.
+    // The writer counts each update separately.
     let expected = [("key".into(), 3), ("other".into(), 1)];
     let told = std::iter::from_fn(|| net["a"].poll_event()).find_map(|event| match event {
         Event::Changed(changed) => Some(changed),
@@ -394,7 +398,7 @@ fn status_remembers_what_a_peer_lacked_when_it_was_last_heard() {
     insert(&mut net, "a", "key", "y");
     insert(&mut net, "b", "key", "z");
     assert_eq!(lacks(&mut net), (None, 1, 0));
-    // The frames before it can send any events.
+    // After reconnecting, the peers catch up and all counts return to zero.
     net.connect("a", "b");
     net.run_millis(10_000);
     assert_eq!(lacks(&mut net), (Some(0), 0, 0));
@@ -418,14 +422,14 @@ fn frames_are_counted_by_kind() {
         let received = (counts.frames_received, counts.bytes_received);
         assert_eq!(sum(counts.received), received);
     }
-    // Nothing was lost here, so each got what the other sent.
+    // No frames were lost, so each side received exactly what the other sent.
     assert_eq!((a.sent, b.sent), (b.received, a.received));
     for (kind, of) in a.sent.kinds() {
         let is_used = matches!(kind, "hello" | "digest" | "exchange" | "flush");
         assert!(!is_used || of.frames > 0, "{kind}");
     }
     assert!(b.sent.ack.frames > 0 && b.sent.flush.frames == 0);
-    // A frame that is refused is none of any kind.
+    // A rejected frame is not counted under any kind.
     let frame = Bytes::from_static(&[FRAME_VERSION, 2, 1, 0]);
     assert!(
         net["b"]
@@ -435,7 +439,7 @@ fn frames_are_counted_by_kind() {
     assert_eq!(net["b"].counts().received, b.received);
 }
 
-/// Each push names everybody who wrote: by a byte, and not by the id.
+/// Every push lists all writers, using one byte for each instead of the full ID.
 #[test]
 fn where_many_write_a_push_names_each_by_a_byte() {
     let names: Vec<String> = ('a'..='t').map(String::from).collect();
@@ -455,7 +459,7 @@ fn where_many_write_a_push_names_each_by_a_byte() {
     assert_eq!(pushes.len(), 1);
     assert!(pushes[0].len() < 180, "{} bytes", pushes[0].len());
 
-    // One that is lost makes the next one useless, and the receiver asks.
+    // Losing a push makes the next one unusable, so the receiver requests a sync.
     insert(&mut net, "a", "a", "lost");
     let lost = net.poll("a", "b").expect("a push");
     assert!(is_push(&lost));
@@ -487,7 +491,7 @@ fn nodes_that_push_all_the_time_seldom_compare() {
     let digests = frames
         .iter()
         .filter(|frame| craft::kind(frame) == craft::DIGEST);
-    // Each node once in 8 s, for the clocks.
+    // Each node still sends a digest every 8 s to share its clock.
     assert!((4..=16).contains(&digests.count()));
     net.converge();
 }
@@ -496,10 +500,10 @@ fn nodes_that_push_all_the_time_seldom_compare() {
 fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(1_000);
-    // Milliseconds from each write of a until c has it.
+    // Milliseconds from each write on a until it reaches c.
     let mut delays = Vec::new();
     for n in 0..200_u64 {
-        // Node c takes frames every five milliseconds.
+        // Node c receives frames every five milliseconds.
         for from in ["a", "b"] {
             match n % 5 {
                 0 => net.release(from, "c"),
@@ -526,12 +530,12 @@ fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
     assert_eq!((delays[delays.len() / 2], delays.last()), (2, Some(&4)));
 }
 
-/// Writes so many keys at `a`, from a number on.
+/// Writes `keys` keys on `a`, numbered starting at `from`.
 fn burst(net: &mut Net, from: usize, keys: usize) {
     (from..from + keys).for_each(|n| insert(net, "a", &format!("key-{n}"), "x"));
 }
 
-/// The push from `a` to a peer, made as a store makes it without its lock.
+/// Builds the push from `a` to `peer` the way a store does outside its lock.
 fn made_for(net: &Net, peer: &str) -> Option<MadePush> {
     Some(net["a"].large_push(net.now, &node(peer))?.make())
 }
@@ -593,7 +597,7 @@ fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
         }
         assert!(begun > 0, "{seed}");
         net.converge();
-        // It would ask anew after a push that builds on another state.
+        // A push based on the wrong state would have made b request a new sync.
         assert_eq!(net["b"].counts().sessions_broken, 0, "{seed}");
     }
 }

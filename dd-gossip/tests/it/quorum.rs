@@ -1,4 +1,4 @@
-//! Barriers: whether other nodes have what was written here, and whether what they have is here.
+//! Quorum barriers: waiting until other nodes have our writes, or until we have theirs.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,12 @@ fn elements(net: &Net, name: &str) -> Vec<String> {
     net[name].view::<OrSet<String>>(b"set").iter().collect()
 }
 
-/// The names of the nodes that a barrier counts.
+/// Concatenates the names of the nodes that a barrier has counted.
 fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(|node| node.as_str()).collect()
 }
 
-/// The nodes that have a node's writes, as far as it knows.
+/// Returns the nodes that `name` knows to have all of its writes.
 fn confirmed(net: &mut Net, name: &str) -> String {
     let barrier = net[name].begin_confirm(2).expect("few");
     let by = names(&net[name].confirmed_by(barrier));
@@ -71,7 +71,7 @@ fn a_write_is_confirmed_by_the_nodes_that_said_they_have_it() {
     net.settle();
     assert_eq!(confirmed(&mut net, "a"), "abc");
 
-    // Confirmations of a process do not count for the next one of its node.
+    // A confirmation does not carry over to the node's next process.
     net.put(Replica::new(restarted("b", 2, &NAMES), net.now));
     assert_eq!(confirmed(&mut net, "a"), "ac");
     net.connect_all();
@@ -96,7 +96,7 @@ fn a_write_that_is_waited_for_goes_when_the_one_before_is_acknowledged() {
     net.settle();
     assert_eq!(elements(&net, "b").concat(), "xy");
     assert!(net["a"].confirmed_by(barrier).len() >= 2);
-    // While a push is under way the next one waits for its acknowledgement, and for nothing else.
+    // While a push is in flight, the next one waits only for its acknowledgement.
     net.hold_up("b", "a");
     insert(&mut net, "a", "z");
     let second = net["a"].begin_confirm(2).expect("the second");
@@ -113,8 +113,8 @@ fn a_write_that_is_waited_for_goes_when_the_one_before_is_acknowledged() {
     }
 }
 
-/// One of five nodes acknowledges, is restarted and votes before another acknowledges: the two never had it at one
-/// time.
+/// One of five nodes acknowledges a write, restarts and votes before a second node acknowledges it.
+/// The two never held the write at the same time.
 #[test]
 fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
     const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -127,7 +127,7 @@ fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
     net.settle();
     assert_eq!(names(&net["a"].confirmed_by(barrier)), "ab");
 
-    // It hears of the restart, and of nothing else, only later.
+    // Node a hears nothing more from b until it learns of the restart.
     net.hold_up("b", "a");
     net.hold_up("a", "b");
     net.release("a", "c");
@@ -177,8 +177,8 @@ fn who_is_alone_or_begins_a_cluster_votes_at_once() {
     assert!(!Replica::new(config("a", &NAMES), now).votes());
 }
 
-/// The counterexample behind the rule: A and B have confirmed, B comes back with nothing, and B and C are
-/// asked.
+/// The counterexample that motivates the voting rule: a and b confirm a write, b restarts with no
+/// state, and a read then queries b and c.
 #[test]
 fn s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted() {
     let mut net = Net::mesh(&NAMES);
@@ -206,7 +206,7 @@ fn s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted()
     assert_eq!(elements(&net, "c"), ["x"]);
 }
 
-/// A node's events at the time of the question have to be here, not only on their way.
+/// The events that a peer had when it was queried must have arrived, not just be in flight.
 #[test]
 fn a_read_waits_until_what_others_have_is_here() {
     let mut net = Net::mesh(&["a", "b"]);
@@ -229,7 +229,7 @@ fn a_read_waits_until_what_others_have_is_here() {
     }
     assert_eq!(counted_at.as_deref(), Some(["x".to_owned()].as_slice()));
 
-    // This refresh does not wait for later events, and the next one does.
+    // This refresh does not wait for later events, but the next one does.
     insert(&mut net, "a", "y");
     assert_eq!(names(&net["b"].refreshed_by(refresh)), "ba");
     let next = net["b"].begin_refresh().expect("few");
@@ -253,7 +253,7 @@ fn a_question_that_was_lost_is_asked_again() {
     net.run_millis(1_000);
     assert_eq!(names(&net["b"].refreshed_by(refresh)), "ba");
 
-    // The lost one arrives after all: its answer is passed over, and says nothing untrue.
+    // The lost query arrives late. Its response is ignored and causes no false confirmation.
     insert(&mut net, "b", "z");
     net.hold_up("b", "a");
     net.deliver("b", "a", &lost);
@@ -261,7 +261,7 @@ fn a_question_that_was_lost_is_asked_again() {
     assert_eq!(confirmed(&mut net, "b"), "b", "a has not got z");
 }
 
-/// It says what the other had before the read began.
+/// Such a response describes the peer's state from before the read started.
 #[test]
 fn an_answer_does_not_count_for_reads_that_began_after_the_question() {
     let mut net = Net::mesh(&["a", "b"]);
@@ -309,7 +309,7 @@ fn reads_that_wait_are_limited() {
     assert!(net["a"].begin_refresh().is_ok());
 }
 
-/// A member that never comes back costs a question now and then, not a stream of them.
+/// A member that never returns causes only occasional queries, not a flood.
 #[test]
 fn a_process_without_a_vote_is_quiet() {
     let mut net = Net::of(&NAMES);
@@ -360,7 +360,7 @@ fn an_answer_to_a_former_question_confirms_nothing() {
     has(&b, &mut a);
     has(&c, &mut a);
     let first = asked(&b, &mut a);
-    // c ends before it has answered, and d has the write later.
+    // Node c stops before it responds, and d receives the write later.
     a.handle_disconnected(Time::ZERO, &c.node);
     has(&d, &mut a);
     let second = asked(&d, &mut a);
@@ -402,7 +402,7 @@ fn a_read_is_answered_with_what_moved() {
     let answers = net.frames(since, "b", "c");
     let kinds: Vec<u8> = answers.iter().map(|frame| craft::kind(frame)).collect();
     assert_eq!(kinds, [craft::REPLY]);
-    // Its context alone has 200 bytes.
+    // The full context alone would take 200 bytes.
     assert!(answers[0].len() < 60, "{}", answers[0].len());
     assert_eq!(
         names(&net["c"].refreshed_by(barrier)),

@@ -1,4 +1,4 @@
-//! Readers: replicas that hold everything, write nothing, and are waited for by nobody.
+//! Read replicas: they hold the whole store, never write, and no member waits for them.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use dd_gossip::{Damage, Event, Member, MemberState, Replica, TombstonesAwaited, 
 use crate::support::net::Net;
 use crate::support::{config, craft, incarnation, node, restarted};
 
-/// Lets a reader take everything from a node, and from no other any more.
+/// Makes `source` the only source of the read replica `reader`.
 fn feed(net: &mut Net, source: &str, reader: &str) {
     let now = net.now;
     let member = |name: &str| Member::new(node(name), String::new(), 0, MemberState::Up);
@@ -17,7 +17,7 @@ fn feed(net: &mut Net, source: &str, reader: &str) {
     net.settle();
 }
 
-/// A mesh, and a reader that the first of its members feeds.
+/// Creates a mesh with a read replica that is fed by the first member.
 fn with_reader(members: &[&str]) -> Net {
     let mut net = Net::mesh(members);
     let reader = Replica::reader(config("r", &[]), None, net.now);
@@ -41,7 +41,7 @@ fn count(net: &mut Net, name: &str, by: i64) {
 #[test]
 fn a_reader_has_at_once_what_any_member_writes_and_gets_it_once() {
     let mut net = with_reader(&["a", "b", "c"]);
-    // One reader feeds another.
+    // One read replica feeds another.
     let second = Replica::reader(config("s", &[]), None, net.now);
     net.put(second);
     feed(&mut net, "r", "s");
@@ -109,8 +109,8 @@ fn nobody_waits_for_a_reader_to_forget() {
     assert_eq!(net["r"].keys(b"", None, 100).len(), 10);
 }
 
-/// A member counts, another removes the counter, and the reader hears of the removal. Then it takes a source that has not
-/// heard of it, and gets from there what was counted meanwhile.
+/// One member increments a counter, another removes it, and the read replica receives the removal.
+/// It then switches to a source that has not seen the removal but has newer increments.
 #[test]
 fn a_reader_takes_nothing_from_a_node_that_lacks_what_it_has() {
     let mut net = with_reader(&["a", "b", "c"]);
@@ -169,7 +169,8 @@ fn a_reader_with_what_nobody_has_any_more_begins_anew() {
     assert_eq!(net["r"].keys(b"", None, 10)[0].as_bytes(), b"kept");
 }
 
-/// Each restart of a member is sealed while the reader is away, so it does not know of which events it has all.
+/// Each member's old incarnation is sealed while the read replica is absent, so it cannot tell from
+/// which incarnations it has all events.
 #[test]
 fn a_reader_that_returns_after_a_rolling_restart_gets_what_is_new() {
     const VALUE: usize = 1_000;
@@ -216,7 +217,7 @@ fn damages(net: &mut Net, reader: &str) -> usize {
     damages.count()
 }
 
-/// A member without a disk restarts, and copies everything for minutes.
+/// A member without a disk restarts and takes minutes to catch up.
 #[test]
 fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
     let names = ["a", "b"];
@@ -237,7 +238,7 @@ fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
     net.assert_equal();
 }
 
-/// It was ahead of its source when the connection with that ended.
+/// The read replica was ahead of its source when their connection closed.
 #[test]
 fn a_reader_without_a_source_keeps_what_it_has() {
     let mut net = with_reader(&["a", "b"]);
@@ -258,7 +259,8 @@ fn a_reader_without_a_source_keeps_what_it_has() {
     net.assert_equal();
 }
 
-/// The seeds of a member may be readers, and a reader that looks for a source is connected with several members.
+/// Such connections occur because a member's seeds may be read replicas, and because a read replica
+/// connects to several members while it looks for a source.
 #[test]
 fn nobody_waits_for_a_reader_that_takes_nothing_from_it() {
     let mut net = with_reader(&["a", "b"]);
@@ -273,7 +275,7 @@ fn nobody_waits_for_a_reader_that_takes_nothing_from_it() {
     net.assert_equal();
 }
 
-/// Its process was a member, and nobody removed the node.
+/// The node's previous process was a member, and the node was never removed.
 #[test]
 fn a_reader_under_the_name_of_a_member_confirms_nothing() {
     let mut net = Net::mesh(&["a", "b", "c"]);
@@ -318,7 +320,7 @@ fn what_a_former_source_had_sent_is_passed_over() {
     net.assert_equal();
 }
 
-/// A member that begins with nothing has a reader that knows more, and stops.
+/// A member that restarted empty shuts down while its read replica has events that it lacks.
 #[test]
 fn a_member_that_stops_waits_for_no_reader() {
     let mut net = with_reader(&["a"]);
@@ -349,7 +351,7 @@ fn a_reader_hides_keys_by_the_clock_of_the_members() {
         for name in ["b", "c"] {
             net[name].set_wall(now, START);
         }
-        // The clock of the source is wrong as well, and it knows that from the others.
+        // The source's clock is wrong too, which it learns from the other members.
         net[source].set_wall(now, START + 2 * HOUR);
         net["r"].set_wall(now, START.saturating_add_signed(ahead));
         net.run_millis(20_000);
@@ -369,10 +371,10 @@ fn a_reader_hides_keys_by_the_clock_of_the_members() {
     }
 }
 
-/// Both begin with nothing, and have the same.
+/// Both start empty, so their states are equal.
 #[test]
 fn a_reader_is_not_ready_before_its_source() {
-    // The first by name of two peers begins to compare.
+    // The peer with the lower name starts the comparison, so test both orders.
     for source in ["a", "z"] {
         let names = [source, "b"];
         let mut net = Net::mesh(&names);
@@ -405,7 +407,8 @@ fn only_members_have_what_a_damaged_replica_needs() {
     assert!(!net["a"].can_catch_up());
 }
 
-/// The reader knows of events that the member has not made. A member that is told so by another one has to begin anew.
+/// The read replica claims events from the member that the member never created. The same claim
+/// from another member would force a reset.
 #[test]
 fn a_reader_can_not_stop_a_member() {
     let mut net = with_reader(&["a"]);
@@ -420,7 +423,7 @@ fn a_reader_can_not_stop_a_member() {
             net.deliver("a", "r", &frame);
         }
         while let Some(frame) = net.poll("r", "a") {
-            // Some are refused.
+            // Some frames are rejected.
             let _ = net["a"].handle_frame(now, &node("r"), &frame);
         }
     }
@@ -428,7 +431,7 @@ fn a_reader_can_not_stop_a_member() {
     assert!(!net["a"].is_damaged());
 }
 
-/// The only member that had a removal is lost, and sealed without it.
+/// The only member that had a removal is lost, and its incarnation is sealed without that removal.
 #[test]
 fn a_reader_with_a_removal_that_was_sealed_away_begins_anew_at_once() {
     let mut net = with_reader(&["a", "b"]);
@@ -449,6 +452,6 @@ fn a_reader_with_a_removal_that_was_sealed_away_begins_anew_at_once() {
     net.run_millis(100);
     let mut events = std::iter::from_fn(|| net["r"].poll_event());
     assert!(events.any(|event| matches!(event, Event::Damaged(_))));
-    // It does not say that it has what the source has, without what the removal took away.
+    // The read replica must not claim the source's context while it is missing the removed value.
     assert_ne!(net["r"].context(), net["b"].context());
 }

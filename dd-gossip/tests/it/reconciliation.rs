@@ -1,5 +1,5 @@
-//! Reconciliations that ask where what is live differs: what they cost, and what is left when something else
-//! comes in between.
+//! Reconciliation by comparing ranges of live events: its cost, and its result when other changes
+//! arrive concurrently.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::support::{config, node, replica_id, visible, write};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Waits for nobody who is away for long, and states little without being asked.
+/// Returns a configuration that soon stops waiting for absent peers, and sends little unrequested
+/// state.
 fn impatient(name: &str) -> Config {
     let timing = Timing {
         away: Duration::from_secs(60),
@@ -30,14 +31,14 @@ fn put(net: &mut Net, name: &str, key: &str, value: &str) {
     net.write::<LwwRegister<String>>(name, key, |register| register.set(value));
 }
 
-/// Two replicas with so many keys, whose events have gaps everywhere; then one changes a few, and forgets
-/// what it removed.
+/// Creates two replicas with `keys` keys whose live events have gaps throughout. They are then
+/// disconnected, and a changes a few keys and collects the tombstones.
 fn apart(keys: usize) -> Net {
     let mut net = Net::with(["a", "c"].map(impatient).to_vec());
     net.connect("a", "c");
     for n in 0..keys {
         put(&mut net, "a", &format!("key {n}"), "first");
-        // Old values are replaced, some of them again and again.
+        // Overwrite old values, some of them repeatedly.
         put(&mut net, "a", &format!("key {}", n * 7919 % keys), "later");
     }
     net.converge();
@@ -50,7 +51,8 @@ fn apart(keys: usize) -> Net {
     net
 }
 
-/// The other one is away for long, and what was removed is forgotten with the next write.
+/// Waits until the peer has been absent for too long, then writes `key` to trigger tombstone
+/// collection.
 fn forget(net: &mut Net, key: &str) {
     net.run_millis(120_000);
     put(net, "a", key, "late");
@@ -64,7 +66,7 @@ fn is_of_comparison(frame: &Bytes) -> bool {
         || data.is_some_and(|data| data.flags & 3 == craft::COMPARISON)
 }
 
-/// Bytes of the comparison, and how many ranges were compared.
+/// Returns the bytes sent for a reconciliation and the number of ranges compared.
 fn cost(keys: usize) -> (usize, u64) {
     let mut net = apart(keys);
     let since = net.sent.len();
@@ -100,14 +102,15 @@ fn a_full_comparison_costs_what_differs() {
     );
 }
 
-/// Where two of a range are live at the peer alone its fingerprint says which, and the range need not be taken apart.
+/// If two events in a range are live only on the peer, the fingerprint identifies them and the
+/// range does not need to be split.
 #[test]
 fn two_that_were_removed_side_by_side_are_told_by_one_fingerprint() {
     let mut net = Net::with(["a", "c"].map(impatient).to_vec());
     net.connect("a", "c");
     for n in 0..1_000 {
         put(&mut net, "a", &format!("key {n}"), "once");
-        // Leaves a gap, so that what is live takes as many numbers to be stated.
+        // Leave a gap after each key, so that listing the live events takes a range per key.
         put(&mut net, "a", "again", &format!("{n}"));
     }
     net.converge();
@@ -154,7 +157,8 @@ fn an_answer_that_is_lost_costs_a_new_comparison() {
     assert!(net["c"].shapes(b"key 9").is_empty());
 }
 
-/// Missing events go while the answer is awaited, but not so many that the next question would wait behind them.
+/// Missing events are sent while a response is pending, but not so many that they would delay the
+/// next request.
 #[test]
 fn little_is_sent_ahead_of_an_answer() {
     let mut net = apart(1_000);
@@ -168,7 +172,7 @@ fn little_is_sent_ahead_of_an_answer() {
     for _ in 0..20 {
         net.settle();
         while !asked && let Some(frame) = net.poll("c", "a") {
-            // The answer has to wait; what comes before it must not.
+            // Hold back the response, but deliver the frames before it.
             asked = craft::kind(&frame) == craft::DIFFERS;
             if !asked {
                 net.deliver("c", "a", &frame);
@@ -202,8 +206,8 @@ fn a_comparison_that_is_not_gone_on_with_is_given_up() {
     assert_eq!(a.counts().comparisons_cut, 1);
 }
 
-/// An event of a third replica that comes during the comparison of ranges was in none of them: it lives only if the
-/// sender brings it.
+/// An event from a third replica that arrives during the range comparison was not part of any
+/// range. It stays live only if the sender includes it.
 #[test]
 fn what_comes_in_between_and_was_removed_does_not_stay() {
     let mut net = Net::with(NAMES.map(impatient).to_vec());
@@ -246,7 +250,7 @@ fn what_comes_in_between_and_was_removed_does_not_stay() {
     net.converge();
 }
 
-/// A replica whose peer is on paper, and needs a reconciliation.
+/// Creates a replica with a scripted peer that needs a reconciliation.
 fn asked() -> (Replica, Stranger) {
     let config = Config {
         peers: vec![node("z")],
@@ -266,7 +270,7 @@ fn asked() -> (Replica, Stranger) {
     a.delete(Time::ZERO, b"gone").expect("a key");
     let later = Time::ZERO + Duration::from_secs(120);
     write::<LwwRegister<u64>>(&mut a, later, "key 11", |r| r.set(&2));
-    // Some at a time.
+    // Tombstones are collected in batches.
     for n in 0..20 {
         a.handle_timeout(later + Duration::from_millis(1_000 + n));
     }
@@ -325,7 +329,8 @@ fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
     assert_eq!(stranger.say(&mut a, &frames[0]), untrue);
     assert_eq!(visible(&mut a), before);
 
-    // Two ends: it would be told that what it has is dead by another context than it had answered for.
+    // Two different end contexts. The receiver would treat its events as dead based on a context
+    // other than the one it responded to.
     let mut a = Replica::new(config("a", &["c"]), Time::ZERO);
     let mut stranger = Stranger::meet("c", &mut a, nonce);
     let mut other = Context::new();
@@ -342,7 +347,7 @@ fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
     assert_eq!(stranger.say(&mut a, &frames[1]), untrue);
     assert!(a.status().context.is_empty());
 
-    // Ranges that run backwards.
+    // Ranges in descending order are rejected.
     let ascending = craft::ranges(&Context::new(), &[(5, 9), (9, 12), (15, 16)]);
     let backwards = craft::ranges(&Context::new(), &[(9, 12), (5, 9)]);
     for (question, fits) in [(ascending, true), (backwards, false)] {

@@ -1,4 +1,5 @@
-//! Regions: each change crosses between two of them once, and spreads in each.
+//! Regions: each change is sent between two regions once and then spreads within the receiving
+//! region.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use dd_gossip::{Config, Damage, Event, Member, MemberState, Timing};
 use crate::support::net::Net;
 use crate::support::{config, craft, node};
 
-/// The region of a node, by its letter.
+/// Returns a node's region, based on the first letter of its name.
 fn region(name: &str) -> &'static str {
     match name.as_bytes()[0] {
         b'a'..=b'f' => "east",
@@ -36,7 +37,7 @@ fn tell_states(net: &mut Net, names: &[&str], state: impl Fn(&str) -> MemberStat
 
 const ALL: [&str; 6] = ["a", "b", "c", "x", "y", "z"];
 
-/// Members that are connected and know where each is, with these timers.
+/// Creates a mesh with the given `timing` whose members know each other's regions.
 fn in_regions(names: &[&str], timing: Timing) -> Net {
     let configs = names.iter().map(|name| Config {
         replica: node(name).incarnation(1, 0),
@@ -51,12 +52,12 @@ fn in_regions(names: &[&str], timing: Timing) -> Net {
     net
 }
 
-/// Two regions that have compared, with a gateway each.
+/// Creates two regions that are in sync and have one gateway each.
 fn two_regions() -> Net {
     in_regions(&ALL, Timing::default())
 }
 
-/// Each of some nodes with each of others.
+/// Returns the Cartesian product of `near` and `far`.
 fn pairs(near: &[&'static str], far: &[&'static str]) -> Vec<(&'static str, &'static str)> {
     let pairs = near.iter().flat_map(|a| far.iter().map(move |b| (*a, *b)));
     pairs.collect()
@@ -76,7 +77,8 @@ fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
     });
 }
 
-/// Bytes of data between each two nodes since then, by sender and receiver, where there are more than a few.
+/// Returns the sender, receiver and data bytes for each pair of nodes that transferred more than
+/// 200 bytes from log index `since` onwards.
 fn sent(net: &Net, since: usize) -> Vec<(&'static str, &'static str, usize)> {
     let sent = pairs(&ALL, &ALL).into_iter();
     let sent = sent.map(|(from, to)| (from, to, craft::data_bytes(&net.frames(since, from, to))));
@@ -96,7 +98,7 @@ fn a_change_crosses_between_two_regions_once() {
     assert_eq!(sent.len(), 5, "each node gets it once: {sent:?}");
 }
 
-/// The only two nodes of which each sent the other some data across.
+/// Writes in both regions, and returns each sender and receiver that carried the data between them.
 fn gateways(net: &mut Net) -> Vec<(&'static str, &'static str)> {
     let since = net.sent.len();
     insert(net, "a", "probe", &"a".repeat(1_000));
@@ -119,7 +121,7 @@ fn another_member_takes_the_place_of_a_gateway_or_of_its_source() {
             let others = ALL.iter().filter(|other| **other != lost);
             others.clone().for_each(|other| net.disconnect(lost, other));
             net.run_millis(10_000);
-            // The others have all that is written now, before it is back.
+            // New writes reach all other nodes while the lost node is still absent.
             let writer = ALL.iter().find(|name| ![source, gateway].contains(name));
             insert(&mut net, writer.unwrap(), "key", lost);
             net.run_millis(20);
@@ -148,7 +150,7 @@ fn events_come_though_the_gateway_alone_is_cut_off_from_a_region() {
     net.assert_equal();
 }
 
-/// Otherwise a reader would see an answer without its question.
+/// Otherwise a client could see an effect without its cause.
 #[test]
 fn what_a_gateway_brings_waits_for_what_another_node_has_to_bring() {
     let mut net = two_regions();
@@ -157,7 +159,7 @@ fn what_a_gateway_brings_waits_for_what_another_node_has_to_bring() {
     let to_west = crossing.iter().find(|(from, _)| region(from) == "east");
     let ((far, gateway), (source, _)) = (*to_east.unwrap(), *to_west.unwrap());
     let mut others = ALL[..3].iter().filter(|name| **name != gateway);
-    // The question crosses through the source, which therefore has to hear it.
+    // The "question" write leaves the region through the source, so the source has to receive it.
     let reader = *others.find(|name| **name != source).unwrap();
     let asker = ALL[..3]
         .iter()
@@ -211,7 +213,7 @@ fn what_a_region_missed_crosses_once_and_not_for_each_member() {
         let sent = sent.filter(|(a, b, _)| from.contains(a) && to.contains(b));
         sent.map(|(.., bytes)| bytes).sum()
     };
-    // 50 and 25 elements of 1 kB.
+    // The two directions carry 50 and 25 elements of 1 kB each.
     let (east, west) = (crossing(near, far), crossing(far, near));
     assert!((49_000..60_000).contains(&east), "{east}");
     assert!((24_000..35_000).contains(&west), "{west}");
@@ -226,7 +228,7 @@ fn count(net: &mut Net, name: &str, by: i64) {
 
 const FAR: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];
 
-/// Two nodes in one region and twelve in another, where contexts are compared across once in so long.
+/// Creates regions of two and twelve nodes that compare contexts with each other once per `idle`.
 fn two_and_twelve(idle: Duration) -> (Net, Vec<&'static str>) {
     let all = [&["a", "b"], &FAR[..]].concat();
     let timing = Timing {
@@ -238,7 +240,7 @@ fn two_and_twelve(idle: Duration) -> (Net, Vec<&'static str>) {
     (net, all)
 }
 
-/// Lets time pass while a node writes.
+/// Runs for `seconds` while a keeps writing.
 fn write_on(net: &mut Net, seconds: u64) {
     for _ in 0..seconds {
         count(net, "a", 1);
@@ -255,7 +257,7 @@ fn tombstones_do_not_wait_for_each_member_of_another_region() {
     write_on(&mut net, 10);
     let tombstones = |net: &mut Net| net["a"].status().records;
     assert!(tombstones(&mut net) > 0, "it has a least time there");
-    // While one of them is away, it is kept for that.
+    // The tombstone is kept while a node of the remote region is absent.
     let others = || all.iter().filter(|other| **other != "n");
     others().for_each(|other| net.disconnect("n", other));
     write_on(&mut net, 150);
@@ -281,7 +283,7 @@ fn who_has_counted_in_a_counter_that_was_removed_is_asked_soon() {
     assert_eq!(net["a"].status().records, 0);
 }
 
-/// Its region may stop with it, before anybody there has passed its writes on.
+/// The node's whole region may shut down with it, before any node there has forwarded its writes.
 #[test]
 fn who_stops_waits_until_another_region_has_its_writes() {
     let mut net = two_regions();
@@ -342,7 +344,7 @@ fn the_lag_of_a_region_grows_while_nobody_there_answers() {
     };
     assert_eq!(lag(&mut net), (3, 0));
     cut(&mut net, &pairs(&ALL[..3], &ALL[3..]));
-    // The replicas are told again and again who belongs to the cluster.
+    // The member list is set repeatedly.
     for _ in 0..6 {
         tell_members(&mut net, &ALL);
         net.run_millis(10_000);
@@ -358,7 +360,7 @@ fn the_lag_of_a_region_grows_while_nobody_there_answers() {
     assert_eq!(net["a"].regions(now), []);
 }
 
-/// Each other region has the events of all, and each has a gateway of its own here.
+/// Each remote region has all the events, and each is served by a different local gateway.
 #[test]
 fn what_a_region_missed_of_several_others_crosses_once() {
     let (away, others) = (["a", "b", "c", "d"], ["g", "h", "i", "x", "y", "z"]);
@@ -423,7 +425,7 @@ fn writes_are_confirmed_though_the_next_ones_come_before_the_answers() {
     assert!(lag.unwrap() < Duration::from_millis(50), "{lag:?}");
 }
 
-/// The others would fetch it too if they took the events for late.
+/// The other nodes would fetch the events too if they considered them overdue.
 #[test]
 fn only_the_gateway_fetches_what_takes_long() {
     let mut net = two_regions();
@@ -464,7 +466,7 @@ fn only_the_gateway_fetches_what_takes_long() {
 fn one_member_stands_in_for_a_gateway_until_that_reaches_its_region_again() {
     let all = ["a", "b", "c", "d", "e", "f", "x", "y", "z"];
     let mut net = in_regions(&all, Timing::default());
-    // How often a change of the other region crosses, and who gets it.
+    // Writes in the remote region, and returns the local nodes that received the write directly.
     let crossing = |net: &mut Net, element: &str| {
         let since = net.sent.len();
         insert(net, "x", "key", &element.repeat(1_000));
@@ -514,8 +516,8 @@ fn who_greets_under_the_name_of_another_node_moves_it_to_no_other_region() {
     net.assert_equal();
 }
 
-/// x and y return to a cluster that had removed their region. They know of a removal by z, which is gone and was sealed
-/// without it.
+/// Sets up x and y to rejoin a cluster that had removed their region. They hold a removal made by
+/// z, which is gone and was sealed without that removal.
 fn after_a_removal() -> (Net, Vec<Member>) {
     let mut net = two_regions();
     insert(&mut net, "z", "set", "kept");
@@ -549,7 +551,7 @@ fn after_a_removal() -> (Net, Vec<Member>) {
     (net, members(MemberState::Up, &rest))
 }
 
-/// Resets a replica that has found that it contradicts a seal. Returns false if it has not.
+/// Resets the replica if it has detected a conflict with a seal. Returns whether it was reset.
 fn begins_anew(net: &mut Net, name: &str, number: u64, members: &[Member]) -> bool {
     let mut events = std::iter::from_fn(|| net[name].poll_event());
     if !events.any(|event| event == Event::Damaged(Damage::Sealed)) {
@@ -562,7 +564,7 @@ fn begins_anew(net: &mut Net, name: &str, number: u64, members: &[Member]) -> bo
     true
 }
 
-/// The others of its region would give it at once what it had.
+/// The other nodes in its region would immediately give it its old state back.
 #[test]
 fn who_begins_anew_learns_from_the_node_that_knew_why() {
     let (mut net, members) = after_a_removal();
@@ -573,7 +575,7 @@ fn who_begins_anew_learns_from_the_node_that_knew_why() {
         for name in ["x", "y"] {
             if begins_anew(&mut net, name, resets + 1, &members) {
                 resets += 1;
-                // The other region is far away.
+                // Simulate the latency to the other region.
                 near.iter().for_each(|far| net.hold_up(far, name));
                 net.run_millis(5);
                 near.iter().for_each(|far| net.release(far, name));

@@ -1,4 +1,4 @@
-//! Situations that were defects or hard cases in systems in production, at the level of the store.
+//! Store-level scenarios that caused bugs or were hard to handle in production systems.
 
 use bytes::Bytes;
 use crdt_core::kernel::{Cursor, NodeRef, Value};
@@ -31,7 +31,7 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
     net.write::<LwwRegister<String>>("a", "key", |register| register.set("old"));
     net.write::<PnCounter>("b", "key", |count| count.add(7));
     net.run_millis(2_000);
-    // b brings c up to date; its frames are slow.
+    // Node b starts syncing c, but its data frames are delayed.
     net.connect("b", "c");
     let mut under_way: Vec<Bytes> = Vec::new();
     while under_way.len() < 2 {
@@ -49,7 +49,7 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
     net.hold_up("b", "c");
     assert!(net.delete("a", "key"));
     net.settle();
-    // c hears of everything from a, once it has given up on b.
+    // Node c gives up on b and gets everything from a.
     net.connect("a", "c");
     net.run_millis(20_000);
     assert!(
@@ -67,7 +67,7 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
     for name in NAMES {
         assert!(net[name].keys(b"", None, 1).is_empty());
     }
-    // Written again it is there, on all nodes, with nothing of its former value.
+    // Writing the key again recreates it on all nodes, with no trace of the old value.
     insert(&mut net, "c", "key", "new");
     net.write::<PnCounter>("c", "key", |count| count.add(1));
     net.converge();
@@ -130,7 +130,7 @@ fn s20_a_node_whose_disk_was_lost_returns_under_its_name() {
     net.run_millis(1_000);
     net.take("b");
     net.put(Replica::new(restarted("b", 2, &NAMES), net.now));
-    // It writes at once, before it has caught up.
+    // Node b writes immediately, before it has caught up.
     insert(&mut net, "b", "written-after", "x");
     net.write::<PnCounter>("b", "count", |count| count.add(10));
     net.connect_all();
@@ -188,7 +188,7 @@ fn s21_a_node_returns_from_an_old_image() {
     }
 }
 
-/// A type that only some nodes know.
+/// A data type that only some nodes support.
 struct FromTheFuture;
 
 impl Crdt for FromTheFuture {
@@ -211,7 +211,7 @@ impl Crdt for FromTheFuture {
 #[test]
 fn s29_an_old_node_relays_stores_and_returns_what_it_does_not_know() {
     let mut net = Net::of(&NAMES);
-    // b between the two is the old one: nothing on it knows the type.
+    // Node b, in the middle, is the old node that doesn't know the type.
     net.connect("a", "b");
     net.connect("b", "c");
     net.write::<FromTheFuture>("a", "key", |cursor| {
@@ -236,7 +236,7 @@ fn s29_an_old_node_relays_stores_and_returns_what_it_does_not_know() {
     let value = net["a"].value(b"key", &shape).expect("a value").to_node();
     assert_eq!(value.children().len(), 2);
     assert_eq!(net["c"].value(b"key", &shape), Some(value.as_ref()));
-    // The old node is restarted from what it kept; both new ones are lost.
+    // The old node restarts from its saved state, and both new nodes lose theirs.
     let image = net.take("b").state();
     net.put(Replica::restore(restarted("b", 2, &NAMES), image, net.now));
     for name in ["a", "c"] {
@@ -277,7 +277,7 @@ fn two_types_under_one_key_are_kept_apart_and_deleted_together() {
         );
         assert_eq!(net[name].keys(b"", None, 9).len(), 1, "it is one key");
     }
-    // Values written to one key meanwhile survive the delete, and the others do not.
+    // Concurrent writes to the key survive the delete, but its other values do not.
     net.disconnect("a", "b");
     assert!(net.delete("a", "key"));
     assert!(!net.delete("a", "key"), "there is nothing left");
@@ -315,7 +315,7 @@ fn a_restart_is_another_incarnation() {
     net.write::<PnCounter>("a", "count", |count| count.add(1));
     insert(&mut net, "a", "key", "before");
     net.run_millis(1_000);
-    // Frames of the former process are still under way when the new one greets.
+    // Frames from the previous process are still in flight when the new one sends its hello.
     net.hold_up("a", "b");
     insert(&mut net, "a", "key", "last words");
     let last_words = net.poll("a", "b").expect("a flush");
@@ -399,7 +399,7 @@ fn a_process_whose_memory_was_set_back_says_what_it_lost_and_goes_on() {
     write(&mut net, "before", 5);
     let snapshot = net["b"].fork();
     write(&mut net, "after the snapshot", 20);
-    // Its connections are gone, as its peers see it and as it finds out.
+    // The restored node's connections are closed, first on its peers and then on the node itself.
     net.take("b");
     net.put(snapshot);
     for other in ["a", "c"] {
@@ -408,7 +408,7 @@ fn a_process_whose_memory_was_set_back_says_what_it_lost_and_goes_on() {
     }
     write(&mut net, "lost", 10);
     let (now, b) = (net.now, "b".parse().unwrap());
-    // It meets somebody who knows better, who is refused.
+    // Node b connects to a peer that has its later events, and rejects that peer's frame.
     net["b"].handle_connected(now, &"a".parse().unwrap());
     net["a"].handle_connected(now, &b);
     let refused = (0..100).find_map(|_| {
@@ -445,7 +445,8 @@ fn a_replica_that_has_to_begin_anew_gives_nothing() {
     net.run_millis(1_000);
     net.take("b");
     net.put(snapshot);
-    // `c` does not know yet what `b` made before it was set back, and would take this for it.
+    // `c` has not seen the events that `b` created before the rollback, and would mistake the new
+    // events for them.
     net.take("c");
     net.put(behind);
     let meet = |net: &mut Net, other: &str| {
@@ -461,7 +462,7 @@ fn a_replica_that_has_to_begin_anew_gives_nothing() {
             for (from, to) in [("b", other), (other, "b")] {
                 if let Some(frame) = net.poll(from, to) {
                     let now = net.now;
-                    // Some are refused, which ends a connection elsewhere.
+                    // Some frames are rejected, which would normally close the connection.
                     let _ = net[to].handle_frame(now, &from.parse().unwrap(), &frame);
                 }
             }

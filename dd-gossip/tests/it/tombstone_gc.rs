@@ -1,4 +1,5 @@
-//! Tombstones: when they go, when they stay, and that nothing comes back for it.
+//! Tombstone garbage collection: when tombstones are collected or kept, and that collecting them
+//! never resurrects a value.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ fn it_is_known_whom_tombstones_wait_for() {
     let why = awaited(&mut net);
     assert!(why.by_peer.iter().eq([(&node("c"), &2)]), "{why:?}");
     assert_eq!(why.of_counters, 1, "c had counted");
-    // A peer that is away for long is not waited for, except for its counters.
+    // After a long absence, only counter tombstones still wait for the peer.
     net.run_millis(60_000);
     let why = awaited(&mut net);
     assert!(why.by_peer.is_empty(), "{why:?}");
@@ -157,7 +158,8 @@ fn who_was_away_too_long_brings_nothing_back() {
         net.delete("a", &format!("key-{n:02}"));
     }
     net.write::<LwwRegister<u64>>("a", "register", |register| register.set(&2));
-    // Concurrent with the deletes: this it may keep, and the rest of the key not.
+    // This insert is concurrent with the deletes, so it survives while the rest of the key does
+    // not.
     insert(&mut net, "c", "key-00", "concurrent");
     insert(&mut net, "c", "new", "x");
     net.run_millis(100_000);
@@ -270,7 +272,7 @@ fn a_counter_s_removal_waits_for_who_counted_however_long_it_is_away() {
     assert_eq!(net["a"].view::<PnCounter>(b"hits").value(), 11);
 }
 
-/// Only b knows what the former process of c counted last.
+/// Only b has seen the last increment from c's previous process.
 #[test]
 fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
     let mut net = Net::with(NAMES.map(impatient).to_vec());
@@ -296,8 +298,8 @@ fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
     }
 }
 
-/// Removals of counters are kept for c, which counted and is away; b has them. What comes behind them in a full
-/// comparison must not be missing, however many they are.
+/// Counter tombstones are kept for c, which incremented the counters and is absent. Node b already
+/// has them. However many there are, a reconciliation must still send the data that follows them.
 #[test]
 fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
     let small = |name| Config {
@@ -338,7 +340,7 @@ fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
     assert!(net["b"].view::<OrSet<String>>(b"stays").contains("x"));
 }
 
-/// c knows the run and not that a part of it was removed, of which no tombstone is left.
+/// Node c has the run but not its partial removal, whose tombstone has been collected.
 #[test]
 fn a_full_comparison_brings_the_cuts_of_runs_that_the_peer_knows() {
     let mut net = Net::with(NAMES.map(impatient).to_vec());
@@ -365,7 +367,8 @@ fn a_full_comparison_brings_the_cuts_of_runs_that_the_peer_knows() {
     assert_eq!(net["c"].view::<PnCounter>(b"hits").value(), 3);
 }
 
-/// A replica that got the piece first could pass it on before it hears of the floor under which it was made.
+/// A replica that received the piece first could forward it before learning the floor under which
+/// it was built.
 #[test]
 fn the_floor_comes_before_the_first_piece() {
     let mut net = Net::mesh(&NAMES);
@@ -403,14 +406,16 @@ fn own_counts_need_no_waiting() {
     assert_eq!(net["a"].status().records, 0, "b has acknowledged");
 }
 
-/// An acknowledgement says that the removal has arrived, not what its sender had counted before:
-/// that can still be on its way, without the cut, from somebody who got it earlier.
+/// An acknowledgement shows that the removal arrived, but not what its sender had counted before.
+/// Those increments may still be in flight, without the cut, from a node that received them
+/// earlier.
 #[test]
 fn an_acknowledgement_is_not_enough_to_forget_a_cut() {
     let mut net = Net::mesh(&NAMES);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
     net.run_millis(20_000);
-    // c counts on. That reaches b, and b offers it to a; c's own frames to a are held up.
+    // Node c increments again. The increment reaches b, which offers it to a, while c's own frames
+    // to a are delayed.
     net.hold_up("c", "a");
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
     net.settle();
@@ -426,7 +431,8 @@ fn an_acknowledgement_is_not_enough_to_forget_a_cut() {
             }
         }
     }
-    // a resets what it has seen; b and c have that at once, and acknowledge.
+    // Node a resets the counts it has seen. Both b and c receive the reset immediately and
+    // acknowledge it.
     net.write::<PnCounter>("a", "hits", |hits| {
         assert!(hits.reset());
     });
@@ -470,11 +476,12 @@ fn a_restart_does_not_hold_tombstones_back() {
     assert!(net["c"].keys(b"", None, 1).is_empty());
 }
 
-/// A removal names only what was there, or on tombstone, at its maker. What its maker had forgotten
-/// must therefore reach whoever gets the removal, by whatever way. Found by the simulator.
+/// A removal only refers to events that were live or had a tombstone on the removing replica. The
+/// removals that this replica had already collected must therefore reach every recipient of the new
+/// one, whichever route it takes.
 #[test]
 fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
-    // Small frames, so that each piece is one of its own.
+    // Use small frames, so that each piece is sent separately.
     let small = |name| Config {
         chunk: MIN_CHUNK,
         ..impatient(name)
@@ -483,8 +490,8 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
     net.connect_all();
     insert(&mut net, "a", "key", "x");
     net.run_millis(10_000);
-    // c is away for b, and hears nothing of a. b inserts x again, over what a had, and forgets that
-    // it did, as it no longer waits for c; a does.
+    // Node c is disconnected from b and receives nothing from a. Node b inserts x again, replacing
+    // a's insert, and collects the tombstone because it no longer waits for c. Node a still waits.
     net.disconnect("b", "c");
     net.hold_up("a", "c");
     insert(&mut net, "b", "key", "x");
@@ -493,7 +500,7 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
         (net["a"].status().records, net["b"].status().records),
         (1, 0)
     );
-    // b deletes the key, and has not seen what a inserts.
+    // Node b deletes the key without having seen a's new insert.
     net.hold_up("a", "b");
     insert(&mut net, "a", "key", "y");
     assert!(net.delete("b", "key"));

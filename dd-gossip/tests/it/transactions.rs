@@ -1,4 +1,5 @@
-//! Transactions: whole or not at all, at home and wherever they arrive, and what is kept for it.
+//! Transactions: atomicity on the local and remote replicas, and the metadata retained to ensure
+//! it.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn set_all(tx: &mut Transaction<'_>, keys: &[&str], value: &str) {
     }
 }
 
-// -- at home ------------------------------------------------------------------------------------
+// -- local behaviour ----------------------------------------------------------------------------
 
 #[test]
 fn a_transaction_sees_its_own_writes_and_is_one() {
@@ -186,9 +187,9 @@ fn what_fails_writes_nothing() {
     assert_eq!(visible(&mut a), before, "nothing was written");
 }
 
-// -- elsewhere ----------------------------------------------------------------------------------
+// -- replication --------------------------------------------------------------------------------
 
-/// Nodes whose frames carry little.
+/// Creates nodes that use the minimum chunk size.
 fn narrow() -> Net {
     let narrow = |name: &&str| Config {
         chunk: MIN_CHUNK,
@@ -197,8 +198,8 @@ fn narrow() -> Net {
     Net::with(NAMES.iter().map(narrow).collect())
 }
 
-/// Lets `c` catch up with `b` alone, the connection breaking after each frame in turn: at every
-/// moment, what `is_whole` says of `c` must hold.
+/// Lets `c` catch up from `b` alone, breaking the connection after 0, 1, 2, … frames. Asserts that
+/// `is_whole` holds for `c` after every frame.
 fn catch_up_in_parts(mut net: Net, is_whole: impl Fn(&Replica) -> bool) -> Net {
     for frames in 0..400 {
         net.connect("b", "c");
@@ -227,7 +228,7 @@ fn no_part_is_seen_after_a_cut_at_any_frame() {
         net.write::<Set>("a", "noise", |set| {
             set.insert(&n.to_string());
         });
-        // Tied to those by no key, so that there are several parts.
+        // These transactions share no key with the others, so the sync has several parts.
         let keys = [format!("k{n}"), format!("l{n}")];
         at(&mut net, "a", |tx| {
             set_all(tx, &[&keys[0], &keys[1]], "x".repeat(50).as_str());
@@ -245,8 +246,8 @@ fn no_part_is_seen_after_a_cut_at_any_frame() {
 
 #[test]
 fn what_replaced_a_part_goes_with_the_rest() {
-    // The write at "k" is void before anybody gets it: what replaced it, there or above, has to be
-    // seen with the one at "l".
+    // The write to "k" is superseded before any peer receives it. Its replacement, at the same path
+    // or an ancestor, must become visible together with the write to "l".
     for above in [false, true] {
         let mut net = narrow();
         net.connect("a", "b");
@@ -300,7 +301,7 @@ fn transactions_that_share_a_key_are_tied_to_each_other() {
         .windows(2)
         .map(|w| [w[0].as_str(), w[1].as_str()])
         .collect();
-    // Out of order, so that it takes more than a look at neighbours.
+    // Shuffle the transactions, so that checking adjacent ones is not enough to link them.
     atomic_groups.sort_by_key(|pair| pair[0].as_bytes()[2] % 4);
     for pair in atomic_groups {
         at(&mut net, "a", |tx| set_all(tx, &pair, &"x".repeat(40)));
@@ -336,7 +337,7 @@ fn a_full_comparison_brings_transactions() {
     assert_eq!(brought, 1, "c waits for nobody, and had it");
 }
 
-// -- how long they are kept ---------------------------------------------------------------------
+// -- retention ----------------------------------------------------------------------------------
 
 fn kept(net: &mut Net) -> Vec<usize> {
     NAMES.map(|name| net[name].status().transactions).to_vec()
@@ -349,7 +350,7 @@ fn transactions_are_kept_until_every_peer_has_their_events() {
     net.disconnect("a", "c");
     net.disconnect("b", "c");
     at(&mut net, "a", |tx| set_all(tx, &["k", "l"], "x"));
-    // Superseded, they are kept all the same.
+    // Transactions are retained even after their writes are superseded.
     net.write::<Text>("b", "other", |text| text.set("x"));
     net.write::<Text>("a", "k", |text| text.set("y"));
     net.run_millis(60_000);
@@ -388,7 +389,8 @@ fn who_was_away_too_long_gets_a_full_comparison() {
     net.converge();
 }
 
-/// Transactions at two keys, and the most that one call or step took out of those that are kept.
+/// Runs `count` transactions on two keys. Returns the largest number of retained transactions that
+/// any one of them evicted.
 fn burst(a: &mut Replica, count: usize) -> usize {
     let mut most = 0;
     for n in 0..count {
@@ -412,7 +414,7 @@ fn what_is_beyond_the_limit_of_transactions_waits_for_nobody() {
     assert_eq!(burst(&mut a, 1), 1, "the first one went");
     assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
     assert_eq!(a.state().floor().get(replica_id("a")), 2);
-    // One goes for each that comes, and no call takes many out at one time.
+    // Each new transaction evicts one old one, so no call evicts many at once.
     assert_eq!(burst(&mut a, 3 * MAX_TRANSACTIONS), 1);
     assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
 }
@@ -442,7 +444,7 @@ fn transactions_that_everybody_has_go_in_steps() {
     net.converge();
 }
 
-// -- how large they may be ----------------------------------------------------------------------
+// -- size limits --------------------------------------------------------------------------------
 
 #[test]
 fn what_is_too_large_for_one_message_goes_by_a_full_comparison() {
@@ -470,7 +472,7 @@ fn what_is_too_large_for_one_message_goes_by_a_full_comparison() {
 
 // -- frames -------------------------------------------------------------------------------------
 
-/// A replica that has made one event, and a peer that says whatever it is told to.
+/// Creates a replica with one local event, and a scripted peer.
 fn scene() -> (Replica, Stranger) {
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
@@ -499,7 +501,7 @@ fn group(of: &str, (first, last): (u64, u64), paths: &[&[&[u8]]]) -> Unit {
     }
 }
 
-/// Says the same in a sync, a push and a comparison.
+/// Sends `unit` in a sync, a push and a reconciliation, and asserts that each fails with `error`.
 fn refused_everywhere(unit: &Unit, error: &FrameError) {
     for kind in [SYNC, PUSH, COMPARISON] {
         let (mut b, mut stranger) = scene();

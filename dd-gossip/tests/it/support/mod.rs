@@ -1,5 +1,4 @@
-//! Shared by several test modules: replicas by name, random numbers, and the checks that hold for every replica at
-//! every moment.
+//! Shared test helpers: named replicas, random numbers and invariant checks.
 
 pub(crate) mod craft;
 pub(crate) mod net;
@@ -12,7 +11,7 @@ use crdt_core::kernel::DotStore;
 use crdt_core::{Context, Crdt, Dot, ReplicaId};
 use dd_gossip::{ClusterId, Config, NodeId, Replica, Time, UpdateError};
 
-/// The wall clock of all tests, in milliseconds.
+/// The fixed wall-clock time used in tests, in milliseconds.
 pub(crate) const WALL: u64 = 1_000;
 
 pub(crate) fn node(name: &str) -> NodeId {
@@ -23,22 +22,22 @@ pub(crate) fn cluster() -> ClusterId {
     "test".parse().expect("a name")
 }
 
-/// The first incarnation of a node.
+/// Returns the ID of a node's first incarnation.
 pub(crate) fn replica_id(name: &str) -> ReplicaId {
     incarnation(name, 1)
 }
 
-/// The `n`-th incarnation of a node.
+/// Returns the ID of a node's `n`-th incarnation.
 pub(crate) fn incarnation(name: &str, n: u64) -> ReplicaId {
     ReplicaId::new(u64::from(name.as_bytes()[0]), n)
 }
 
-/// A configuration with everything fixed by the name.
+/// Returns a deterministic configuration derived from `name`.
 pub(crate) fn config(name: &str, peers: &[&str]) -> Config {
     restarted(name, 1, peers)
 }
 
-/// The configuration of the `n`-th process of a node.
+/// Returns the configuration for a node's `n`-th process.
 pub(crate) fn restarted(name: &str, n: u64, peers: &[&str]) -> Config {
     let number = u64::from(name.as_bytes()[0]);
     Config {
@@ -53,7 +52,7 @@ pub(crate) fn restarted(name: &str, n: u64, peers: &[&str]) -> Config {
     }
 }
 
-/// Changes a value at time `now`; no limit refuses it.
+/// Updates the value at `key`. Panics if the update exceeds a limit.
 pub(crate) fn write<T: Crdt>(
     replica: &mut Replica,
     now: Time,
@@ -68,7 +67,7 @@ pub(crate) fn write<T: Crdt>(
         .expect("within the limits");
 }
 
-/// The state that a refused frame may not change.
+/// The state that a rejected frame must leave unchanged.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Visible {
     pub(crate) state: DotStore,
@@ -87,8 +86,8 @@ pub(crate) fn visible(replica: &mut Replica) -> Visible {
     }
 }
 
-/// The invariants of every replica at every moment: derived state fits, the context has every live dot, and no dot is
-/// live at two leaves.
+/// Asserts the invariants that always hold for a replica: derived state matches the store, the
+/// context contains every live dot, and no dot is live at two leaves.
 pub(crate) fn assert_sound(replica: &mut Replica) {
     let status = replica.status();
     let state = replica.state();
@@ -125,7 +124,7 @@ pub(crate) fn unhex(text: &str) -> Bytes {
     (0..text.len()).step_by(2).map(digits).collect()
 }
 
-/// Pseudo-random numbers of a test: SplitMix64.
+/// A SplitMix64 pseudo-random number generator for tests.
 pub(crate) struct Rng(pub(crate) u64);
 
 impl Rng {

@@ -1,5 +1,5 @@
-//! Replicas over a perfect network in virtual time: frames arrive at once and in order, unless a
-//! direction is held up.
+//! A perfect network of replicas in virtual time. Frames arrive instantly and in order, unless a
+//! link is paused in that direction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Index, IndexMut};
@@ -11,7 +11,7 @@ use dd_gossip::{Config, NodeId, Replica, Time};
 
 use super::{assert_sound, config, node, write};
 
-/// A frame that was carried.
+/// A delivered frame.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sent {
     pub(crate) at: Time,
@@ -24,17 +24,17 @@ pub(crate) struct Sent {
 pub(crate) struct Net {
     pub(crate) now: Time,
     replicas: BTreeMap<NodeId, Replica>,
-    /// Connections, each in both directions.
+    /// Open connections, with one entry per direction.
     links: BTreeSet<(NodeId, NodeId)>,
-    /// Directions whose transport takes nothing for now.
+    /// Paused directions, in which no frames are sent.
     held_up: BTreeSet<(NodeId, NodeId)>,
-    /// The direction that carried a frame last, so that each has its turn.
+    /// The direction that last delivered a frame, for round-robin scheduling.
     last: Option<(NodeId, NodeId)>,
     pub(crate) sent: Vec<Sent>,
 }
 
 impl Net {
-    /// Replicas that all know of each other, not connected yet.
+    /// Creates unconnected replicas that have each other as peers.
     pub(crate) fn of(names: &[&str]) -> Self {
         let configs = names.iter().map(|name| config(name, names));
         Self::with(configs.collect())
@@ -48,19 +48,19 @@ impl Net {
         net
     }
 
-    /// As [`of`](Self::of), connected each with each and settled.
+    /// Like [`of`](Self::of), but also connects all pairs and lets the network settle.
     pub(crate) fn mesh(names: &[&str]) -> Self {
         let mut net = Self::of(names);
         net.connect_all();
         net
     }
 
-    /// Connects each with each, and lets them greet each other.
+    /// Connects all pairs of replicas and lets the network settle.
     pub(crate) fn connect_all(&mut self) {
         self.connect_all_but("");
     }
 
-    /// As [`connect_all`](Self::connect_all), without one of them.
+    /// Like [`connect_all`](Self::connect_all), but leaves out the replica named `one`.
     pub(crate) fn connect_all_but(&mut self, one: &str) {
         let nodes = self.replicas.keys().filter(|node| node.as_str() != one);
         let nodes: Vec<NodeId> = nodes.cloned().collect();
@@ -72,7 +72,7 @@ impl Net {
         self.settle();
     }
 
-    /// Adds a replica, or puts one in the place of another; its connections are gone.
+    /// Adds `replica`. If one of the same name exists, disconnects and replaces it.
     pub(crate) fn put(&mut self, replica: Replica) {
         let name = replica.node().clone();
         let others: Vec<NodeId> = self.replicas.keys().cloned().collect();
@@ -82,7 +82,7 @@ impl Net {
         self.replicas.insert(name, replica);
     }
 
-    /// Puts one in the place of another that goes on with its connections, as one that is reset does.
+    /// Replaces the replica of the same name but keeps its connections, as a reset does.
     pub(crate) fn make_anew(&mut self, replica: Replica) {
         let (name, now) = (replica.node().clone(), self.now);
         self.replicas.insert(name.clone(), replica);
@@ -120,7 +120,7 @@ impl Net {
         }
     }
 
-    /// The transport takes nothing in this direction until [`release`](Self::release).
+    /// Pauses sending from `from` to `to` until [`release`](Self::release) is called.
     pub(crate) fn hold_up(&mut self, from: &str, to: &str) {
         self.held_up.insert((node(from), node(to)));
     }
@@ -129,13 +129,13 @@ impl Net {
         self.held_up.remove(&(node(from), node(to)));
     }
 
-    /// Makes the next frame of one direction without delivering it.
+    /// Takes the next frame from `from` to `to` without delivering it.
     pub(crate) fn poll(&mut self, from: &str, to: &str) -> Option<Bytes> {
         let now = self.now;
         self[from].poll_transmit(now, &node(to))
     }
 
-    /// Delivers a frame that must be accepted.
+    /// Delivers `frame` and asserts that it is accepted.
     pub(crate) fn deliver(&mut self, from: &str, to: &str, frame: &Bytes) {
         let now = self.now;
         let result = self[to].handle_frame(now, &node(from), frame);
@@ -148,7 +148,7 @@ impl Net {
         });
     }
 
-    /// Carries one frame of some direction; `None` if nobody has any.
+    /// Delivers one frame on the next link that has any. Returns `None` if there is none.
     pub(crate) fn carry_one(&mut self) -> Option<Sent> {
         let open: Vec<_> = self.links.difference(&self.held_up).cloned().collect();
         let next = open.partition_point(|link| self.last.as_ref() >= Some(link));
@@ -162,7 +162,7 @@ impl Net {
         None
     }
 
-    /// Carries frames until nobody has any, without time passing.
+    /// Delivers frames until none are left, without advancing time.
     pub(crate) fn settle(&mut self) {
         for _ in 0..1_000_000 {
             if self.carry_one().is_none() {
@@ -172,7 +172,7 @@ impl Net {
         panic!("the replicas never come to rest");
     }
 
-    /// Lets time pass; what becomes due is done at its time.
+    /// Advances time by `span`, firing each timer at its deadline.
     pub(crate) fn run(&mut self, span: Duration) {
         let end = self.now + span;
         self.settle();
@@ -199,7 +199,7 @@ impl Net {
         self.run(Duration::from_millis(millis));
     }
 
-    /// Lets two minutes pass, after which all must be equal.
+    /// Runs for two minutes, then asserts that all replicas are equal.
     pub(crate) fn converge(&mut self) {
         self.run(Duration::from_secs(120));
         self.assert_equal();
@@ -238,7 +238,7 @@ impl Net {
         self[name].delete(now, key.as_bytes()).expect("a key")
     }
 
-    /// Frames from one to another since frame number `since` of the log.
+    /// Returns the frames from `from` to `to`, starting at index `since` of the log.
     pub(crate) fn frames(&self, since: usize, from: &str, to: &str) -> Vec<Bytes> {
         let (from, to) = (node(from), node(to));
         self.sent[since..]

@@ -1,5 +1,5 @@
-//! Frames of a run with everything fixed, as one replica received them, to be played again to a
-//! replica of the same beginnings.
+//! Records the frames that one replica received in a deterministic run, so that they can be
+//! replayed to a replica with the same initial state.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct Recording {
 }
 
 impl Recording {
-    /// The receiver as it was before the first frame.
+    /// Returns the receiver in its state before the first frame.
     pub(crate) fn receiver(&self) -> Replica {
         let mut replica = Replica::restore(self.config.clone(), self.state.clone(), Time::ZERO);
         let start = self.frames.first().map_or(Time::ZERO, |(at, _)| *at);
@@ -32,7 +32,7 @@ impl Recording {
         replica
     }
 
-    /// The receiver after the first `n` frames.
+    /// Returns the receiver in its state after the first `n` frames.
     pub(crate) fn played(&self, n: usize) -> Replica {
         let mut replica = self.receiver();
         for (at, frame) in &self.frames[..n] {
@@ -42,7 +42,7 @@ impl Recording {
         replica
     }
 
-    /// Hands a frame to a receiver, in the place of the `n`-th.
+    /// Delivers `frame` to `to` in place of the `n`-th recorded frame.
     pub(crate) fn hand(
         &self,
         to: &mut Replica,
@@ -76,7 +76,8 @@ fn changes(replica: &mut Replica, now: Time) {
     write::<LwwRegister<u64>>(replica, now, "port", |port| port.set(&443));
 }
 
-/// Asks nothing by itself: an answer can't be played to a replica that has not asked.
+/// Configures a receiver that sends no queries of its own, because a response can't be replayed to
+/// a replica that didn't send the request.
 fn receiving(config: Config) -> Config {
     Config {
         bootstrap: true,
@@ -84,7 +85,8 @@ fn receiving(config: Config) -> Config {
     }
 }
 
-/// The frames from a to b: both wrote before they met, sync, then a writes more, and both rest.
+/// Records the frames from a to b. Both write, then connect and sync. After that, a writes again
+/// and both go idle.
 pub(crate) fn sync_and_push() -> Recording {
     let config = receiving(config("b", &["a", "b"]));
     let mut net = Net::with(vec![super::config("a", &["a", "b"]), config.clone()]);
@@ -107,7 +109,8 @@ pub(crate) fn sync_and_push() -> Recording {
     }
 }
 
-/// The frames from a to c in a reconciliation: c had been away, and tombstones were collected meanwhile.
+/// Records the frames from a to c in a reconciliation, after tombstones were collected while c was
+/// absent.
 pub(crate) fn comparison() -> Recording {
     let mut net = Net::mesh(&["a", "c"]);
     net.write::<OrSet<String>>("a", "all-along", |set| {
@@ -119,7 +122,7 @@ pub(crate) fn comparison() -> Recording {
     net.take("c");
     let away = net["a"].state();
     let now = net.now;
-    // It waits with tombstones of counters while c is away, and with no others.
+    // While c is absent, a keeps only the counter tombstones for it.
     let mut former = restarted("a", 2, &["b", "c"]);
     former.timing.away = Duration::from_secs(5);
     net.put(Replica::restore(former, away, now));
