@@ -1,7 +1,9 @@
-//! Backups for the program that asks for one: it writes them, where its user may.
+//! Streams a backup from the node to the `dd-node backup` command, which writes it with its own
+//! user's file permissions.
 //!
-//! The answer has the members. The file of the store follows in pieces, each with its length before it, as 4 bytes with the
-//! greatest first. An empty piece ends them, and another [`Reply`] says whether the file is whole.
+//! The node's first reply contains the member list. The store file follows in chunks, each prefixed
+//! with its length as a big-endian `u32`. An empty chunk ends the stream, and a final [`Reply`]
+//! reports whether the file is complete.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, IsTerminal, Read, Write, stdout};
@@ -18,17 +20,18 @@ use crate::Failure;
 use crate::ask::converse;
 use crate::control::{Reply, Request};
 
-/// Stands for standard output in the place of a folder.
+/// The destination argument that selects standard output instead of a directory.
 pub(crate) const STDOUT: &str = "-";
-/// Pieces that wait for the program, at most. One has some 1 MiB.
+/// Maximum number of chunks queued for the client. A chunk is about 1 MiB.
 const WAITING: usize = 2;
-/// How long the program may take none: behind it somebody may have to type a password first.
+/// Timeout for sending one chunk. It is long because a command further down the client's pipeline
+/// may be prompting for a password.
 const PATIENCE: Duration = Duration::from_secs(10 * 60);
-/// Bytes that are written to a folder at one time.
+/// Size of the write buffer for a backup directory, in bytes.
 const BUFFER: usize = 1024 * 1024;
 const CUT_OFF: &str = "the node ended the connection before the backup was whole";
 
-/// The pieces of a file on their way.
+/// A writer that forwards each write to a channel as one chunk.
 struct Pieces(mpsc::Sender<Vec<u8>>);
 
 impl Write for Pieces {
@@ -43,11 +46,12 @@ impl Write for Pieces {
     }
 }
 
-/// Sends everything that a store has. Returns what to answer at the end; an error if nobody is there any more.
+/// Streams a full backup of `store` to `out` and returns the final reply. Fails if the client has
+/// disconnected or stopped reading.
 pub(crate) async fn send(store: &Store, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<Reply> {
     let (piece, pieces) = mpsc::channel::<Vec<u8>>(WAITING);
     let forward = async {
-        // Dropped here if the program is gone, which ends the backup.
+        // If the client disconnects, dropping the receiver here aborts the backup.
         let mut pieces = pieces;
         while let Some(piece) = pieces.recv().await {
             send_piece(out, &piece).await?;
@@ -70,7 +74,8 @@ async fn send_piece(out: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Re
     timeout(PATIENCE, send).await?
 }
 
-/// Writes everything that the node at a socket has into an empty folder, or to standard output as one file.
+/// Fetches a full backup from the node at `socket`, and writes it to the empty directory `to` or,
+/// as a single file, to standard output.
 pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     let is_stdout = to == Path::new(STDOUT);
     if is_stdout && stdout().is_terminal() {
@@ -80,7 +85,7 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     }
     let (said, mut node) = converse(socket, &Request::Backup)?;
     if is_stdout {
-        // Without the buffer for lines.
+        // Bypass the line buffering of `Stdout`.
         let mut out = File::from(stdout().as_fd().try_clone_to_owned()?);
         return receive(&mut node, &mut out);
     }

@@ -1,5 +1,5 @@
-//! `certs`: a cluster authority, certificates for its nodes, and tokens. `cargo xtask certs` runs
-//! this too.
+//! The `certs` subcommand: creates a cluster's certificate authority, node certificates and
+//! enrolment tokens. Also used by `cargo xtask certs`.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -11,31 +11,31 @@ use dd_store::{
     TokenOptions,
 };
 
-/// Makes the authority of a cluster, a certificate for each node, and a token with which others get theirs.
-/// Run again, it issues more from the authority that is there.
+/// Creates a cluster's certificate authority, node certificates and enrolment tokens. If the
+/// authority already exists, issues more from it.
 #[derive(Debug, Args)]
 pub(crate) struct Certs {
-    /// The name of the cluster
+    /// Cluster name
     #[arg(long)]
     cluster: ClusterId,
-    /// The folder for the files; git ignores what is in it
+    /// Output directory; its contents are ignored by git
     #[arg(long, default_value = "certs")]
     out: PathBuf,
-    /// The names of the nodes
+    /// Names of the nodes to issue certificates for
     #[arg(value_name = "NODE")]
     nodes: Vec<NodeId>,
-    /// Replace certificates and keys of these nodes that are there
+    /// Overwrite existing certificates and keys of these nodes
     #[arg(long)]
     replace: bool,
-    /// Give the authority a new certificate, valid for ten years, for the key that it has. Certificates of nodes stay
-    /// valid. Give the new ca.pem to all nodes before the old one ends
+    /// Renew the authority's certificate for ten years, keeping its key. Node certificates stay
+    /// valid. Distribute the new ca.pem to all nodes before the old one expires
     #[arg(long)]
     renew_authority: bool,
-    /// Print a token for `dd-node --enrol`: for one name and once, or for all that begin so (`pod-*`), or any
-    /// (`*`)
+    /// Print a token for `dd-node --enrol`. NAMES is one node name (the token is then single-use),
+    /// a prefix (`pod-*`), or `*` for any name
     #[arg(long, value_name = "NAMES")]
     token: Option<TokenNames>,
-    /// How many minutes the token is valid, from 1 to those of a day
+    /// Token lifetime in minutes, from 1 to 1440 (one day)
     #[arg(long, value_name = "MINUTES", default_value_t = DEFAULT_TOKEN_VALIDITY.as_secs() / 60,
         value_parser = clap::value_parser!(u64).range(1..=MAX_TOKEN_VALIDITY.as_secs() / 60))]
     valid_for: u64,
@@ -62,7 +62,7 @@ impl Certs {
                 "For {} minutes whoever has this token can become a node {names}:",
                 self.valid_for
             );
-            // By itself, for scripts.
+            // Only the token goes to standard output, so that scripts can capture it.
             writeln!(std::io::stdout(), "{}", token.as_str())?;
         }
         eprintln!("Keep ca.key to yourself: who has it can make nodes.");

@@ -1,4 +1,4 @@
-//! `verify` and `restore`: the files of nodes that need not run.
+//! The `verify` and `restore` subcommands, which work on files and need no running node.
 
 use std::fmt::Write as _;
 use std::io::{Write as _, stdout};
@@ -11,11 +11,12 @@ use crate::Failure;
 use crate::dates;
 use crate::output::complain;
 
-/// Reads the folder of a node, a backup or one file as a start would, and says what is in it. Changes nothing, so the node
-/// may run. Fails if anything is damaged, and says what to do.
+/// Checks a data directory, backup or store file by reading it as a starting node would, and
+/// summarizes its contents. Changes nothing, so it is safe while the node is running. If anything
+/// is damaged, fails and explains what to do.
 #[derive(Args)]
 pub(crate) struct Verify {
-    /// The folder, or a file that ends in .dd
+    /// A data directory, a backup directory or a .dd file
     path: PathBuf,
 }
 
@@ -33,7 +34,7 @@ impl Verify {
     }
 }
 
-/// A line for each fact.
+/// Formats `report` as `name: value` lines.
 fn describe(report: &DataReport) -> Result<String, Failure> {
     let (mut text, tail) = (String::new(), report.bytes - report.whole_to);
     writeln!(text, "node: {} of cluster {}", report.node, report.cluster)?;
@@ -62,17 +63,19 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// Copies a backup into an empty folder, for a node of any name: where nothing is left of a cluster, or on a new machine.
+/// Restores a backup into an empty data directory, for a node of any name. Use it to rebuild a lost
+/// cluster or to set up a new machine.
 #[derive(Args)]
 pub(crate) struct Restore {
-    /// The backup: a folder, or a file that ends in .dd
+    /// The backup: a directory or a .dd file
     backup: PathBuf,
-    /// The folder for the node, its --data
+    /// The data directory to restore into (the node's --data)
     folder: PathBuf,
-    /// The name of the node that is to start with it
+    /// Name of the node that will use the directory
     #[arg(long)]
     node: NodeId,
-    /// The name of its cluster, if that is not the one of the backup: for tests with the data of production, say
+    /// Name of the node's cluster, if it differs from the backup's, for example to test with
+    /// production data
     #[arg(long)]
     cluster: Option<ClusterId>,
 }

@@ -1,4 +1,4 @@
-//! Times that people type, and how they are said.
+//! Parsing of times given on the command line, and date formatting.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -7,27 +7,28 @@ use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 const DAY: i64 = 24 * 60 * 60 * 1000;
-/// How long ago the last such time of day may be, in milliseconds. One that is longer ago mostly lies ahead by the clock on the
-/// wall: somebody typed it for another zone, and would go back by a day.
+/// Maximum age of a time of day given without a date, in milliseconds. An older one is usually a
+/// local time typed without its offset. That is in the future in UTC, so accepting it would go back
+/// almost a day.
 const RECENT: i64 = DAY / 2;
 const LOOKS: &str = "a time looks like 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC without an offset, as in logs), \
                      \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m, which is ten minutes ago";
 
-/// A time that has passed.
+/// Parses `text` as a time in the past.
 pub(crate) fn past_time(text: &str) -> Result<SystemTime, String> {
     at(text, SystemTime::now())
 }
 
-/// A date in UTC, as mails and web servers write it.
+/// The UTC date format used by email and HTTP.
 const DATE: &str = "%a, %d %b %Y %H:%M:%S GMT";
 
-/// The time in UTC, for people. `None` beyond the year 9999.
+/// Formats `time` as a human-readable UTC date. Returns `None` after the year 9999.
 pub(crate) fn date(time: SystemTime) -> Option<String> {
     let time = Timestamp::try_from(time).ok()?;
     Some(time.strftime(DATE).to_string())
 }
 
-/// The time in UTC and in the zone of this machine.
+/// Formats `time` in both UTC and the local time zone.
 pub(crate) fn in_both_zones(time: SystemTime) -> String {
     let Ok(time) = Timestamp::try_from(time) else {
         return "never".to_owned();
@@ -54,7 +55,7 @@ fn at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     }
 }
 
-/// A time of a day, in UTC unless it says otherwise.
+/// Parses `time` on `date`. Assumes UTC unless `time` has an offset.
 fn on(date: &str, time: &str) -> Result<Timestamp, String> {
     let zone = if time.contains(['+', '-', 'Z']) {
         ""
@@ -68,7 +69,8 @@ fn on(date: &str, time: &str) -> Result<Timestamp, String> {
         .ok_or_else(|| LOOKS.to_owned())
 }
 
-/// The last time that a clock showed this.
+/// Returns the most recent occurrence of the time of day `time`. Fails unless it was less than
+/// `RECENT` ago.
 fn last(time: &str, now: SystemTime) -> Result<SystemTime, String> {
     let now = Timestamp::try_from(now).map_err(|error| error.to_string())?;
     let today = now.strftime("%Y-%m-%d").to_string();
@@ -122,7 +124,7 @@ mod tests {
         ] {
             assert!(at(wrong, now).is_err(), "{wrong}");
         }
-        // By the clock on the wall in Berlin, and the day before yesterday's evening.
+        // A Berlin local time without its offset resolves to yesterday in UTC, and is rejected.
         let error = at("15:05", now).unwrap_err();
         let day = "\"2026-12-21 15:05:00\"";
         assert!(

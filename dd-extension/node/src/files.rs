@@ -1,7 +1,7 @@
-//! Raises the limit on open files.
+//! Raises the open file limit.
 
-/// Lets the process open as many files as clients of Redis, and of changes, may need. Many shells, and systemd, allow 1024 unless a program asks
-/// for more.
+/// Raises the soft limit on open files to fit the maximum number of Redis clients and change feed
+/// clients. Many shells, and systemd, default to 1024.
 #[cfg(unix)]
 pub(crate) fn allow_many() {
     use dd_redis::{MAX_CLIENTS, RESERVED_FILES};
@@ -23,6 +23,6 @@ pub(crate) fn allow_many() {
     }
 }
 
-/// The system has no such limit.
+/// Does nothing: this platform has no such limit.
 #[cfg(not(unix))]
 pub(crate) fn allow_many() {}

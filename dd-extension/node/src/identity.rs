@@ -1,4 +1,5 @@
-//! The identity of this node: certificates, a token, the authority itself, or a secret for development.
+//! Obtains the node's identity from certificate files, an enrolment token, the certificate
+//! authority or a development secret.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -11,45 +12,47 @@ use crate::Failure;
 
 #[derive(clap::Args)]
 pub(crate) struct IdentityArgs {
-    /// Certificate of the cluster's authority, PEM
+    /// Certificate of the cluster's certificate authority (PEM)
     #[arg(long, requires_all = ["cert", "key"], conflicts_with_all = ["dev", "enrol"])]
     ca: Option<PathBuf>,
-    /// This node's certificate, PEM
+    /// This node's certificate (PEM)
     #[arg(long)]
     cert: Option<PathBuf>,
-    /// This node's private key, PEM
+    /// This node's private key (PEM)
     #[arg(long)]
     key: Option<PathBuf>,
-    /// Instead of certificates: where the cluster serves enrolment, to get one with a token
+    /// Obtain a certificate from the enrolment service at this address, using a token, instead of
+    /// reading certificate files
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "dev")]
     enrol: Option<String>,
-    /// With --enrol: the token
+    /// With --enrol: the enrolment token
     #[arg(long, group = "tokens", requires = "enrol")]
     token: Option<String>,
-    /// With --enrol: a file with the token, so that it does not stand in a list of processes
+    /// With --enrol: read the token from this file, which keeps it out of the process list
     #[arg(long, value_name = "FILE", group = "tokens", requires = "enrol")]
     token_file: Option<PathBuf>,
-    /// With --enrol: a folder in which the identity is kept, so that the node comes back under its name, and needs no
-    /// token while its certificate is valid
+    /// With --enrol: store the identity in this directory, so that the node keeps its name across
+    /// restarts and needs no token while its certificate is valid
     #[arg(long, value_name = "DIR", conflicts_with_all = ["ca", "authority", "dev"])]
     identity: Option<PathBuf>,
-    /// Certificate and key of the cluster's authority, PEM: to serve enrolment, and, with --node, for this
-    /// node's own certificate
+    /// Certificate and private key of the cluster's certificate authority (PEM). Used to serve
+    /// enrolment and, with --node, to issue this node's own certificate
     #[arg(long, num_args = 2, value_names = ["CERT", "KEY"], conflicts_with_all = ["dev", "enrol"])]
     authority: Option<Vec<PathBuf>>,
-    /// Without certificates, for nodes of one machine: a secret that they share
+    /// Use a shared secret instead of certificate files, for development with all nodes on one
+    /// machine
     #[arg(long, value_name = "SECRET", requires = "node")]
     dev: Option<String>,
-    /// With --dev, --enrol or --authority: the name of this node
+    /// With --dev, --enrol or --authority: this node's name
     #[arg(long)]
     node: Option<String>,
-    /// With --dev: the name of the cluster
+    /// With --dev: the cluster name
     #[arg(long, default_value = "dev")]
     cluster: String,
 }
 
 impl IdentityArgs {
-    /// Returns true if a token may be used up to get a certificate.
+    /// Returns true if the certificate is obtained by enrolment, which may consume a token.
     pub(crate) fn enrols(&self) -> bool {
         self.enrol.is_some()
     }
@@ -83,13 +86,13 @@ impl IdentityArgs {
         }
     }
 
-    /// The identity that the folder keeps, or a new one by token.
+    /// Loads the identity stored in `folder`, or enrols to obtain a new one.
     async fn kept(&self, folder: &IdentityFolder) -> Result<Identity, Failure> {
         let Some(address) = &self.enrol else {
             let none = "--identity keeps none that is valid: give --enrol with --token to get one";
             return folder.identity()?.ok_or_else(|| none.into());
         };
-        // It may be gone or used up by now, and is not always needed.
+        // The token may have been deleted or consumed. That is only an error if we need it.
         let token = self.token();
         match folder
             .enrol(address, token.as_ref().ok(), self.node()?)
@@ -100,7 +103,7 @@ impl IdentityArgs {
         }
     }
 
-    /// The identity that there is by now, for a node that runs.
+    /// Reloads or renews the identity of a running node.
     pub(crate) async fn renewed(&self) -> Result<Identity, Failure> {
         if let (Some(folder), Some(address)) = (&self.identity, &self.enrol) {
             let folder = IdentityFolder::new(folder);
@@ -120,7 +123,7 @@ impl IdentityArgs {
         self.identity().await
     }
 
-    /// The authority, if it was given.
+    /// Loads the certificate authority, if `--authority` was given.
     pub(crate) fn authority(&self) -> Result<Option<Authority>, Failure> {
         let Some([certificate, key]) = self.authority.as_deref() else {
             return Ok(None);
@@ -141,7 +144,7 @@ impl IdentityArgs {
     }
 }
 
-/// A file that is gone can be made anew.
+/// Extends a "file not found" error with instructions for recreating the file.
 fn with_advice(error: IdentityError) -> Failure {
     match &error {
         IdentityError::File { source, .. } if source.kind() == ErrorKind::NotFound => format!(

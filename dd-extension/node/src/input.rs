@@ -1,25 +1,25 @@
-//! Lines from standard input.
+//! Reads command lines from standard input.
 
 use std::io::stdin;
 
 use dd_lines::{Command, LineError, TextLines, parse};
 use tokio::sync::mpsc::{Receiver, channel};
 
-/// Lines that are read before they are asked for. Each may be long.
+/// Number of lines to read ahead. Kept small because lines can be long.
 const READ_AHEAD: usize = 1;
 
 type Line = Result<String, LineError>;
 
-/// Standard input, line by line.
+/// An asynchronous line reader for standard input.
 pub(crate) struct Input {
     lines: Receiver<Line>,
-    /// The line, or the end, that was looked at and is not taken yet.
+    /// A peeked line that has not been consumed yet. `Some(None)` is the end of input.
     next: Option<Option<Line>>,
 }
 
 impl Input {
-    /// Reads from now on. A thread of its own does, since nothing can end a read of a terminal or a pipe, and the node
-    /// has to stop meanwhile.
+    /// Starts reading on a dedicated thread. A blocking read from a terminal or pipe can't be
+    /// cancelled, and must not keep the node from stopping.
     pub(crate) fn read() -> std::io::Result<Self> {
         let (line, lines) = channel(READ_AHEAD);
         std::thread::Builder::new()
@@ -34,7 +34,7 @@ impl Input {
         Ok(Self { lines, next: None })
     }
 
-    /// The next line, or `None` at the end. Cancel-safe.
+    /// Returns the next line, or `None` at the end of input. Cancel-safe.
     pub(crate) async fn line(&mut self) -> Option<Line> {
         match self.next.take() {
             Some(next) => next,
@@ -42,8 +42,8 @@ impl Input {
         }
     }
 
-    /// Waits until whoever gives lines wants nothing but the end: the first line is `quit`, or there is none.
-    /// Cancel-safe.
+    /// Completes if the next line is `quit` or the input has ended, and otherwise stays pending
+    /// forever. Does not consume the line. Cancel-safe.
     pub(crate) async fn only_ends(&mut self) {
         if self.next.is_none() {
             self.next = Some(self.lines.recv().await);
@@ -59,8 +59,8 @@ impl Input {
     }
 }
 
-/// Returns true if nobody is there to give lines: standard input is the null device, as in a container or a service, or was
-/// closed, for which the null device stands then.
+/// Returns true if standard input is the null device, as in a container or a service. This includes
+/// a standard input that was closed at startup, which is reopened as the null device.
 #[cfg(unix)]
 pub(crate) fn is_nobody() -> bool {
     use std::os::fd::AsFd;

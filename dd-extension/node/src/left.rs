@@ -1,15 +1,18 @@
-//! A node that left by `dd-node leave` waits when it is started again. Docker and Kubernetes start it at once, and it would be back.
+//! The marker file that keeps a node from rejoining after `dd-node leave`.
+//!
+//! Docker and Kubernetes restart an exited process immediately, which would undo the leave. A node
+//! that finds the marker waits instead of joining.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Says in the folder of a node that it left.
+/// Name of the marker file in the data directory.
 const FILE: &str = "left";
-/// The reason why such a node does nothing.
+/// The message that explains why a node with the marker is idle.
 pub(crate) const WAITS: &str = "this node left its cluster by `dd-node leave`, and waits. Start it with --rejoin to let it join again";
 
-/// Notes that the node of a folder left.
+/// Creates the marker in the data directory `folder`.
 pub(crate) fn note(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITS}\n")) {
@@ -17,12 +20,12 @@ pub(crate) fn note(folder: &Path) {
     }
 }
 
-/// Returns true if the node of a folder left.
+/// Returns true if `folder` contains the marker.
 pub(crate) fn is_noted(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
-/// Forgets that, since the node has joined again.
+/// Removes the marker after the node has rejoined.
 pub(crate) fn forget(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {

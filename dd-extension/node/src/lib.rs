@@ -1,9 +1,10 @@
-//! A node of a store, driven by lines on standard input.
+//! The `dd-node` binary: runs a store node, controlled by commands on standard input.
 //!
-//! Every line is answered by one line that begins with `ok` or `error`; a watched key prints lines
-//! that begin with `change` besides. The address of a status page is said once in a line that begins with
-//! `page`, that of metrics in one with `metrics`, that of changes in one with `changes`, that of a server for clients of Redis in one
-//! with `redis`, and that of enrolment in one with `enrolment`. `help` lists the commands.
+//! Each command gets a one-line response that starts with `ok` or `error`. Watched keys also print
+//! lines that start with `change`. The `help` command lists all commands.
+//!
+//! At startup, each enabled server prints its address once, on a line that starts with `page`
+//! (status page), `metrics`, `changes` (change feed), `redis` or `enrolment`.
 
 #[cfg(unix)]
 mod ask;
@@ -65,7 +66,7 @@ use ports::Ports;
 use running::Running;
 use stop::Stop;
 
-/// Exit status of a command for a node that does not run.
+/// Exit status of an admin command when the node is not running.
 #[cfg(unix)]
 const NO_ANSWER: u8 = 3;
 
@@ -73,7 +74,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 static DD: DistributedData = DistributedData::new();
 
-/// Runs the program, with the arguments of this process.
+/// Runs `dd-node` with the command-line arguments of this process.
 #[tokio::main(flavor = "current_thread")]
 pub async fn main() -> ExitCode {
     let command = Args::command();
@@ -100,13 +101,13 @@ pub async fn main() -> ExitCode {
     }
 }
 
-/// The state of a node before it has looked for its cluster.
+/// The status reported before the node starts looking for its cluster.
 const STARTS: &str = "this node is starting, and belongs to no cluster yet";
 
 const WHICH_CLUSTER: &str = "which cluster? give --seed HOST:PORT of some nodes of it and --nodes with how many it has, \
                              or, for a cluster that this node begins alone, --bootstrap";
 
-/// Calls of the library that its errors name, and the options that do the same here.
+/// Library calls that error messages mention, and their equivalent command-line options.
 const OPTIONS: [(&str, &str); 8] = [
     ("`nodes(...)`", "--nodes COUNT"),
     ("`Cluster::bootstrap`", "--bootstrap"),
@@ -118,7 +119,7 @@ const OPTIONS: [(&str, &str); 8] = [
     ("`Identity::dev(...)`", "--dev SECRET"),
 ];
 
-/// An error of the library as a user of this program needs it.
+/// Rewrites a library error message to mention command-line options instead of Rust calls.
 fn in_options(error: &str) -> String {
     let replace = |text: String, (call, option): &(&str, &str)| text.replace(call, option);
     OPTIONS.iter().fold(error.to_owned(), replace)
@@ -144,7 +145,8 @@ async fn run_node(args: Args) -> Result<(), Failure> {
         Ok::<_, Failure>(TextLines::new(BufReader::new(file)))
     });
     let file = file.transpose()?;
-    // All that may be wrong is found before other nodes hear of this one, and before a token is used that is good for once.
+    // Check everything that can fail before other nodes learn of this one, and before a single-use
+    // token is consumed.
     let identity = match args.identity.enrols() {
         true => None,
         false => Some(args.identity.identity().await?),
@@ -159,13 +161,14 @@ async fn run_node(args: Args) -> Result<(), Failure> {
     #[cfg(unix)]
     let control = open_control(&args, &told)?;
     drop(told);
-    // The others may need certificates before the cluster can begin.
+    // Serve enrolment before joining: other nodes may need certificates before the cluster can
+    // bootstrap.
     let enrolment = args.enrolment.zip(identity.as_ref());
     let enrolment = enrolment.map(|(listen, identity)| Enrolling::begin(&args, listen, identity));
     let enrolment = enrolment.transpose()?;
     let goes_on = args.serve || !args.until_input_ends && input::is_nobody();
     let mut input = Input::read()?;
-    // That may take for ever.
+    // In these modes the node may wait indefinitely, so let `quit` or the end of input stop it.
     let waits = args.nodes.is_some() || args.reader || has_left;
     let waits = waits && !goes_on && file.is_none();
     if has_left {
@@ -173,7 +176,7 @@ async fn run_node(args: Args) -> Result<(), Failure> {
     }
     let cluster = tokio::select! {
         biased;
-        // Nothing was written so far.
+        // Nothing has been written yet, so there is nothing to hand over.
         () = stop.ordered() => return Ok(()),
         cluster = join(&args, config, identity, waiting), if !has_left => cluster?,
         () = input.only_ends(), if waits => {
@@ -186,12 +189,12 @@ async fn run_node(args: Args) -> Result<(), Failure> {
     let running = match start(args, &cluster, ports, enrolment).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
-            // The others would wait for a member that never ran. One that was a member before stays: its folder may have writes
-            // that they lack.
+            // Leave, or the other nodes would wait for a member that never ran. A returning member
+            // stays, because its data directory may hold writes that they are missing.
             if !cluster.resumes() {
                 cluster.leave().await;
             }
-            // The first error counts.
+            // Report the original error, even if stopping fails too.
             let _ = DD.stop().await;
             return Err(error);
         }
@@ -222,7 +225,7 @@ async fn run_node(args: Args) -> Result<(), Failure> {
     served
 }
 
-/// Starts the store of a node that has joined, and serves it.
+/// Starts the store and its servers once the node has joined `cluster`.
 async fn start(
     args: Args,
     cluster: &Cluster,
@@ -233,7 +236,7 @@ async fn start(
         true => StoreConfig::wan(),
         false => StoreConfig::lan(),
     };
-    // The nodes of a region are near each other.
+    // Latency within a region is low, so `--region` alone keeps the LAN push interval.
     if !args.wan {
         config.timing.flush = StoreConfig::lan().timing.flush;
     }
@@ -249,7 +252,7 @@ async fn start(
     say(format!("ok {node} of {id} listens at {address}")).await;
     let servers = ports.serve(&store).await?;
     let told = store.clone();
-    // It ends with the store.
+    // The task exits when the store stops.
     tokio::spawn(async move { told.tell_profile().await });
     if let Some(enrolment) = &enrolment {
         enrolment.attend(cluster);
@@ -260,7 +263,7 @@ async fn start(
     Ok(Running::new(args, cluster, store, servers, enrolment))
 }
 
-/// Answers commands of other programs on this machine, if there is a place for the socket.
+/// Opens the control socket for admin commands, if `--control` or `--data` provides a path.
 #[cfg(unix)]
 fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<Control>, Failure> {
     if let Some(path) = &args.control {
@@ -269,7 +272,8 @@ fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<C
     let folder = args.data.as_deref();
     let open = |folder: &Path| Control::open(&folder.join(control::SOCKET), waits.clone());
     let control = folder.map(open);
-    // File systems without sockets, and long paths, are no reason not to run.
+    // Failing to open the default socket is not fatal: the file system may not support sockets, or
+    // the path may be too long.
     Ok(control.and_then(|control| {
         let control = control.inspect_err(|error| {
             tracing::warn!(%error, "commands such as `dd-node members` can't reach this node; --control names another path");
@@ -278,7 +282,7 @@ fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<C
     }))
 }
 
-/// The cluster, joined or begun as the options say.
+/// Joins or bootstraps the cluster, depending on the options.
 async fn join(
     args: &Args,
     config: ClusterConfig,
@@ -301,7 +305,8 @@ async fn join(
     })
 }
 
-/// Waits until a node feeds this reader: members that are started with it may need longer than one attempt takes.
+/// Connects as a read replica, retrying until a source is found. Members that start at the same
+/// time may take longer than one attempt to come up.
 async fn read(
     config: ClusterConfig,
     waiting: &watch::Sender<String>,
@@ -345,7 +350,8 @@ fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
     Ok(config)
 }
 
-/// Answers lines until one of them, a signal or the end of the input stops the node.
+/// Runs the commands from `file` and then from `input`, until a command, a signal or the end of
+/// input stops the node. With `goes_on`, the end of input does not stop it.
 async fn serve(
     node: &mut Node,
     file: impl Iterator<Item = Result<String, LineError>>,
@@ -383,7 +389,7 @@ async fn serve(
     }
 }
 
-/// Answers a line. Returns whether to go on.
+/// Runs one command line and prints the response. Returns false if the node should stop.
 async fn answer(
     node: &mut Node,
     line: Result<String, LineError>,
@@ -399,16 +405,16 @@ async fn answer(
     };
     Ok(tokio::select! {
         biased;
-        // Some lines wait, for others or for ever.
+        // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
         () = stop.ordered() => false,
         go_on = node.line(&line) => go_on,
     })
 }
 
-/// Serves certificates to joiners, under names that no member that is up has.
+/// The enrolment service. Issues certificates to joining nodes, except for names of live members.
 struct Enrolling {
     service: Enrolment,
-    /// Once this node belongs to one.
+    /// Set once this node has joined.
     cluster: Arc<OnceLock<Cluster>>,
 }
 
@@ -433,14 +439,14 @@ impl Enrolling {
         Ok(Self { service, cluster })
     }
 
-    /// Asks this cluster from now on which names are taken.
+    /// Checks requested names against the members of `cluster` from now on.
     fn attend(&self, cluster: &Cluster) {
-        // It joins once.
+        // A node joins only once, so this can't fail.
         let _ = self.cluster.set(cluster.clone());
     }
 }
 
-/// The default timing, as much faster or slower as probes are.
+/// Returns the default SWIM timing, scaled to a probe interval of `probe` milliseconds.
 fn timing(probe: u64) -> SwimTiming {
     let usual = SwimTiming::default();
     let probe = Duration::from_millis(probe);

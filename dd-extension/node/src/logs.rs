@@ -1,4 +1,4 @@
-//! Logs, as the environment variable `RUST_LOG` says.
+//! Logging setup, configured by the `RUST_LOG` environment variable.
 
 use std::fmt::{self, Debug};
 use std::io::{IsTerminal, stderr};
@@ -13,16 +13,17 @@ use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use crate::output::complain;
 
 const VARIABLE: &str = "RUST_LOG";
-/// Written where nothing else is said, and where something can't be understood.
+/// The log level used if `RUST_LOG` is empty or can't be parsed.
 const USUAL: &str = "warn";
-/// Where a network is cut, the system refuses packets, and a warning of each says less than that a member is not reached.
+/// Suppresses per-packet send warnings. The OS may reject every packet during a network partition,
+/// and the warning about the unreachable member is more useful.
 const PACKETS: &str = "quinn_udp=error";
-/// Beginnings of the targets that there are: those of this store and of what it is built on.
+/// Prefixes of the known log targets: our crates and their dependencies.
 const TARGETS: [&str; 9] = [
     "dd_", "crdt_", "quinn", "rustls", "tokio", "hyper", "foca", "mio", "tracing",
 ];
 
-/// Writes logs to standard error from now on.
+/// Installs the global subscriber, which logs to standard error.
 pub(crate) fn start() {
     let said = std::env::var_os(VARIABLE).unwrap_or_default();
     let (filter, unclear) = filter(&said.to_string_lossy());
@@ -30,7 +31,7 @@ pub(crate) fn start() {
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal())
         .fmt_fields(debug_fn(field).delimited(" "))
-        // It would panic where nobody reads standard error.
+        // Reporting an internal error would panic if standard error is closed.
         .log_internal_errors(false)
         .with_env_filter(filter)
         .init();
@@ -42,7 +43,8 @@ pub(crate) fn start() {
     }
 }
 
-/// Writes a field of a line. In some are names of keys, and texts of other nodes and of clients.
+/// Writes one log field, escaping unprintable characters. Fields can contain key names and strings
+/// from other nodes or clients.
 fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
     let value = format!("{value:?}");
     match field.name() {
@@ -51,7 +53,7 @@ fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result
     }
 }
 
-/// The filter that a text stands for, and the parts of it that are not understood.
+/// Parses `text` as a log filter. Also returns the parts that could not be parsed.
 fn filter(text: &str) -> (EnvFilter, Vec<String>) {
     let (mut directives, unclear) = directives(text);
     let is_for_operators = |one: &String| one == "warn" || one == "info";
@@ -63,7 +65,7 @@ fn filter(text: &str) -> (EnvFilter, Vec<String>) {
 
 fn directives(text: &str) -> (Vec<String>, Vec<String>) {
     let (mut directives, mut unclear) = (Vec::new(), Vec::new());
-    // Docker leaves quotes around it when it reads a file of variables.
+    // Docker keeps the quotes around values in an env file.
     let text = text.trim().trim_matches(['"', '\'']);
     let (mut has_level, parts) = (false, text.split(',').map(str::trim));
     for part in parts.filter(|part| !part.is_empty()) {
@@ -81,7 +83,8 @@ fn directives(text: &str) -> (Vec<String>, Vec<String>) {
             Some(target) => format!("{target}={level}"),
             None => level.to_owned(),
         };
-        // Any other word alone would count as a target, of which there are no logs, and silence all others.
+        // Any other bare word would be parsed as a target that never logs, and would silence all
+        // other targets.
         let is_target = part.contains('[') || TARGETS.iter().any(|begin| part.starts_with(begin));
         let is_one = part.contains('[') || !directive.contains(char::is_whitespace);
         if is_one && (is_level || is_target) && directive.parse::<Directive>().is_ok() {

@@ -1,4 +1,4 @@
-//! The memory that a node may use.
+//! Determines the node's memory limit and tracks its memory usage.
 
 use std::fs::read_to_string;
 use std::path::Path;
@@ -8,25 +8,26 @@ use cap::Cap;
 use dd_store::MaxMemory;
 use mimalloc::MiMalloc;
 
-/// It counts the bytes in use. The system's own allocator keeps what was freed in the midst of its heap: after many keys were
-/// deleted, the memory of all of them.
+/// Counts allocated bytes. Uses mimalloc because the system allocator holds on to memory freed in
+/// the middle of its heap, so deleting many keys would release none of it.
 #[global_allocator]
 static ALLOCATOR: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
-/// The memory that a node may use: as its options say, or 80 % of what there is. The rest is for what the allocator keeps, for
-/// deletes, and for writes of other nodes.
+/// Returns the memory limit: `said` if given, otherwise 80% of the system's memory. The remainder
+/// is headroom for allocator overhead, deletes and writes from other nodes.
 pub(crate) fn max_memory(said: Option<ByteSize>) -> Option<MaxMemory> {
     let usual = || Some(there_is(Path::new("/"))? / 5 * 4);
     let bytes = said.map_or_else(usual, |size| Some(size.as_u64()))?;
     Some(MaxMemory::new(bytes).counted_by(|| ALLOCATOR.allocated() as u64))
 }
 
-/// The memory of the machine, or of the control groups that the process is in, if that is less.
+/// Returns the machine's total memory or the process's cgroup limit, whichever is lower.
 fn there_is(root: &Path) -> Option<u64> {
     machine().into_iter().chain(of_groups(root)).min()
 }
 
-/// Not from `/proc/meminfo`, which a service of systemd may not see.
+/// Returns the machine's total memory. Avoids `/proc/meminfo`, which systemd may hide from a
+/// service.
 #[cfg(target_os = "linux")]
 fn machine() -> Option<u64> {
     let system = rustix::system::sysinfo();
@@ -38,11 +39,11 @@ fn machine() -> Option<u64> {
     None
 }
 
-/// The least limit of a control group and of those above it, of version 1 or 2.
+/// Returns the lowest memory limit of the process's cgroup and its ancestors (cgroup v1 or v2).
 fn of_groups(root: &Path) -> Option<u64> {
     let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
     let files = groups.lines().filter_map(|line| {
-        // As `0::/system.slice/dd-node.service`, and of version 1 `4:memory:/docker/0123`.
+        // For example `0::/system.slice/dd-node.service` (v2) or `4:memory:/docker/0123` (v1).
         let (_, rest) = line.split_once(':')?;
         let (controllers, group) = rest.split_once(':')?;
         let (folder, names): (_, &[&str]) = match controllers {
@@ -52,12 +53,13 @@ fn of_groups(root: &Path) -> Option<u64> {
             }
             _ => return None,
         };
-        // Within a container the name may be that outside of it. Then only the uppermost folder is there, and is its own.
+        // Inside a container, this may be the path as the host sees it. Then only the root
+        // directory exists, and it is the container's own cgroup.
         let groups = Path::new(group.trim_start_matches('/')).ancestors();
         let folders = groups.map(move |group| root.join(folder).join(group));
         Some(folders.flat_map(|folder| names.iter().map(move |name| folder.join(name))))
     });
-    // Without a limit it is `max`, or a number beyond all memory.
+    // An unlimited cgroup contains `max`, or a number larger than any real memory size.
     let limits = files.flatten().filter_map(|file| {
         let text = read_to_string(file).ok()?;
         text.trim().parse().ok()
@@ -69,7 +71,7 @@ fn of_groups(root: &Path) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// The limit that is found where these files are.
+    /// Returns the cgroup limit found in a file system that contains `files`.
     fn found(files: &[(&str, &str)]) -> Option<u64> {
         let root = tempfile::tempdir().unwrap();
         for (name, text) in files {
@@ -91,7 +93,7 @@ mod tests {
         assert_eq!(found(&[group, (own, "400\n"), (above, "500\n")]), Some(400));
         let slows = "sys/fs/cgroup/system.slice/dd-node.service/memory.high";
         assert_eq!(found(&[group, (own, "400\n"), (slows, "300\n")]), Some(300));
-        // In a container.
+        // Inside a container.
         let group = ("proc/self/cgroup", "0::/\n");
         let own = ("sys/fs/cgroup/memory.max", "600\n");
         assert_eq!(found(&[group, own]), Some(600));

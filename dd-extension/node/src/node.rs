@@ -1,4 +1,4 @@
-//! Runs the lines that standard input gives a node, and answers them.
+//! Executes command lines against a running node and prints the responses.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,13 +20,13 @@ use crate::status::{members, status};
 use crate::value::{Counts, Fields, Tags, Text, Texts, describe};
 use crate::write::{write, write_together};
 
-/// Keys that a listing prints at most.
+/// Maximum number of keys that the `keys` command prints.
 const LISTED: usize = 10_000;
 
-/// The answer to a line that was done.
+/// The response to a successful command.
 struct Answer {
     text: String,
-    /// Something that whoever wrote the line may not have meant.
+    /// A warning about an effect that the user may not have intended.
     doubt: Option<String>,
 }
 
@@ -47,13 +47,13 @@ impl fmt::Display for Answer {
     }
 }
 
-/// A node, and the keys that lines watch.
+/// The command interpreter: a running node and the keys being watched.
 pub(crate) struct Node {
     running: Arc<Running>,
     watched: BTreeMap<String, Vec<JoinHandle<()>>>,
 }
 
-/// Says that a key has another type beside those that it had.
+/// Formats the warning that `key` now holds type `new` in addition to `others`.
 fn two_types(key: &str, others: &[&Shape], new: &Shape) -> String {
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
     let (key, others) = (as_word(key), others.join(", "));
@@ -68,7 +68,7 @@ impl Node {
         }
     }
 
-    /// Answers a line. Returns whether to go on.
+    /// Runs `line` and prints the response. Returns false if the node should stop.
     pub(crate) async fn line(&mut self, line: &str) -> bool {
         if line.split_whitespace().eq(["leave", "--force"]) {
             return self.leave(true).await;
@@ -93,7 +93,7 @@ impl Node {
         true
     }
 
-    /// Answers `leave`. Returns true if it was refused and the node keeps running.
+    /// Runs the `leave` command. Returns true if it was refused and the node keeps running.
     async fn leave(&self, force: bool) -> bool {
         let left = self.running.leave(force).await;
         match &left {
@@ -110,7 +110,7 @@ impl Node {
                 for i in 0..times {
                     let answer = Box::pin(self.run(repeated(&line, i)?)).await?;
                     doubt = doubt.or(answer.doubt);
-                    // Others get a turn: pushes, and what peers send.
+                    // Yield, so that outgoing pushes and incoming frames are processed.
                     if i % 64 == 63 {
                         tokio::task::yield_now().await;
                     }
@@ -198,7 +198,7 @@ impl Node {
         }))
     }
 
-    /// Writes to keys. Doubts that one was meant that got another type by that.
+    /// Runs `write`, and adds a warning if it gave one of `keys` an additional type.
     fn write<'k>(
         &self,
         keys: impl Iterator<Item = &'k str> + Clone,
@@ -218,7 +218,7 @@ impl Node {
         Ok(Answer { text, doubt })
     }
 
-    /// In how many seconds a key ends.
+    /// Formats the time remaining until `key` expires.
     fn deadline(&self, key: &str) -> Result<String, StoreError> {
         let Some(at) = self.running.store.deadline(&Key::<Tags>::of(key))? else {
             return Ok("none".to_owned());
@@ -229,7 +229,7 @@ impl Node {
         })
     }
 
-    /// Watches a key in every type that lines write.
+    /// Subscribes to `key` for every type that commands can write.
     fn watch(&mut self, key: String) -> Result<String, Failure> {
         if self.watched.contains_key(&key) {
             return Ok("watched already".to_owned());

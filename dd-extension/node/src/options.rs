@@ -1,4 +1,4 @@
-//! Options of the program.
+//! Command-line options of `dd-node`.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ use crate::data::{Restore, Verify};
 use crate::identity::IdentityArgs;
 use crate::redis::RedisArgs;
 
-/// Stands at the end of `--help`.
+/// Text appended to `--help`.
 const MORE: &str = "\
 Options can also be given by environment variables, each named DD_NODE_ and the option in capitals, as \
 DD_NODE_TOKEN_FILE, and in a file (--config), as `token-file = \"token\"`. An argument counts before a variable, and a \
@@ -32,24 +32,24 @@ again, as `dd-node renew` does.
 Logs go to standard error: what the environment variable RUST_LOG says, as in RUST_LOG=info or \
 RUST_LOG=warn,dd_transport_quic=debug; without it warnings and errors.";
 
-/// Where a write has to be for a node to confirm it.
+/// Where a node must have stored a write before acknowledging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Acknowledge {
     Memory,
     Disk,
 }
 
-/// Runs a node of a replicated store, driven by lines on standard input. Try `help` there.
+/// Runs a node of a replicated store. Reads commands from standard input; type `help` to list them.
 #[derive(Parser)]
 #[command(name = "dd-node", version, after_help = MORE, args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
     #[command(subcommand)]
     pub(crate) instead: Option<Instead>,
-    /// UDP address to listen at; port 0 takes a free one
+    /// UDP address to listen on for cluster traffic; port 0 picks a free port
     #[arg(long, default_value = "127.0.0.1:0", value_parser = own_address)]
     pub(crate) listen: SocketAddr,
-    /// Where some node of the cluster is; as often as you like, one that answers is enough. The node's own address may
-    /// be among them
+    /// Address of a node in the cluster. Can be repeated; only one seed has to respond. The list
+    /// may include this node's own address
     #[arg(
         long = "seed",
         value_name = "HOST:PORT",
@@ -57,100 +57,108 @@ pub(crate) struct Args {
         conflicts_with = "peers"
     )]
     pub(crate) seeds: Vec<String>,
-    /// How many nodes the cluster has, the same number for each. One command line is right for every start then: a node
-    /// joins the cluster, or begins it with the others, and takes the place of a lost one
+    /// Number of nodes in the cluster; use the same value on all nodes. The same command line then
+    /// works for every start: the node joins the cluster, bootstraps it with the others, or
+    /// replaces a lost node
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["bootstrap", "peers"])]
     pub(crate) nodes: Option<usize>,
-    /// Begin a new cluster, with this node as its first member
+    /// Start a new cluster with this node as its first member
     #[arg(long)]
     pub(crate) bootstrap: bool,
-    /// Hold the whole store and write nothing. Such a node is no member, so there may be thousands; clients of Redis are told
-    /// READONLY when they write
+    /// Run as a read replica, which holds the whole store and accepts no writes. Read replicas are
+    /// not members, so there can be thousands. Redis clients get a READONLY error when they write
     #[arg(long, conflicts_with_all = ["nodes", "bootstrap", "peers"])]
     pub(crate) reader: bool,
-    /// Region that this node is in, as eu-west, where nodes are in several: each change crosses between two regions once, and
-    /// spreads in each. Give one to all nodes. It has the patience of --wan, and pushes at once
+    /// This node's region, such as eu-west, in a multi-region cluster. Each change is sent between
+    /// two regions once and then spreads within the region. Set a region on all nodes. Uses the
+    /// timeouts of --wan, but pushes changes immediately
     #[arg(long, value_name = "NAME", conflicts_with = "peers")]
     pub(crate) region: Option<Region>,
-    /// Where others reach this node, if that is not where it listens
+    /// Address at which other nodes can reach this node, if it differs from --listen
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
-    /// Folder to keep the replica in, so that a node that starts again has everything at once, also after all nodes have
-    /// stopped. Each node has its own; without one the replica is in memory alone
+    /// Data directory, one per node. A restarted node then has its data immediately, even if all
+    /// nodes were stopped. Without this option, data is kept only in memory
     #[arg(long, value_name = "FOLDER")]
     pub(crate) data: Option<PathBuf>,
-    /// Keep the past of the store for so long, as 7d or 12h: `dd-node restore-keys --at` and `dd-node revert` go back to any time
+    /// How long to retain history, such as 7d or 12h. `dd-node restore-keys --at` and `dd-node
+    /// revert` can go back to any time in that period
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "data")]
     pub(crate) history: Option<Duration>,
-    /// How much memory this node may use, as 4GB or 512MiB; by default 80 % of the limit of its control group, or of the
-    /// machine's memory. Each node holds everything: when one has no memory left, all refuse what makes the store grow, and
-    /// take deletes
+    /// Memory limit, such as 4GB or 512MiB. Defaults to 80% of the cgroup limit or of the machine's
+    /// memory. Every node holds all data, so when one reaches its limit, all nodes reject writes
+    /// that grow the store. Deletes are still accepted
     #[arg(long, value_name = "SIZE")]
     pub(crate) max_memory: Option<ByteSize>,
-    /// Unix socket at which `dd-node members`, `dd-node status` and others reach this node; dd-node.sock in the folder of
-    /// --data if this is not given
+    /// Unix socket for admin commands such as `dd-node members` and `dd-node status`. Defaults to
+    /// dd-node.sock in the --data directory
     #[cfg(unix)]
     #[arg(long, value_name = "PATH")]
     pub(crate) control: Option<PathBuf>,
-    /// With `disk`, `confirm` waits for the disks of other nodes, and not for their memory. Give it to all nodes
+    /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
+    /// on disk, not just in memory. Use the same value on all nodes
     #[arg(long, value_name = "BY", value_enum, default_value_t = Acknowledge::Memory, requires = "data")]
     pub(crate) acknowledge: Acknowledge,
-    /// Instead of seeds: another node of a cluster whose members are a list; once for each
+    /// Another node of a cluster with a static member list, instead of --seed. Repeat for each node
     #[arg(long = "peer", value_name = "NAME=HOST:PORT", value_parser = parse_peer)]
     pub(crate) peers: Vec<(String, String)>,
-    /// Nodes are far apart, as in several regions: push every 20 ms, wait longer for answers, and probe every 3000 ms
+    /// Tune for high latency, as between regions: push changes every 20 ms, use longer timeouts,
+    /// and probe every 3000 ms
     #[arg(long)]
     pub(crate) wan: bool,
-    /// How often one other member is probed, in milliseconds, 10 at least; one that fails is taken for down
-    /// after some six times that
+    /// Failure detection interval in milliseconds (minimum 10). One other member is probed per
+    /// interval, and a failed member is marked down after about six intervals
     #[arg(long, value_name = "MS", default_value_t = 1000, default_value_if("wan", "true", "3000"), default_value_if("region", ArgPredicate::IsPresent, "3000"), value_parser = clap::value_parser!(u64).range(10..=600_000))]
     pub(crate) probe: u64,
     #[command(flatten)]
     pub(crate) identity: IdentityArgs,
-    /// UDP address to serve enrolment at: certificates for whoever has a token of the authority; port 0 takes a
-    /// free one
+    /// UDP address for the enrolment service, which issues certificates to nodes that present a
+    /// token from the authority; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = own_address)]
     pub(crate) enrolment: Option<SocketAddr>,
-    /// Lines to run before those of standard input
+    /// File of commands to run before reading standard input
     #[arg(long)]
     pub(crate) file: Option<PathBuf>,
-    /// TCP address to serve a status page at, with all keys and values, and with what --metrics serves: for this machine
-    /// alone; port 0 takes a free one
+    /// TCP address for the status page and the --metrics endpoints. The page shows all keys and
+    /// values, so use it for local access only; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
     pub(crate) status: Option<SocketAddr>,
-    /// TCP address to serve /metrics for Prometheus at, and /healthz and /readyz for probes. They show neither keys nor
-    /// values, so other machines may reach it; port 0 takes a free one
+    /// TCP address for Prometheus metrics (/metrics) and health probes (/healthz, /readyz). These
+    /// show no keys or values, so they can be exposed to other machines; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
     pub(crate) metrics: Option<SocketAddr>,
-    /// TCP address to tell web pages and other programs of changes at, as /changes?prefix=cart/&token=…; port 0 takes a
-    /// free one
+    /// TCP address for the change feed, which streams changes to web pages and other programs at
+    /// /changes?prefix=cart/&token=…; port 0 picks a free port
     #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = own_address)]
     pub(crate) changes: Option<SocketAddr>,
-    /// A file with the token for --changes, of 16 bytes and more. With a second one on another line both are valid. It is read
-    /// again at SIGHUP and `dd-node renew`
+    /// File containing the access token for --changes (at least 16 bytes). If a second line has
+    /// another token, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "changes")]
     pub(crate) changes_token: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) redis: RedisArgs,
-    /// Go on after the end of standard input, until a signal or the line `quit`
+    /// Keep running after standard input ends. A signal or the `quit` command still stops the node
     #[arg(long, conflicts_with = "until_input_ends")]
     pub(crate) serve: bool,
-    /// Stop at the end of standard input, also where it is /dev/null
+    /// Stop when standard input ends, even if it is /dev/null
     #[arg(long)]
     pub(crate) until_input_ends: bool,
-    /// Leave the cluster for good whenever the node stops in order, as for pods that get another name next time
+    /// Leave the cluster permanently on every graceful shutdown. Useful for pods that get a new
+    /// name on each start
     #[arg(long)]
     pub(crate) leave_on_stop: bool,
-    /// Join again after `dd-node leave`. Without this a node that is started again with its folder waits then, so that Docker or
-    /// Kubernetes does not bring it back
+    /// Rejoin the cluster after `dd-node leave`. Without this option, a node that has left waits
+    /// when restarted with the same data directory, so that Docker or Kubernetes does not bring it
+    /// back
     #[arg(long)]
     pub(crate) rejoin: bool,
-    /// A file with options, TOML: `listen = "0.0.0.0:7400"`, `seed = ["a:7400", "b:7400"]`, `bootstrap = true`
+    /// TOML file with options, such as `listen = "0.0.0.0:7400"`, `seed = ["a:7400", "b:7400"]` or
+    /// `bootstrap = true`
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
 
-/// The tasks of the program other than to run a node.
+/// Subcommands, which run instead of a node.
 #[derive(clap::Subcommand)]
 pub(crate) enum Instead {
     Certs(Certs),
@@ -168,7 +176,7 @@ fn parse_peer(text: &str) -> Result<(String, String), String> {
     Ok((name.to_owned(), address.to_owned()))
 }
 
-/// An address of this machine, or a name for one.
+/// Parses a local socket address, resolving the host name if there is one.
 pub(crate) fn own_address(text: &str) -> Result<SocketAddr, String> {
     const LOOKS: &str = "an address has a port, as 127.0.0.1:7400, localhost:7400 or [::1]:7400; 0.0.0.0:7400 is that \
                          port of all addresses of this machine";
@@ -186,7 +194,7 @@ pub(crate) fn own_address(text: &str) -> Result<SocketAddr, String> {
     }
     let addresses = text.to_socket_addrs();
     let addresses = addresses.map_err(|error| format!("{host}: {error}; {LOOKS}"))?;
-    // Others dial the first kind, unless they are told otherwise.
+    // Prefer IPv4, which other nodes dial by default.
     let addresses: Vec<_> = addresses.collect();
     let first = addresses.iter().find(|address| address.is_ipv4());
     let first = first.or(addresses.first()).copied();

@@ -1,4 +1,4 @@
-//! Writes answers to standard output, and errors to standard error.
+//! Writes responses to standard output and errors to standard error.
 
 use std::fmt::Display;
 use std::io::{self, Write, stderr, stdout};
@@ -9,20 +9,21 @@ use crdt_core::printable;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-/// Lines that wait to be written. Each may be long.
+/// Maximum number of queued output lines. Kept small because lines can be long.
 const WAITING: usize = 4;
-/// Longest wait for whoever reads them, at the end.
+/// Timeout for flushing the queued lines at exit.
 const FAREWELL: Duration = Duration::from_secs(1);
 
 enum Said {
     Line(String),
-    /// Everything before was written.
+    /// A flush marker, acknowledged once all earlier lines have been written.
     End(oneshot::Sender<()>),
 }
 
 static SAID: OnceLock<mpsc::Sender<Said>> = OnceLock::new();
 
-/// Starts to write lines. A thread of its own does, so that the node goes on while nobody takes them.
+/// Starts the output thread. A dedicated thread keeps the node running while standard output is
+/// blocked.
 pub(crate) fn start() -> io::Result<()> {
     let (said, mut lines) = mpsc::channel(WAITING);
     let write = move || {
@@ -49,18 +50,19 @@ pub(crate) fn start() -> io::Result<()> {
 
 async fn send(said: Said) {
     if let Some(lines) = SAID.get() {
-        // The thread ends with the process alone.
+        // The output thread runs until the process exits, so this can't fail.
         let _ = lines.send(said).await;
     }
 }
 
-/// Prints a line. Waits while nobody takes those before it; that nobody is there any more is no reason to end, since
-/// others rely on what this node holds.
+/// Queues `line` for standard output, waiting if the queue is full.
+///
+/// A closed standard output does not stop the node, because other nodes rely on its data.
 pub(crate) async fn say(line: String) {
     send(Said::Line(line)).await;
 }
 
-/// Waits until all lines are written, or nobody takes them.
+/// Waits until all queued lines have been written, or `FAREWELL` has elapsed.
 pub(crate) async fn finish() {
     let (done, is_done) = oneshot::channel();
     let finish = async {
@@ -70,7 +72,7 @@ pub(crate) async fn finish() {
     let _ = timeout(FAREWELL, finish).await;
 }
 
-/// Prints a line to standard error, if anybody reads that.
+/// Prints `line` to standard error, ignoring write errors.
 pub(crate) fn complain(line: impl Display) {
     let _ = writeln!(stderr().lock(), "{}", printable(&line.to_string()));
 }

@@ -1,5 +1,7 @@
-//! The ports of a node, and the files that belong to them. They are opened before the node joins: a start that fails then leaves no
-//! member behind, and uses up no token.
+//! Binds the node's TCP ports and loads the secrets and certificates for their servers.
+//!
+//! This happens before the node joins, so that a failed start neither leaves a member behind nor
+//! consumes a token.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -16,7 +18,7 @@ use crate::options::Args;
 use crate::output::say;
 use crate::{Failure, secrets};
 
-/// Open ports that nobody is served at yet.
+/// Listeners that are bound but not serving yet.
 pub(crate) struct Ports {
     status: Option<TcpListener>,
     metrics: Option<TcpListener>,
@@ -24,7 +26,7 @@ pub(crate) struct Ports {
     redis: Option<(TcpListener, RedisConfig)>,
 }
 
-/// The servers at the ports. They end when they are dropped.
+/// The running servers. Dropping them shuts them down.
 pub(crate) struct Servers {
     pub(crate) changes: Option<StatusPage>,
     pub(crate) redis: Option<RedisServer>,
@@ -49,14 +51,15 @@ impl Ports {
         })
     }
 
-    /// Ends all connections, as long as there is no store. Clients would wait otherwise, and not try another node.
+    /// Accepts and immediately closes connections until the store is available. Otherwise clients
+    /// would hang instead of trying another node.
     pub(crate) async fn turn_away(&self) -> Infallible {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let redis = self.redis.as_ref().map(|(listener, _)| listener);
         let all = [self.status.as_ref(), self.metrics.as_ref(), changes, redis];
         poll_fn(|cx| {
             for listener in all.into_iter().flatten() {
-                // After an error, as when too many files are open, the next connection is tried with the next event.
+                // After an error, such as too many open files, retry on the next wakeup.
                 while let Poll::Ready(Ok(_)) = listener.poll_accept(cx) {}
             }
             Poll::Pending
@@ -64,7 +67,7 @@ impl Ports {
         .await
     }
 
-    /// Serves a store, and says where.
+    /// Starts the servers for `store` and prints their addresses.
     pub(crate) async fn serve(self, store: &Store) -> Result<Servers, Failure> {
         let status = self
             .status

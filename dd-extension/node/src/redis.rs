@@ -1,4 +1,4 @@
-//! Options of the server for clients of Redis.
+//! Command-line options of the Redis-compatible server.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,35 +8,36 @@ use dd_redis::{RedisConfig, TlsError};
 use crate::options::own_address;
 use crate::{Failure, secrets};
 
-/// How clients of Redis are served.
+/// Settings of the Redis-compatible server.
 #[derive(clap::Args)]
 pub(crate) struct RedisArgs {
-    /// TCP address to serve clients of Redis at, as 127.0.0.1:6379; port 0 takes a free one. Without a password whoever
-    /// reaches it reads and writes everything
+    /// TCP address for Redis clients, such as 127.0.0.1:6379; port 0 picks a free port. Without a
+    /// password, anyone who can connect can read and write all data
     #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
     pub(crate) redis: Option<SocketAddr>,
-    /// File with the password that clients of Redis have to give. With a second one on another line both are right. It is read
-    /// again at SIGHUP and `dd-node renew`
+    /// File containing the password that Redis clients must provide. If a second line has another
+    /// password, both are valid. Reloaded on SIGHUP and `dd-node renew`
     #[arg(long, value_name = "FILE", requires = "redis")]
     redis_password_file: Option<PathBuf>,
-    /// PEM file with the certificate of an encrypted server for clients of Redis, and those that lead to its authority. It is
-    /// read again when it changes, and at the line `renew`
+    /// Enable TLS for Redis clients, using the certificate chain in this PEM file. Reloaded when
+    /// the file changes and on the `renew` command
     #[arg(long, value_name = "FILE", requires_all = ["redis", "redis_key"])]
     redis_cert: Option<PathBuf>,
-    /// PEM file with the key of that certificate
+    /// PEM file with the private key for --redis-cert
     #[arg(long, value_name = "FILE", requires = "redis_cert")]
     redis_key: Option<PathBuf>,
-    /// Notifies clients of keys that change, as after CONFIG SET notify-keyspace-events: KEA for all
+    /// Enable keyspace notifications, like CONFIG SET notify-keyspace-events. Use KEA for all
+    /// events
     #[arg(long, value_name = "LETTERS", requires = "redis")]
     redis_notifications: Option<String>,
-    /// Accepted, and without effect: SET with NX and an expiry, by which clients of Redis take locks, is always allowed. A lock
-    /// holds on one node only
+    /// Accepted but ignored: SET with NX and an expiry, which Redis clients use for locks, is
+    /// always allowed. A lock is only exclusive on one node
     #[arg(long, requires = "redis")]
     redis_local_locks: bool,
 }
 
 impl RedisArgs {
-    /// The settings, with what their files have now.
+    /// Builds the server configuration, reading the password and TLS files.
     pub(crate) fn config(&self) -> Result<RedisConfig, Failure> {
         let mut config = RedisConfig::default();
         if let Some(passwords) = self.passwords()? {
@@ -60,7 +61,7 @@ impl RedisArgs {
         })
     }
 
-    /// The passwords that the file has now. None without a file.
+    /// Reads the password file. Returns `None` if none is configured.
     pub(crate) fn passwords(&self) -> Result<Option<Vec<Vec<u8>>>, Failure> {
         let file = self.redis_password_file.as_deref();
         file.map(secrets::passwords).transpose()

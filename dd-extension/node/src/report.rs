@@ -1,4 +1,5 @@
-//! The answer to `dd-node status`, for people: first what is wrong, each with what to do, then the most important facts.
+//! Human-readable output of `dd-node status`: problems and their remedies first, then a summary of
+//! the node's state.
 
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::Failure;
 use crate::ask::text;
 
-/// A line for each problem and for each fact, and a table of the nodes.
+/// Formats the JSON status `said` as a list of problems, a summary and a table of nodes.
 pub(crate) fn report(said: &Value) -> Result<String, Failure> {
     let mut out = String::new();
     problems(said, &mut out)?;
@@ -57,7 +58,7 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
         let free = free.unwrap_or_default();
         writeln!(out, "disk     {behind} events are not written yet{free}")?;
     }
-    // The nodes that a reader asks to feed it are `down` to it until one agrees.
+    // A read replica sees candidate sources as `down` until one accepts it, so omit those.
     let states: &[&str] = match is_reader {
         true => &["up"],
         false => &["up", "suspect", "down"],
@@ -72,7 +73,7 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
         "clients",
         "started (UTC)",
         "history since",
-        // Without regions nothing stands there.
+        // Leave the heading empty if no member has a region.
         match members.iter().any(|member| member["region"].is_string()) {
             true => "region",
             false => "",
@@ -96,7 +97,8 @@ fn own_region(said: &Value) -> Option<&str> {
     members.find(|member| member["self"] == true)?["region"].as_str()
 }
 
-/// How far another region is: `us-east, 2 of 3 up, lag 81ms, feeds this node through b`, or `its changes come through a`.
+/// Summarizes a remote region, for example `us-east, 2 of 3 up, lag 81ms, feeds this node through
+/// b`. If we have no direct source there, the line ends with `its changes come through a`.
 fn other_region(region: &Value) -> String {
     let (name, up, members) = (text(&region["region"]), &region["up"], &region["members"]);
     let lag = region["lag_ms"].as_f64();
@@ -114,7 +116,7 @@ fn other_region(region: &Value) -> String {
     )
 }
 
-/// A time in milliseconds, from a second on in whole seconds.
+/// Formats a duration: in milliseconds below one second, otherwise in whole seconds.
 fn rounded(millis: f64) -> String {
     if millis < 1000.0 {
         return format!("{}ms", millis.ceil());
@@ -123,7 +125,8 @@ fn rounded(millis: f64) -> String {
     humantime::format_duration(whole).to_string()
 }
 
-/// A line for each problem, as the store says it. Above notes a line says that all is well.
+/// Writes one line per problem reported by the store. An `OK` line comes first if the node has
+/// caught up and has nothing worse than notes.
 fn problems(said: &Value, out: &mut String) -> Result<(), Failure> {
     if said["caught_up"] == true && list(&said["problems"]).iter().all(is_note) {
         writeln!(out, "OK     all is well")?;
@@ -144,7 +147,7 @@ fn problems(said: &Value, out: &mut String) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How long ago a time was, in whole minutes.
+/// Formats the time elapsed since the Unix timestamp `millis`, in whole minutes.
 fn ago(millis: u64) -> String {
     let since = SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(millis));
     let passed = since.and_then(|since| since.elapsed().ok());
@@ -161,7 +164,7 @@ fn is_note(problem: &Value) -> bool {
     problem["severity"] == "note"
 }
 
-/// The state for programs that watch many services: one line, and the exit status that Nagios and its successors take.
+/// Returns a one-line summary and an exit status for Nagios-compatible monitoring systems.
 pub(crate) fn check(said: &Value) -> (String, u8) {
     let problems = list(&said["problems"]);
     let urgent: Vec<&Value> = problems
@@ -189,7 +192,7 @@ fn row(member: &Value) -> [String; 8] {
         Value::Null => "-".to_owned(),
         value => text(value),
     };
-    // These are facts about a process.
+    // Memory, clients and start time only apply to a running process.
     let runs = !is_one_of(member, &["down"]);
     let memory = member["memory_bytes"].as_u64().filter(|_| runs);
     let memory = memory.map(|bytes| format!("{} MB", bytes / 1_000_000));
@@ -209,10 +212,10 @@ fn row(member: &Value) -> [String; 8] {
     ]
 }
 
-/// A time as `--at` and `--since` take it.
+/// Formats a Unix timestamp in the format that `--at` and `--since` accept.
 fn date(millis: Option<u64>) -> String {
     let at = millis.and_then(|ms| SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(ms)));
-    // Beyond the year 9999 there is no date.
+    // RFC 3339 can't represent dates after the year 9999.
     let at = at.filter(|_| millis < Some(253_370_764_800_000));
     at.map_or_else(
         || "-".to_owned(),
@@ -223,7 +226,7 @@ fn date(millis: Option<u64>) -> String {
     )
 }
 
-/// Lines whose parts stand below each other.
+/// Formats `rows` as a table with aligned columns.
 fn columns<const N: usize>(rows: impl Iterator<Item = [String; N]>) -> String {
     let rows: Vec<[String; N]> = rows.collect();
     let width = |at: usize| {
@@ -310,7 +313,7 @@ mod tests {
             "{text}"
         );
         assert!(text.ends_with(table), "{text}");
-        // A node of a version before has none of these.
+        // A node running an older version reports none of the optional fields.
         let old = json!({ "node": "b", "state": "up", "self": false, "connected": true });
         let disk =
             json!({ "node": "a", "keys": 7, "disk": { "behind": 0, "free_bytes": 41_234_567 } });

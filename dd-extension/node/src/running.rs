@@ -1,4 +1,5 @@
-//! A running node, for lines and for other programs on its machine.
+//! State and operations of a running node, shared by standard input commands and the control
+//! socket.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ use crate::ports::Servers;
 use crate::redis::RedisArgs;
 use crate::{Failure, left, secrets};
 
-/// How long a removal may take to be seen.
+/// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Running {
@@ -28,7 +29,7 @@ pub(crate) struct Running {
     pub(crate) store: Store,
     servers: Mutex<Servers>,
     enrolment: Option<Enrolment>,
-    /// Tells that the node has left, so that its process ends.
+    /// Notified after the node has left, to make the process exit.
     left: Notify,
 }
 
@@ -53,14 +54,15 @@ impl Running {
         }
     }
 
-    /// Sends clients of Redis to other nodes, so that what they wrote here is handed over.
+    /// Stops the Redis server. Its clients move to other nodes, so all their writes to this node
+    /// can be handed over.
     pub(crate) fn end_redis(&self) {
         self.servers.lock().redis.take();
     }
 
-    /// Leaves the cluster for good. The process is to [end](Self::end) then.
+    /// Leaves the cluster permanently. The caller should then call [`end`](Self::end).
     ///
-    /// Without `force`, fails unless another member has confirmed all data of this node.
+    /// Without `force`, fails unless another member has confirmed all of this node's data.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
             self.end_redis();
@@ -80,27 +82,27 @@ impl Running {
         })
     }
 
-    /// Lets a node that is started again with this folder wait.
+    /// Marks the data directory so that a restarted node waits instead of rejoining.
     pub(crate) fn stay_away(&self) {
         if let Some(folder) = &self.data {
             left::note(folder);
         }
     }
 
-    /// Ends the process, once whoever asked has the answer.
+    /// Asks the process to exit. Call this after the client has received its response.
     pub(crate) fn end(&self) {
         self.left.notify_one();
     }
 
-    /// Waits for that. Cancel-safe.
+    /// Waits until `end` is called. Cancel-safe.
     pub(crate) async fn ended(&self) {
         self.left.notified().await;
     }
 
-    /// Takes the certificates, passwords and tokens that there are by now. Returns for how long the certificate of the node is
-    /// valid.
+    /// Reloads certificates, passwords and tokens. Returns the remaining validity of the node's
+    /// certificate.
     pub(crate) async fn renew(&self) -> Result<Duration, Failure> {
-        // A file that can't be read does not keep the others from being used.
+        // An unreadable file must not prevent the others from being reloaded.
         let read = self.read_files();
         let renewed = self.renew_identity().await.map_err(|error| {
             match read.is_ok() && self.identity.enrols() {
@@ -113,7 +115,8 @@ impl Running {
         read.and(renewed)
     }
 
-    /// Does the same at each SIGHUP. A token by which the node got its certificate is left alone: it may be good for once.
+    /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
+    /// token may be single-use.
     pub(crate) async fn renew_at(&self, hangups: &Notify) -> Infallible {
         loop {
             hangups.notified().await;
@@ -160,7 +163,8 @@ impl Running {
         Ok(left.unwrap_or_default())
     }
 
-    /// Removes a member, and waits until it is gone, so that whoever counts next counts without it.
+    /// Removes `node` and waits for the member list to reflect that, so that the next command no
+    /// longer counts it.
     pub(crate) async fn remove_member(&self, node: &NodeId) -> Result<(), Failure> {
         if self.cluster.is_reader() {
             let why = "this node is a reader, which can't remove members: type that on a member";
@@ -176,7 +180,7 @@ impl Running {
                 }
             }
         };
-        // It may be back at once.
+        // The member may rejoin immediately, so a timeout is not an error.
         let _ = timeout(REMOVAL, gone).await;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Files with passwords and tokens, one on each line.
+//! Reads password and token files, which contain one secret per line.
 
 use std::path::Path;
 
@@ -7,10 +7,10 @@ use dd_status_page::MIN_TOKEN;
 
 use crate::Failure;
 
-/// Secrets in one file, at most: the one that clients have, and the one that takes its place.
+/// Maximum number of secrets per file: the current one and, during rotation, its replacement.
 const MOST: usize = 2;
 
-/// The passwords in a file. They may have bytes that are no text.
+/// Reads the passwords from `path`. They need not be valid UTF-8.
 pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let name = path.display();
     let bytes = std::fs::read(path).map_err(|error| format!("{name}: {error}"))?;
@@ -27,7 +27,7 @@ pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     }
 }
 
-/// The tokens in a file.
+/// Reads the change feed tokens from `path`.
 pub(crate) fn tokens(path: &Path) -> Result<Vec<String>, Failure> {
     let text = |token: Vec<u8>| {
         let token = String::from_utf8(token)

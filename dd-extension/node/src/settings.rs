@@ -1,4 +1,4 @@
-//! Options from the environment and from a file, as if they were arguments.
+//! Merges options from environment variables and the config file into the command line.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -16,18 +16,20 @@ use toml::{Table, Value};
 
 use crate::output::complain;
 
-/// Begins the name of each variable.
+/// Prefix of the environment variables that set options.
 const PREFIX: &str = "DD_NODE_";
-/// The option that names the file.
+/// The option that names the config file.
 const CONFIG: &str = "config";
 
-/// Options of one origin: the values by their long names.
+/// The options from one source (environment or config file), keyed by long name.
 struct Origin {
     name: String,
     values: BTreeMap<String, Vec<String>>,
 }
 
-/// Parses arguments, with what the environment and the file say beside them. The environment is given.
+/// Parses `arguments` together with the options from `environment` and the config file.
+///
+/// Arguments take precedence over environment variables, which take precedence over the file.
 pub(crate) fn matches(
     command: &Command,
     arguments: &[OsString],
@@ -35,7 +37,7 @@ pub(crate) fn matches(
 ) -> Result<ArgMatches> {
     let first = command.clone().ignore_errors(true);
     let Ok(given) = first.try_get_matches_from(arguments) else {
-        // Help, which shows the variables. Their values may be secrets.
+        // Help was requested. Show the variable names, but hide their values, which may be secrets.
         let shown = command.clone().mut_args(|arg| match variable(&arg) {
             Some(name) => arg.env(name).hide_env_values(true),
             None => arg,
@@ -43,10 +45,10 @@ pub(crate) fn matches(
         return shown.try_get_matches_from(arguments);
     };
     if given.subcommand_name().is_some() {
-        // The options are those of a node, and none is to run.
+        // The environment and the file configure a node, and a subcommand does not run one.
         return command.clone().try_get_matches_from(arguments);
     }
-    // Groups and numbers of values are known once it is built.
+    // Argument groups and value counts are only available after `build`.
     let mut built = command.clone();
     built.build();
     let built = &built;
@@ -95,7 +97,7 @@ pub(crate) fn matches(
     })
 }
 
-/// Returns true if one option is the other, or can't stand beside it.
+/// Returns true if `one` and `other` are the same option or conflict with each other.
 fn excludes(command: &Command, one: &Arg, other: &Arg) -> bool {
     let against = |one, other: &Arg| {
         let all = command.get_arg_conflicts_with(one);
@@ -108,7 +110,7 @@ fn excludes(command: &Command, one: &Arg, other: &Arg) -> bool {
     one.get_id() == other.get_id() || share_a_place || against(one, other) || against(other, one)
 }
 
-/// All but those that print something and end.
+/// Returns all options except those that print and exit, such as `--help`.
 fn options(command: &Command) -> impl Iterator<Item = &Arg> {
     let all = command.get_arguments();
     all.filter(|arg| arg.get_action().takes_values() || is_flag(arg))
@@ -150,7 +152,8 @@ fn as_arguments(arg: &Arg, name: &str, values: &[String]) -> Vec<OsString> {
     values.iter().map(one).collect()
 }
 
-/// Options that variables name. One that is empty, as files of services leave it, says nothing.
+/// Collects the options from environment variables. Ignores empty variables, which are common in
+/// the environment files of services.
 fn from_environment(
     command: &Command,
     environment: impl Iterator<Item = (OsString, OsString)>,
@@ -203,8 +206,9 @@ fn from_environment(
     Ok(Origin { name, values })
 }
 
-/// Returns true for variables that Kubernetes sets in each pod for a service whose name begins with `dd-node`, as
-/// `DD_NODE_WEB_SERVICE_HOST` and `DD_NODE_WEB_PORT_80_TCP_ADDR`. No option has such a name.
+/// Returns true for the variables that Kubernetes sets in every pod for a service whose name starts
+/// with `dd-node`, such as `DD_NODE_WEB_SERVICE_HOST` and `DD_NODE_WEB_PORT_80_TCP_ADDR`. No option
+/// matches these patterns.
 fn is_of_service(variable_name: &str) -> bool {
     let mut behind = variable_name.split("_PORT_").skip(1);
     variable_name.ends_with("_SERVICE_HOST")
@@ -213,8 +217,10 @@ fn is_of_service(variable_name: &str) -> bool {
         || behind.any(|port| port.starts_with(|first: char| first.is_ascii_digit()))
 }
 
-/// A value without the quotes around it. Docker leaves them there when it reads a file of variables (`--env-file`), where a shell takes
-/// them off. They stay in a secret, and in the name of a file that there is: both may be meant so.
+/// Strips the quotes around `value`. Unlike a shell, Docker's `--env-file` keeps them.
+///
+/// The `--dev` secret and the name of an existing file keep their quotes, with a warning, because
+/// there they may be intentional.
 fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str {
     let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     let inner = ['"', '\'']
@@ -232,13 +238,13 @@ fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str
     inner
 }
 
-/// The options in a file of TOML.
+/// Reads and parses the TOML config file at `path`.
 pub(crate) fn read_file(path: &Path) -> Result<Table> {
     let name = path.display();
     let text = File::open(path).map_err(|error| wrong(format_args!("{name}: {error}")))?;
     let text =
         read_text(BufReader::new(text)).map_err(|error| wrong(format_args!("{name}: {error}")))?;
-    // The error shows no line of the file, since that may have a secret.
+    // Don't quote the offending line in the error: it may contain a secret.
     text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map_or(1, |before| before.matches('\n').count() + 1);
@@ -246,7 +252,7 @@ pub(crate) fn read_file(path: &Path) -> Result<Table> {
     })
 }
 
-/// Options that a file names.
+/// Collects the options from the config file at `path`.
 fn from_file(command: &Command, path: &Path) -> Result<Origin> {
     let name = path.display().to_string();
     let mut values = BTreeMap::new();
@@ -337,7 +343,7 @@ mod tests {
         assert_eq!(args.listen.port(), 2);
         assert_eq!(args.advertise.as_deref(), Some("c:3"));
         assert!(args.bootstrap && !args.serve);
-        // An empty one says nothing, and one that says no takes a flag of the file back.
+        // An empty variable is ignored, and a false one overrides a flag set in the file.
         let environment = [
             ("DD_NODE_PROBE", ""),
             ("DD_NODE_BOOTSTRAP", "0"),
@@ -413,7 +419,7 @@ mod tests {
         let args = parse(&[], &[], "seed = ['a:1', 'b:2']").unwrap();
         assert_eq!(args.seeds, seeds);
         assert_eq!(parse(&[], &[], "seed = 'a:1'").unwrap().seeds, seeds[..1]);
-        // An option that can't stand beside an argument gives way to it.
+        // An option that conflicts with a command-line argument is dropped.
         let args = parse(
             &["--peer", "c=c:3"],
             &[("DD_NODE_SEED", "a:1")],

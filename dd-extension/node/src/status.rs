@@ -1,9 +1,9 @@
-//! How the node is doing, in one line.
+//! Single-line responses to the `status` and `members` commands.
 
 use dd_lines::words::as_field;
 use dd_store::{Cluster, Member, PeerStatus, RegionStatus, Store, StoreError, StoreStatus};
 
-/// The members of the cluster, and its readers.
+/// Formats the cluster's members and read replicas.
 pub(crate) fn members(cluster: &Cluster) -> String {
     let members = cluster.members();
     let texts = members.iter().map(|m| {
@@ -19,7 +19,7 @@ pub(crate) fn members(cluster: &Cluster) -> String {
     format!("{} members: {}", members.len(), texts.join("; "))
 }
 
-/// `name=value` pairs, for people and programs.
+/// Formats the store's status as `name=value` pairs, readable by both humans and scripts.
 pub(crate) fn status(store: &Store) -> Result<String, StoreError> {
     let status = store.status()?;
     let (replica, transport) = (&status.replica, &status.transport);
@@ -48,7 +48,8 @@ pub(crate) fn status(store: &Store) -> Result<String, StoreError> {
     ))
 }
 
-/// The other regions, as `name:up-2-of-3:lag-81ms:source-b`, without what is not known. Nothing if this node is in none.
+/// Formats the remote regions as `name:up-2-of-3:lag-81ms:source-b`, omitting unknown parts.
+/// Returns an empty string if there are none, as when this node has no region.
 fn regions(status: &StoreStatus) -> String {
     let text = |region: &RegionStatus| {
         let lag = region.lag.map(|lag| format!(":lag-{}ms", lag.as_millis()));
@@ -70,7 +71,7 @@ fn regions(status: &StoreStatus) -> String {
     }
 }
 
-/// The other nodes, as `name:state:what it has`.
+/// Formats the other nodes as `name:state:progress`, for example `b:up:behind-3`.
 fn peers(status: &StoreStatus) -> String {
     let others = status.members.iter();
     let others = others.filter(|member| member.node != status.replica.node);

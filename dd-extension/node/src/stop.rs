@@ -1,4 +1,4 @@
-//! Signals that stop the node.
+//! Signal handling for shutdown and reload.
 
 use std::io::{self, IsTerminal, stdin};
 use std::sync::Arc;
@@ -9,33 +9,34 @@ use tokio::sync::{Notify, watch};
 
 use crate::output::complain;
 
-/// Exit status of a process that a signal ended, without the signal's number.
+/// A process terminated by a signal exits with this value plus the signal number.
 const ENDED_BY: i32 = 128;
 
-/// Tells when the node is to stop: at SIGTERM or SIGINT, also where it is process 1, for which the system does
-/// nothing at either. The second signal ends the process at once.
+/// Requests a graceful shutdown on SIGTERM or SIGINT. This also works as PID 1, where these signals
+/// have no default action. A second signal exits immediately.
 ///
-/// SIGHUP comes when a terminal is closed, and stops the node then. Without a terminal it means that files were replaced.
+/// If standard input is a terminal, SIGHUP means that it was closed, and also stops the node.
+/// Otherwise SIGHUP requests a reload of certificates and secrets.
 pub(crate) struct Stop {
     stopped: watch::Receiver<bool>,
     hangups: Arc<Notify>,
 }
 
-/// The meaning of a signal.
+/// A received signal.
 enum Signal {
-    /// The node is to stop. Has its number.
+    /// A shutdown request, with its signal number.
     Stop(i32),
     Hangup,
 }
 
 impl Stop {
-    /// Listens from now on.
+    /// Installs the signal handlers.
     pub(crate) fn listen() -> io::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (ready, is_ready) = channel();
         let hangups = Arc::<Notify>::default();
         let (files, has_terminal) = (Arc::clone(&hangups), stdin().is_terminal());
-        // A thread of its own, so that the second one is heard whatever the node is busy with.
+        // Use a dedicated thread, so that a second signal is handled even while the node is busy.
         std::thread::Builder::new()
             .name("signals".to_owned())
             .spawn(move || {
@@ -47,7 +48,7 @@ impl Stop {
                         let mut is_stopping = false;
                         loop {
                             match signals.next().await {
-                                // A closed terminal sends more than one.
+                                // Closing a terminal sends several SIGHUPs.
                                 Signal::Hangup if is_stopping => continue,
                                 Signal::Hangup if !has_terminal => {
                                     files.notify_one();
@@ -71,15 +72,15 @@ impl Stop {
         Ok(Self { stopped, hangups })
     }
 
-    /// Waits until the node is to stop. Cancel-safe.
+    /// Waits until a shutdown is requested. Cancel-safe.
     pub(crate) async fn ordered(&mut self) {
         if self.stopped.wait_for(|stop| *stop).await.is_err() {
-            // The thread ends with the process alone.
+            // The signal thread runs until the process exits.
             std::future::pending().await
         }
     }
 
-    /// Tells of each SIGHUP by which files are to be read again.
+    /// Returns a handle that is notified whenever a SIGHUP requests a reload.
     pub(crate) fn hangups(&self) -> Arc<Notify> {
         Arc::clone(&self.hangups)
     }

@@ -1,4 +1,4 @@
-//! Values as text, by the shape that they have.
+//! Formats stored values as text, according to their shape.
 
 use crdt_core::kernel::Node;
 use dd_lines::words::{as_field, as_item, as_text};
@@ -8,14 +8,14 @@ use dd_store::types::{Crdt, GCounter, GSet, LwwMap, LwwRegister, MvRegister, OrM
 use dd_store::types::{PnCounter, Shape};
 use dd_store::{Key, Store, StoreError};
 
-/// Types that lines write.
+// Types that commands can write.
 pub(crate) type Tags = OrSet<String>;
 pub(crate) type Text = LwwRegister<String>;
 pub(crate) type Texts = MvRegister<String>;
 pub(crate) type Fields = LwwMap<String, String>;
 pub(crate) type Counts = OrMap<String, PnCounter>;
 
-/// Everything that stands under a key, one text for each shape.
+/// Formats the values stored under `key`, one string per shape.
 pub(crate) fn describe(store: &Store, key: &str) -> Result<Vec<String>, StoreError> {
     let is_text = *key_of_text(key) == *key.as_bytes();
     let mut values = Vec::new();
@@ -29,11 +29,11 @@ pub(crate) fn describe(store: &Store, key: &str) -> Result<Vec<String>, StoreErr
     Ok(values)
 }
 
-/// The trees under the key that people name by this text.
+/// Returns the trees stored under `key`, which is given in its escaped text form.
 pub(crate) fn trees(store: &Store, key: &str) -> Result<Vec<(Shape, Node)>, StoreError> {
     let found = store.by_bytes().trees(&key_of_text(key))?;
     match found.is_empty() {
-        // Somebody may have typed a key as it is that looks like the text of another one.
+        // The user may have typed a literal key that happens to look like an escaped one.
         true => store.by_bytes().trees(key.as_bytes()),
         false => Ok(found),
     }

@@ -1,4 +1,4 @@
-//! The writers of a value, with the times that are known.
+//! Reports which nodes wrote a value, and when, if that is known.
 
 use std::collections::HashMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -12,9 +12,9 @@ use crate::running::Running;
 use crate::value::trees;
 use crate::{Failure, dates};
 
-/// Writes that one answer names at most.
+/// Maximum number of writes listed in one response.
 const MAX_WRITES: usize = 1000;
-/// Types whose writes have a time in front of the payload.
+/// Types whose payloads start with a timestamp.
 const WITH_TIMES: [&str; 5] = [
     "lww_register",
     "lww_map",
@@ -22,28 +22,28 @@ const WITH_TIMES: [&str; 5] = [
     "redis_score",
     "list",
 ];
-/// Types without one, which may stand in a map beside these.
+/// Types without timestamps, which can appear in the same map as the types above.
 const WITHOUT_TIMES: [&str; 2] = ["mv_register", "joined"];
 
-/// The writes that are to be seen under a key.
+/// The live writes under a key.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Writes {
     writes: Vec<Write>,
-    /// How many there are besides.
+    /// Number of writes omitted because of `MAX_WRITES`.
     more: usize,
 }
 
-/// A write that is to be seen.
+/// One live write.
 #[derive(Debug, Serialize, Deserialize)]
 struct Write {
     shape: String,
-    /// The element, or the names of a map's entries.
+    /// The path within the value: a set element or the keys of map entries.
     place: Vec<String>,
-    /// None if it is no member any more.
+    /// The node that made the write, or `None` if it is no longer a member.
     node: Option<String>,
-    /// By the clock of that node, in milliseconds since 1970.
+    /// Time of the write according to that node's clock, in Unix milliseconds.
     written_ms: Option<u64>,
-    /// When the process that wrote it had started.
+    /// Start time of the process that made the write, in Unix milliseconds.
     process_started_ms: u64,
 }
 
@@ -51,7 +51,7 @@ impl Writes {
     pub(crate) fn of(node: &Running, key: &str) -> Result<Self, Failure> {
         let members = node.cluster.members();
         let members = members.iter().map(|member| &member.node);
-        // A reader is told of no member but its source, and finds the names of all in their profiles.
+        // A read replica knows no member except its source, so also take names from the profiles.
         let profiles = node.store.status()?.profiles;
         let named = members.chain(profiles.keys()).map(|node| {
             let number = node.incarnation(0, 0).node();
@@ -78,7 +78,7 @@ impl Writes {
         Ok(Self { writes, more })
     }
 
-    /// A line for each write.
+    /// Formats one line per write.
     pub(crate) fn lines(&self) -> String {
         let line = |write: &Write| {
             let place: String = write.place.iter().map(|name| format!(" {name}")).collect();
@@ -107,7 +107,7 @@ fn written(shape: &Shape, entry: EntryRef<'_>) -> Option<u64> {
     (is_of(&WITH_TIMES) && !is_of(&WITHOUT_TIMES)).then_some(at)
 }
 
-/// Elements that are no text are shown as hexadecimal digits.
+/// Formats `name` as text, or as hex if it is not printable UTF-8.
 fn text(name: &Name) -> String {
     match std::str::from_utf8(name) {
         Ok(name) if !name.contains(char::is_control) => as_word(name).into_owned(),
@@ -119,7 +119,7 @@ fn text(name: &Name) -> String {
 
 fn date(millis: u64) -> String {
     let time = UNIX_EPOCH.checked_add(Duration::from_millis(millis));
-    // Beyond the year 9999 there is no date, and a clock that was never set says so.
+    // A wrong clock can produce a time after the year 9999. Print the raw number in that case.
     time.and_then(dates::date)
         .unwrap_or_else(|| millis.to_string())
 }

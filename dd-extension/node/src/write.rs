@@ -1,4 +1,4 @@
-//! Writes, one by one or several as one.
+//! Executes write commands, individually or as a transaction.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,7 +8,7 @@ use dd_store::{Key, Store, StoreError, Transaction, TryUpdateError};
 
 use crate::value::{Counts, Fields, Tags, Text, Texts};
 
-/// Where a line writes: to the store, or in a transaction of it.
+/// The target of a write command: the store or a transaction.
 trait Writes {
     fn edit<T: Crdt, R>(
         &mut self,
@@ -57,12 +57,12 @@ impl Writes for Transaction<'_> {
     }
 }
 
-/// Does what one line says; returns what to answer.
+/// Executes one write command and returns its response.
 pub(crate) fn write(mut store: &Store, command: &Command) -> Result<String, StoreError> {
     write_to(&mut store, command)
 }
 
-/// Does what several lines say as one; returns what each answers.
+/// Executes `commands` atomically and returns their responses, joined by semicolons.
 pub(crate) fn write_together(store: &Store, commands: &[Command]) -> Result<String, StoreError> {
     let answers = store.transaction(|tx| {
         let each = commands.iter().map(|command| write_to(tx, command));
