@@ -1,4 +1,4 @@
-//! Barriers over several stores: after writes, before reads, and from one node to another.
+//! Consistency barriers across several stores: after writes, before reads, and between nodes.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
@@ -18,7 +18,7 @@ fn votes(node: &Node) -> bool {
     node.store.status().unwrap().replica.votes
 }
 
-/// Three nodes, all of which count in reads.
+/// Starts three nodes and waits until all of them vote in quorums.
 async fn three(network: &MemoryNetwork) -> [Node; 3] {
     let nodes = mesh(network, ["a", "b", "c"]).await;
     until(|| nodes.iter().all(votes)).await;
@@ -52,7 +52,7 @@ async fn one_barrier_confirms_all_writes_before_it() {
     for node in [&b, &c] {
         assert_eq!(node.store.read(&CART, |cart| cart.len()), Ok(100));
     }
-    // With nothing written there is nothing to wait for.
+    // A node that has written nothing has nothing to wait for.
     soon(b.store.confirmed(Consistency::All)).await.unwrap();
 }
 
@@ -176,10 +176,10 @@ async fn an_update_runs_at_once_and_is_waited_for_when_asked() {
         "done"
     });
     let made = made.unwrap();
-    // Before anybody waits.
+    // The update is applied before the future is awaited.
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(2));
     assert_eq!(made.value(), Some(&"done"));
-    // It may be waited for elsewhere, whatever the closure took.
+    // The future can move to another task, regardless of what the closure captured.
     let waiting = tokio::spawn(made);
     assert_eq!(soon(waiting).await.unwrap(), Ok("done"));
     drop((b, c));
@@ -190,7 +190,7 @@ async fn an_update_runs_at_once_and_is_waited_for_when_asked() {
     let error = soon(made).await.unwrap_err();
     assert!(matches!(error, BarrierError::TimedOut { .. }), "{error}");
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(3), "it stands");
-    // A refused update gives no future.
+    // A rejected update fails immediately instead of returning a future.
     let long: Key<PnCounter> = Key::of("k".repeat(2_000));
     assert!(
         a.store

@@ -1,4 +1,4 @@
-//! Budgets: tickets and calls that several stores spend of.
+//! Budgets shared by several stores: ticket sales and rate limits.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::node::{Node, id, is_up, mesh, soon, until};
 const TICKETS: Budgets = Budgets::stock("tickets/");
 const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 100, "calls/");
 
-/// Three nodes that vote, with their tickets.
+/// Starts three voting nodes and opens the ticket budgets on each.
 async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
     let nodes = mesh(network, ["a", "b", "c"]).await;
     let votes = |node: &Node| node.store.status().unwrap().replica.votes;
@@ -24,7 +24,8 @@ async fn three(network: &MemoryNetwork) -> ([Node; 3], Vec<OpenBudgets>) {
     (nodes, tickets)
 }
 
-/// Sells one by one until somebody is told that there are none. Returns how many.
+/// Sells up to `at_most` tickets one at a time, stopping at the first refusal. Returns the number
+/// sold.
 async fn sell(tickets: &OpenBudgets, at_most: u64) -> u64 {
     for sold in 0..at_most {
         match soon(tickets.spend("gala", 1)).await {
@@ -54,7 +55,7 @@ async fn all_tickets_are_sold_and_none_twice() {
     for sale in sales.collect::<Vec<_>>() {
         sold += sale.await.unwrap();
     }
-    // Two who are short at one moment may both be told that there are none.
+    // Two nodes that run short at the same time may both be refused, so sell any leftovers.
     sold += sell(&tickets[0], 100).await;
     assert_eq!(sold, 1_000);
 }
@@ -91,7 +92,7 @@ async fn a_node_that_is_cut_off_says_so_at_once() {
     let (nodes, _) = three(&network).await;
     let calls = nodes[2].store.budgets(&CALLS).unwrap();
     network.cut(&id("a"), &id("c"));
-    // With one of two others there is a majority.
+    // c can still reach one of the two other nodes, which makes a majority.
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(soon(calls.spend("ann", 1)).await, Ok(()));
     network.cut(&id("b"), &id("c"));
@@ -120,7 +121,7 @@ async fn a_node_that_stops_gives_back_what_it_has_in_hand() {
     };
     soon(nodes[2].dd.stop()).await.unwrap();
     assert!(soon(waits).await.unwrap().is_err());
-    // None is written off: nobody has to count.
+    // No units are lost, so no recount is needed.
     assert_eq!(tickets[0].left("gala"), Ok(Some(79)));
     assert_eq!(sell(&tickets[0], 100).await, 79);
 }
@@ -188,7 +189,7 @@ async fn a_stock_is_counted_when_a_removed_node_has_returned_and_left() {
     until(|| state(&b, "c") == Some(MemberState::Removed)).await;
     let removed = soon(count("gala", 100)).await;
     assert_eq!(removed, Err(CountBudgetError::Removed));
-    // Meanwhile what is left is sold, and other sales begin.
+    // In the meantime, the remaining tickets can be sold and other budgets can be created.
     assert_eq!(sell(&tickets, 10).await, 10);
     soon(count("matinee", 50)).await.unwrap();
     let again = members::swim(&network, "c", 2, Some("a"));

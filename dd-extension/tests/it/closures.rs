@@ -1,4 +1,4 @@
-//! Closures that give up, panic, call the store, or take their time.
+//! Closures that return an error, panic, re-enter the store or run for a long time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -39,7 +39,7 @@ async fn an_error_of_the_closure_writes_nothing() {
     assert_eq!(state(store), before);
     assert_eq!(store.read(&HITS, |stock| stock.value()), Ok(1));
 
-    // The store's own errors are told apart.
+    // Store errors are distinguishable from the closure's errors.
     let nameless = Key::<PnCounter>::new("");
     let error = store.try_update(&nameless, |n| Ok::<_, OutOfStock>(n.value()));
     let key = StoreError::Update(UpdateError::Key(0));
@@ -71,7 +71,7 @@ async fn a_panic_in_a_closure_changes_and_poisons_nothing() {
     assert_eq!(store.delete(&CART), Ok(true));
 }
 
-/// Calls everything that a handle has.
+/// Calls each method of `store` that needs the replica, and one method of `other`.
 fn every_call(store: &Store, other: &Store) -> [Result<(), StoreError>; 11] {
     let all = Keys::<PnCounter>::with_prefix("");
     let add = |hits: &mut PnCounterEdit<'_>| hits.add(1);
@@ -92,7 +92,8 @@ fn every_call(store: &Store, other: &Store) -> [Result<(), StoreError>; 11] {
         store.keys("", None, 1).map(drop),
         store.shapes("hits").map(drop),
         store.status().map(drop),
-        // Another store is refused too: it may be the other way round elsewhere.
+        // Calls to another store are rejected too: other code could nest them in the opposite order
+        // and deadlock.
         other.update(&HITS, add),
     ]
 }
@@ -102,7 +103,7 @@ async fn a_store_call_inside_of_a_closure_is_an_error() {
     let (node, second) = (Node::alone().await, Node::alone().await);
     let (store, other) = (node.store.clone(), second.store.clone());
     let (done, is_done) = channel();
-    // In a thread, because what must not happen is that a call waits for ever.
+    // Use a separate thread, so that a deadlock fails the test instead of hanging it.
     let calls = std::thread::spawn(move || {
         let calls = || every_call(&store, &other);
         let refused = |results: [Result<(), StoreError>; 11]| {
@@ -113,10 +114,10 @@ async fn a_store_call_inside_of_a_closure_is_an_error() {
         refused(store.update(&CART, |_| calls()).unwrap());
         refused(store.try_update(&CART, |_| Ok::<_, ()>(calls())).unwrap());
         refused(store.read(&CART, |_| calls()).unwrap());
-        // Calls that need no replica answer anywhere.
+        // Calls that don't need the replica work inside a closure.
         let asked = store.update(&CART, |_| (store.node().clone(), store.replica_id()));
         assert_eq!(asked, Ok((store.node().clone(), store.replica_id())));
-        // Outside again all is well, and none of that was done.
+        // None of the rejected calls had an effect, and all of them work outside a closure.
         assert_eq!(other.read(&HITS, |hits| hits.value()), Ok(0));
         assert!(calls().iter().all(Result::is_ok));
         done.send(()).unwrap();
@@ -132,7 +133,7 @@ async fn a_read_holds_no_lock() {
     let store = &node.store;
     store.update(&HITS, |hits| hits.add(1)).unwrap();
     let read = store.read(&HITS, |hits| {
-        // Another thread may write meanwhile; what is read stays as it was.
+        // Another thread can write during the read, without changing the value being read.
         std::thread::scope(|scope| {
             let write = scope.spawn(|| store.update(&HITS, |hits| hits.add(1)));
             write.join().unwrap().unwrap();

@@ -1,4 +1,4 @@
-//! Several stores over a network in memory: they converge, through partitions and restarts.
+//! Convergence of several stores on an in-memory network, across partitions and restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,7 +19,7 @@ async fn two_nodes_catch_up_with_each_other() {
     a.store.update(&CART, |cart| cart.insert("apple")).unwrap();
     a.store.update(&HITS, |hits| hits.add(3)).unwrap();
     let b = Node::in_memory(&network, "b", &["a", "b"]).await;
-    // After its first catch-up a store has what its peer had.
+    // After its initial catch-up, a store has its peer's data.
     soon(b.store.ready()).await.unwrap();
     assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(3));
     assert_eq!(b.store.read(&CART, |cart| cart.contains("apple")), Ok(true));
@@ -28,7 +28,7 @@ async fn two_nodes_catch_up_with_each_other() {
     b.store.update(&HITS, |hits| hits.add(4)).unwrap();
     until(|| a.store.read(&HITS, |hits| hits.value()) == Ok(7)).await;
     until(|| agree(&[&a, &b])).await;
-    // Members that are a list stay so, and that is said.
+    // Members can't be removed from a static member list.
     assert_eq!(a.cluster.remove(&id("b")), Err(RemoveError::Listed));
     until(|| {
         let peers = a.store.status().unwrap().replica.peers;
@@ -44,11 +44,11 @@ async fn ready_waits_for_a_peer_and_is_cancel_safe() {
     let day = std::time::Duration::from_secs(24 * 60 * 60);
     let waited = tokio::time::timeout(day, a.store.ready()).await;
     assert!(waited.is_err(), "there was nobody to catch up with");
-    // It works meanwhile.
+    // The store is usable before it is ready.
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     let _b = Node::in_memory(&network, "b", &["a", "b"]).await;
     soon(a.store.ready()).await.unwrap();
-    // Without peers there is nothing to wait for.
+    // A node without peers is ready immediately.
     soon(Node::alone().await.store.ready()).await.unwrap();
 }
 
@@ -103,7 +103,7 @@ async fn three_nodes_write_at_once_and_agree() {
         texts.insert(text.unwrap());
     }
     assert_eq!(texts.len(), 1);
-    // Every node writes under an id of its own.
+    // Every node has a distinct replica ID.
     let ids: BTreeSet<_> = nodes.iter().map(|node| node.store.replica_id()).collect();
     assert_eq!(ids.len(), 3);
 }
@@ -120,8 +120,8 @@ async fn both_sides_of_a_partition_write_and_heal() {
     network.cut(&id("a"), &id("c"));
     network.cut(&id("b"), &id("c"));
     until(|| !is_up(&c.store, "a") && !is_up(&a.store, "c")).await;
-    // The same element is removed here and inserted there; the same key is deleted here and
-    // counted on there; the same register is written on both sides.
+    // Make conflicting changes on the two sides: remove and insert an element, delete and increment
+    // a counter, and write the same register.
     a.store.update(&CART, |cart| cart.remove("apple")).unwrap();
     c.store.update(&CART, |cart| cart.insert("apple")).unwrap();
     a.store.delete(&HITS).unwrap();
@@ -130,7 +130,7 @@ async fn both_sides_of_a_partition_write_and_heal() {
         let text = text.to_owned();
         node.store.update(&title, |title| title.set(&text)).unwrap();
     }
-    // The side of two goes on together, the other alone.
+    // a and b converge with each other, but not with c.
     until(|| agree(&[&a, &b])).await;
     assert!(!agree(&[&a, &c]));
     assert_eq!(b.store.read(&CART, |cart| cart.len()), Ok(0));
@@ -159,12 +159,12 @@ async fn deletes_stay_deleted_and_leave_nothing_behind() {
     b.store.delete(&CART).unwrap();
     until(|| agree(&[&a, &b])).await;
     assert!(!a.store.get(&CART).unwrap().exists());
-    // The record of the removal goes once everybody has it.
+    // The tombstone is collected once all nodes have seen it.
     for node in [&a, &b] {
         until(|| node.store.status().unwrap().replica.records == 0).await;
         assert_eq!(node.store.status().unwrap().replica.keys, 0);
     }
-    // And the key can be used again.
+    // The key can be reused.
     a.store.update(&CART, |cart| cart.insert("pear")).unwrap();
     until(|| agree(&[&a, &b])).await;
     assert_eq!(b.store.read(&CART, |cart| cart.contains("pear")), Ok(true));
@@ -185,7 +185,7 @@ async fn a_node_that_lost_everything_comes_back() {
     assert_ne!(b.store.replica_id(), before);
     soon(b.store.ready()).await.unwrap();
     assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(2));
-    // New counts are added to those of its former self.
+    // New increments add to those of the previous incarnation.
     b.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until(|| a.store.read(&HITS, |hits| hits.value()) == Ok(3)).await;
 }
@@ -197,7 +197,7 @@ async fn a_stop_hands_over_what_was_written_just_before_it() {
     soon(a.store.ready()).await.unwrap();
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     a.dd.stop().await.unwrap();
-    // Nobody else has it, so this is all that can bring it here.
+    // Only `a` had the write, so it must have been handed over during the stop.
     until(|| b.store.read(&HITS, |hits| hits.value()) == Ok(1)).await;
 }
 
@@ -219,7 +219,7 @@ fn a_stop_does_not_wait_for_a_peer_that_was_killed_while_another_has_everything(
         running.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
         killed.block_on(async { tokio::time::sleep(Duration::from_millis(1)).await });
     }
-    // From here on nothing runs `c`, and its connections stay.
+    // Stop driving `c`'s runtime. Its connections stay open.
     running.block_on(async {
         for _ in 0..3 {
             a.store.update(&HITS, |hits| hits.add(1)).unwrap();
@@ -243,7 +243,7 @@ fn a_stop_does_not_wait_for_a_peer_that_was_killed_while_another_has_everything(
 
 #[tokio::test(start_paused = true)]
 async fn a_large_value_goes_through_a_narrow_network() {
-    // A queue of one frame: the sender must wait and go on, again and again.
+    // With a one-frame queue, the sender repeatedly hits backpressure and has to resume.
     let network = MemoryNetwork::with_queue(1, 1);
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(b.store.ready()).await.unwrap();

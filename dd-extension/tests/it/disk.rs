@@ -1,4 +1,4 @@
-//! Stores with folders: everything is there after all nodes have stopped.
+//! Stores with a data directory, whose data survives a shutdown of all nodes.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ async fn a_cluster_that_stops_and_starts_again_has_everything() {
     b.dd.stop().await.unwrap();
     drop((a, b));
 
-    // One alone goes on, without waiting for the other.
+    // One node can resume alone, without waiting for the other.
     let a = start("a", all[0], &all, at).await;
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(7));
     soon(a.store.ready()).await.unwrap();
@@ -95,7 +95,7 @@ async fn a_write_that_was_persisted_survives_a_process_that_ends_without_a_word(
             let file = file.unwrap();
             std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
         }
-        // The copy is what a killed process leaves.
+        // The copy is equivalent to the directory of a killed process.
         let other = [free()];
         let again = start("a", other[0], &other, copy.path()).await;
         assert_eq!(again.store.read(&HITS, |hits| hits.value()), Ok(n));
@@ -167,7 +167,8 @@ async fn a_node_alone_does_not_begin_with_nothing_because_its_file_is_damaged() 
     node.dd.stop().await.unwrap();
 }
 
-/// A clean-up job deletes old files, and somebody empties a file or moves the whole folder.
+/// Simulates a cleanup job deleting files, and an operator truncating a file or moving the
+/// directory.
 #[tokio::test]
 async fn files_that_are_deleted_while_the_node_runs_are_written_anew() {
     use std::fs::{File, remove_dir_all, remove_file};
@@ -203,7 +204,7 @@ async fn files_that_are_deleted_while_the_node_runs_are_written_anew() {
         let report = verify(&folder).unwrap();
         assert!(report.is_whole() && report.keys == 1, "{n}: {report:?}");
         assert_eq!(report.members.len(), 1, "{n}");
-        // Nobody else may use it meanwhile.
+        // The directory is still locked against other nodes.
         let second = Cluster::join_or_bootstrap(config("a", free(), &[free()], place.path()));
         let error = second.await.unwrap_err();
         assert!(error.to_string().contains("in use"), "{n}: {error}");
@@ -214,7 +215,7 @@ async fn files_that_are_deleted_while_the_node_runs_are_written_anew() {
     assert_eq!(node.store.read(&HITS, |hits| hits.value()), Ok(5));
 }
 
-/// All lose power right after a write was confirmed.
+/// Simulates all nodes losing power immediately after a write is confirmed.
 #[tokio::test]
 async fn what_disks_confirmed_survives_the_end_of_all_processes() {
     let (folder, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
@@ -278,7 +279,7 @@ async fn over_a_transport_of_ones_own_a_folder_works_too() {
     }
 }
 
-/// The names and contents of all files.
+/// Returns the path and contents of every file in `folder`.
 fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let files = std::fs::read_dir(folder).unwrap();
     let files = files.map(|file| file.unwrap().path());
@@ -299,7 +300,7 @@ async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
         let key = TEXTS.key(n);
         node.store.update(&key, |text| text.set("x")).unwrap();
         soon(node.store.persisted()).await.unwrap();
-        // The node runs.
+        // `verify` works while the node is running.
         let report = verify(&folder).unwrap();
         assert_eq!(report.keys, n + 1);
         assert!(report.is_whole() && report.written.is_some());
@@ -315,7 +316,7 @@ async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
     let (file, whole) = (&report.file, std::fs::read(&report.file).unwrap());
     assert_eq!(report.bytes, whole.len() as u64);
     assert_eq!(report.whole_to, report.bytes);
-    // The last of these commits was cut off by a crash.
+    // Simulate a crash that tore the last commit.
     std::fs::write(file, &whole[..ends[3] - 1]).unwrap();
     std::fs::write(folder.join("00000009.new"), "a base that was begun").unwrap();
     let before = contents(&folder);
@@ -323,7 +324,7 @@ async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
     assert!(torn.is_whole() && torn.whole_to < torn.bytes);
     assert_eq!(torn.keys, 3);
     assert_eq!(contents(&folder), before);
-    // The second commit is damaged, and others follow.
+    // Corrupt the second commit, which has valid commits after it.
     let mut damaged = whole.clone();
     damaged[ends[1] - 1] ^= 1;
     std::fs::write(file, &damaged).unwrap();
@@ -332,12 +333,12 @@ async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
         panic!("{:?}", report.damage);
     };
     assert_eq!((report.keys, byte), (1, report.whole_to));
-    // It can be cut there, as is said.
+    // Truncating the file as the message suggests repairs it.
     let said = report.damage[0].to_string();
     assert!(said.contains(&format!("--size {byte}")), "{said}");
     std::fs::write(file, &damaged[..byte as usize]).unwrap();
     assert!(verify(&folder).unwrap().is_whole());
-    // Nothing is left of the base, and then of the members.
+    // Destroy the snapshot, and then the member list.
     std::fs::write(file, &whole[..40]).unwrap();
     let error = verify(&folder).unwrap_err();
     assert!(
@@ -384,7 +385,8 @@ async fn a_backup_becomes_the_folder_of_a_node_of_another_name() {
     b.dd.stop().await.unwrap();
     drop(b);
 
-    // Nothing is written over, and nothing is left among files of others.
+    // A restore never overwrites data, and leaves nothing behind in a directory with unrelated
+    // files.
     for taken in [&folder, &backup] {
         let error = restore(&backup, taken, &id("c")).unwrap_err();
         assert!(
@@ -397,7 +399,7 @@ async fn a_backup_becomes_the_folder_of_a_node_of_another_name() {
     std::fs::write(others.join("letter"), "").unwrap();
     restore(&backup, &others, &id("c")).unwrap_err();
     assert_eq!(contents(&others).len(), 1);
-    // A damaged one is refused.
+    // A damaged backup is rejected.
     let file = verify(&backup).unwrap().file;
     std::fs::write(&file, &std::fs::read(&file).unwrap()[..40]).unwrap();
     let error = restore(&backup, place.path().join("c"), &id("c")).unwrap_err();
@@ -416,7 +418,7 @@ async fn keys_of_a_backup_come_back_into_a_cluster_that_runs() {
         start("b", all[1], &all, place.path())
     );
     a.store.update(&HITS, |hits| hits.add(3)).unwrap();
-    // More than are written at once.
+    // More keys than fit in one write batch.
     for n in 0..250 {
         let key = TEXTS.key(n);
         a.store.update(&key, |text| text.set("monday")).unwrap();
@@ -457,7 +459,7 @@ async fn keys_of_a_backup_come_back_into_a_cluster_that_runs() {
     assert!(matches!(error, RestoreKeysError::Backup(_)), "{error}");
 }
 
-/// Each node writes what the backup has, before it knows that the others do too.
+/// Each node restores the backup before it sees the other nodes' restores.
 #[tokio::test]
 async fn a_backup_that_several_nodes_bring_back_at_one_time_is_there_once() {
     const STOCK: Key<CountedRegister<u64>> = Key::new("stock");
@@ -512,7 +514,8 @@ async fn a_backup_that_several_nodes_bring_back_at_one_time_is_there_once() {
             .for_each(|node| assert_eq!(read(node), former, "round {round}"));
         assert!(c.store.keys_to_restore(&backup, "").unwrap().is_empty());
     }
-    // Counts of the same moment are added. A value that is set replaces the former one with all that was added to it.
+    // Concurrent increments add up. Setting a value replaces the old value and all increments to
+    // it.
     b.store.update(&STOCK, |stock| stock.add(1)).unwrap();
     b.store.delete(&HITS).unwrap();
     agreed().await;
@@ -526,7 +529,7 @@ async fn a_backup_that_several_nodes_bring_back_at_one_time_is_there_once() {
     assert_eq!(read(b), (10, (Some(8), 0), Some(7), 1));
 }
 
-/// It would write everything that it lacks beside what the others have.
+/// Such a node would write everything it is missing, duplicating the data on the other nodes.
 #[tokio::test]
 async fn a_node_that_has_not_caught_up_brings_nothing_back() {
     let node = Node::in_memory(&MemoryNetwork::new(), "a", &["a", "b"]).await;
@@ -555,7 +558,8 @@ async fn a_backup_becomes_the_folder_of_a_cluster_of_another_name() {
     assert_eq!((report.cluster, report.node), (staging, id("b")));
 }
 
-/// An operator moves data to a larger disk: the folder, or only its large file, and leaves a link.
+/// An operator moves the data directory, or only its store file, to a larger disk and leaves a
+/// symlink.
 #[cfg(unix)]
 #[tokio::test]
 async fn data_that_was_moved_is_found_by_a_link_to_its_folder_and_by_no_other() {
@@ -585,7 +589,7 @@ async fn data_that_was_moved_is_found_by_a_link_to_its_folder_and_by_no_other() 
     let (file, away) = (moved.join("00000001.dd"), place.path().join("large.dd"));
     std::fs::rename(&file, &away).unwrap();
     symlink(&away, &file).unwrap();
-    // Whether the link leads to the file or nowhere.
+    // The error is the same whether the symlink is valid or dangling.
     for _ in 0..2 {
         let said = join().await.to_string();
         assert!(said.contains("move the whole folder"), "{said}");
@@ -626,7 +630,7 @@ async fn a_new_file_system_counts_as_an_empty_folder() {
     assert_eq!(verify(&data).unwrap().keys, 1);
 }
 
-/// Also with one thread for blocking work, which files and addresses need too.
+/// Must also work with a single blocking thread, which file I/O and address lookups need too.
 #[test]
 fn a_runtime_that_ends_without_a_stop_leaves_everything_on_disk_and_the_folder_free() {
     let (place, at, dd) = (tempfile::tempdir().unwrap(), free(), DistributedData::new());

@@ -1,4 +1,4 @@
-//! Calls from threads that know nothing of tokio, by another executor.
+//! Calling the store from threads outside tokio, using a different executor.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::node::{Node, cluster_over, id, is_up, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 
-/// Runs on a thread without a runtime, and lets this one go on meanwhile.
+/// Runs `run` on a thread without a runtime, and awaits its result without blocking this thread.
 async fn elsewhere<R: Send + 'static>(run: impl FnOnce() -> R + Send + 'static) -> R {
     let (done, result) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || done.send(run()));

@@ -1,5 +1,5 @@
-//! Values that end, as users see them. When is tested where time is virtual; here a deadline has passed
-//! already.
+//! Key expiry through the public API. The exact timing is tested in simulation; most deadlines here
+//! are already in the past.
 
 use std::time::{Duration, SystemTime};
 
@@ -52,7 +52,7 @@ async fn what_is_past_its_deadline_is_not_shown_and_then_gone() {
         .await;
     until(|| agree(&[&a, &b])).await;
     assert_eq!(a.store.deadline(&token), Ok(None));
-    // Later writes have no deadline.
+    // Later writes don't inherit the deadline.
     set(&a, "another");
     until(|| get(&b).as_deref() == Some("another")).await;
     assert_eq!(b.store.deadline(&token), Ok(None));
@@ -101,7 +101,7 @@ async fn a_family_ends_when_nobody_writes_it() {
 #[tokio::test(start_paused = true)]
 async fn deadlines_follow_the_clock_of_a_test() {
     let hour = Duration::from_secs(3600);
-    // Another one than that of the system already when the stores start.
+    // Make the test clock differ from the system clock before the stores start.
     tokio::time::sleep(hour).await;
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
@@ -112,7 +112,7 @@ async fn deadlines_follow_the_clock_of_a_test() {
     for key in [&HITS, &session] {
         a.store.update(key, |n| n.add(1)).unwrap();
     }
-    // Not a whole number of milliseconds, as those of a runtime are.
+    // Use a deadline that, unlike the runtime's timers, is not a whole number of milliseconds.
     let end = a.store.now() + hour + Duration::from_nanos(50_001);
     a.store.expire_at(&HITS, Some(end)).unwrap();
     let has = |node: &Node, key: &Key<PnCounter>| node.store.read(key, |n| n.value() == 1).unwrap();
@@ -125,7 +125,7 @@ async fn deadlines_follow_the_clock_of_a_test() {
     assert!(!has(&a, &session) && !has(&b, &session));
 }
 
-/// On a clock that goes.
+/// Uses the real clock.
 #[tokio::test]
 async fn a_deadline_passes() {
     let node = Node::alone().await;
@@ -134,9 +134,9 @@ async fn a_deadline_passes() {
     node.store.expire_at(&HITS, Some(soon)).unwrap();
     assert_eq!(node.store.read(&HITS, |hits| hits.value()), Ok(3));
     until_real(|| node.store.read(&HITS, |hits| hits.value()) == Ok(0)).await;
-    // A deadline has whole milliseconds.
+    // Deadlines have millisecond resolution.
     assert!(SystemTime::now() + Duration::from_millis(1) >= soon);
-    // Also if it is not deleted yet, an update begins anew.
+    // An update starts from an empty value, even if the expired key has not been deleted yet.
     node.store.update(&HITS, |hits| hits.add(4)).unwrap();
     assert_eq!(node.store.read(&HITS, |hits| hits.value()), Ok(4));
     assert_eq!(node.store.deadline(&HITS), Ok(None));

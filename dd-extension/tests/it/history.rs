@@ -1,4 +1,4 @@
-//! A node that keeps its past: keys go back to any time.
+//! History retention: restoring keys to an earlier point in time.
 
 use std::time::{Duration, SystemTime};
 
@@ -47,7 +47,8 @@ async fn keys_stand_as_they_did_at_a_time_and_one_node_is_reverted() {
     let then = SystemTime::now();
     sleep(Duration::from_millis(2)).await;
 
-    // b deletes, overwrites and adds, and a overwrites one of the same keys and one of its own.
+    // b deletes, overwrites and adds keys. a overwrites one of those keys and one that b did not
+    // touch.
     for n in 0..3 {
         b.store.delete(&TEXTS.key(n)).unwrap();
     }
@@ -56,12 +57,12 @@ async fn keys_stand_as_they_did_at_a_time_and_one_node_is_reverted() {
     until_real(|| agree(&[&a, &b])).await;
     soon(a.store.persisted()).await.unwrap();
     write(&a, 8..10, "newer");
-    // Replaced before a's disk has it.
+    // This write is overwritten before a has persisted it.
     write(&b, 30..31, "new");
     until_real(|| agree(&[&a, &b])).await;
     write(&a, 30..31, "newer");
     until_real(|| agree(&[&a, &b])).await;
-    // Nothing says any more who deleted, but the history does.
+    // After tombstone collection, only the history records which node deleted the keys.
     let forgotten = || a.store.status().unwrap().replica.records == 0;
     until_real(forgotten).await;
     soon(a.store.persisted()).await.unwrap();
@@ -78,7 +79,7 @@ async fn keys_stand_as_they_did_at_a_time_and_one_node_is_reverted() {
     assert!((0..8).all(|n| said(n).as_deref() == Some("old")));
     assert_eq!((said(8), said(20)), (Some("newer".into()), None));
 
-    // The rest comes back by its time, also after a restart.
+    // Restore the remaining keys by time. This also works after a restart.
     a.dd.stop().await.unwrap();
     drop(a);
     let a = start_with("a", all[0], &all, place.path(), keeps).await;

@@ -1,5 +1,7 @@
-//! A peer that sends what it should not: it loses its connection, the state stays, the store goes
-//! on. And a transport that takes no more for a while.
+//! Misbehaving peers and transport backpressure.
+//!
+//! A peer that sends invalid frames is disconnected, and the store keeps running with its state
+//! unchanged.
 
 use std::time::Duration;
 
@@ -16,7 +18,7 @@ use crate::scripted::{Script, scripted};
 const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
 
-/// A store with one key and the peer `b` connected to it, which has not said a word.
+/// Starts a store with one key, connected to a peer `b` that has not sent anything yet.
 async fn connected() -> (Script, Node) {
     let (script, transport) = scripted();
     let cluster = cluster_over(transport, "a", &["a", "b"]);
@@ -31,7 +33,7 @@ fn refused(store: &Store) -> u64 {
     store.status().unwrap().replica.counts.frames_refused
 }
 
-/// Sends a frame that must cost the connection, and returns the reason that was given.
+/// Sends `frame`, asserts that the store disconnects, and returns the disconnect reason.
 async fn costs_the_connection(script: &Script, store: &Store, frame: Bytes) -> String {
     let (before, count) = (state(store), refused(store));
     script.frame(frame);
@@ -46,7 +48,7 @@ async fn costs_the_connection(script: &Script, store: &Store, frame: Bytes) -> S
     reasons.into_iter().next().unwrap_or_default()
 }
 
-/// The peer as it should be: a replica that the test drives by hand.
+/// A well-behaved peer: a replica driven manually by the test.
 struct Peer {
     replica: Replica,
     now: Time,
@@ -57,7 +59,7 @@ impl Peer {
         Self::start(1, DotStore::new())
     }
 
-    /// Another process of it, which begins with a state that was kept.
+    /// Starts the given incarnation of the peer from the saved `state`.
     fn start(incarnation: u64, state: DotStore) -> Self {
         let config = Config {
             peers: vec![id("a")],
@@ -87,7 +89,7 @@ impl Peer {
         self.replica.poll_transmit(self.now, &id("a"))
     }
 
-    /// Takes what the store sent, and lets a moment pass.
+    /// Processes the frames that the store sent, and advances time slightly.
     async fn listen(&mut self, script: &Script) {
         for frame in script.sent() {
             self.replica
@@ -99,7 +101,7 @@ impl Peer {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 
-    /// Talks with the store until both have seen the same.
+    /// Exchanges frames with `store` until both have the same context.
     async fn talk(&mut self, script: &Script, store: &Store) {
         soon(async {
             while state(store).0 != self.replica.status().context_hash {
@@ -113,7 +115,8 @@ impl Peer {
         assert_eq!(script.disconnects(), [""; 0]);
     }
 
-    /// Talks with the store until it has data to send, and keeps that back.
+    /// Exchanges frames until the peer produces a data frame, and returns that frame without
+    /// sending it.
     async fn data(&mut self, script: &Script) -> Bytes {
         soon(async {
             loop {
@@ -142,7 +145,7 @@ async fn each_bad_frame_costs_the_connection_with_a_reason() {
             "frame version 2",
         ),
         ("cut in the length", vec![version, 1, 0xff], "damaged"),
-        // A length of 2^63 and nothing behind it: it must not be believed.
+        // A length of about 2^63 with no payload. The decoder must not trust it.
         (
             "huge length",
             [&[version, 5][..], &[0xff; 8], &[0x7f]].concat(),
@@ -156,7 +159,7 @@ async fn each_bad_frame_costs_the_connection_with_a_reason() {
         assert!(reason.contains(why), "{what}: {reason}");
     }
     assert_eq!(refused(&node.store), 6);
-    // With a peer that behaves the store goes on as if nothing had been.
+    // The store still syncs normally with a well-behaved peer.
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
     assert_eq!(peer.replica.view::<PnCounter>(b"hits").value(), 1);
@@ -171,7 +174,7 @@ async fn random_bytes_change_nothing() {
         let mut frame: Vec<u8> = (0..1 + rng.below(200))
             .map(|_| rng.next_u64() as u8)
             .collect();
-        // Half of them look like frames at their beginning.
+        // Give half of the inputs a plausible frame header.
         if round % 2 == 0 {
             frame.splice(..frame.len().min(2), [FRAME_VERSION, rng.below(8) as u8]);
         } else if frame[0] == FRAME_VERSION {
@@ -185,7 +188,7 @@ async fn random_bytes_change_nothing() {
         };
         let total = received(&node.store);
         until(|| received(&node.store) > total).await;
-        // Frames that look like those of a later version are passed over, all others are refused.
+        // Frames that could come from a newer version are skipped. All others are rejected.
         let is_refused = refused(&node.store) > count;
         assert!(is_refused || frame[0] == FRAME_VERSION, "{frame:?}");
         assert_eq!(script.disconnects().len(), usize::from(is_refused));
@@ -211,7 +214,8 @@ async fn a_real_frame_that_is_cut_off_anywhere_is_refused() {
         costs_the_connection(&script, &node.store, frame.slice(..cut)).await;
     }
     assert!(!node.store.get(&CART).unwrap().exists());
-    // Whole, it belongs to a connection that is gone. A new process of the peer brings it.
+    // Even the complete frame belongs to a closed connection. A new incarnation of the peer
+    // delivers the data.
     script.frame(frame);
     let mut again = Peer::start(2, peer.replica.state());
     again.talk(&script, &node.store).await;
@@ -221,7 +225,7 @@ async fn a_real_frame_that_is_cut_off_anywhere_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn a_key_that_is_no_text_is_kept_and_passed_over() {
-    // Another program may write such keys; this API can't name them.
+    // Other programs can write non-UTF-8 keys, which this API can't express.
     let (script, node) = connected().await;
     let mut peer = Peer::new();
     for key in [&b"k/1"[..], b"k/\xff", b"k/\xff\xff", b"k/2"] {
@@ -229,7 +233,7 @@ async fn a_key_that_is_no_text_is_kept_and_passed_over() {
     }
     peer.talk(&script, &node.store).await;
     assert_eq!(node.store.status().unwrap().replica.keys, 5);
-    // Pages go on behind them, and come to an end.
+    // Pagination skips these keys and terminates.
     let page = |after| node.store.keys("k/", after, 1).unwrap();
     assert_eq!(page(None), ["k/1"]);
     assert_eq!(page(Some("k/1")), ["k/2"]);
@@ -248,7 +252,7 @@ async fn a_peer_that_takes_no_more_gets_the_rest_later() {
     peer.talk(&script, &node.store).await;
     script.set_full(true);
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    // Far longer than any timer of the store.
+    // Much longer than any of the store's timers.
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(script.sent().is_empty());
     script.set_full(false);
@@ -287,7 +291,7 @@ async fn that_a_peer_diverged_is_remembered() {
     assert_eq!(agreement(), Agreement::Behind, "nobody was met yet");
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
-    // Before the end of a digest, a byte of a clock that is not set, stands the fingerprint.
+    // A digest ends with the fingerprint, followed by one byte for an unset clock.
     let digest = soon(async {
         loop {
             match peer.next_frame() {
@@ -307,7 +311,7 @@ async fn that_a_peer_diverged_is_remembered() {
     until(|| agreement() == Agreement::Diverged).await;
     let first = node.store.status().unwrap().diverged;
     assert!(first.keys().eq([&id("b")]));
-    // It stays, also when the peer is well again.
+    // The divergence is still reported after the peer recovers.
     script.frame(digest);
     script.connect();
     until(|| !is_up(&node.store, "b")).await;

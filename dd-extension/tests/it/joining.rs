@@ -1,4 +1,4 @@
-//! Nodes that are all started alike, over real QUIC on this machine.
+//! Nodes started with identical settings, over real QUIC on localhost.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn free_address() -> SocketAddr {
     dd_testkit::free_address().unwrap()
 }
 
-/// The same for all but for the name and the own address.
+/// Returns a configuration that differs between nodes only in `name` and `listen`.
 pub(crate) fn config(name: &str, listen: SocketAddr, all: &[SocketAddr]) -> ClusterConfig {
     let identity = Identity::dev(&cluster_id(), &id(name), "a secret").unwrap();
     let config = ClusterConfig::new(listen)
@@ -46,7 +46,7 @@ async fn nodes_that_start_alike_are_one_cluster_and_come_back_to_it() {
         node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     }
     until_real(|| agree(&[&a, &b, &c])).await;
-    // The one that began the cluster is started again, with the same words.
+    // Restart the node that bootstrapped the cluster, with the same configuration.
     a.dd.stop().await.unwrap();
     drop(a);
     let a = start("a", all[0], &all).await;
@@ -75,7 +75,7 @@ async fn nodes_that_only_join_begin_nothing_together() {
         let config = config(name, all[at], &all).join_timeout(Duration::from_secs(3));
         soon(Cluster::join(config))
     };
-    // With `join_or_bootstrap` they would after one second.
+    // With `join_or_bootstrap`, they would form a cluster after one second.
     let (a, b) = tokio::join!(join(0, "a"), join(1, "b"));
     for error in [a.unwrap_err(), b.unwrap_err()] {
         assert!(matches!(error, JoinError::NoAnswer { .. }), "{error}");

@@ -1,4 +1,4 @@
-//! Listing keys, page by page.
+//! Paginated key listing.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn write(store: &Store, name: &str) {
     store.update(&key, |n| n.add(1)).unwrap();
 }
 
-/// All keys of a prefix, by pages of this size.
+/// Lists all keys with `prefix`, in pages of `size` keys.
 fn by_pages(store: &Store, prefix: &str, size: usize) -> Vec<String> {
     let mut all: Vec<String> = Vec::new();
     loop {
@@ -40,7 +40,7 @@ async fn pages_have_every_key_once_and_in_order() {
         expected.push(format!("user/{n}"));
     }
     expected.sort();
-    // Neighbours of the prefix, on both sides.
+    // Keys that sort before and after the prefix.
     for other in ["user", "user.", "user0", "\u{10ffff}"] {
         write(store, other);
     }
@@ -68,7 +68,7 @@ async fn a_page_begins_after_a_key_that_need_not_be_there() {
     assert_eq!(after("b/1"), ["b/2"]);
     assert_eq!(after("b/11"), ["b/2"]);
     assert_eq!(after("b/2"), [""; 0]);
-    // Before the family it begins at the first, beyond it there is nothing.
+    // A cursor before the prefix starts at its first key. A cursor after it returns nothing.
     assert_eq!(after("a/9"), ["b/1", "b/2"]);
     assert_eq!(after("b"), ["b/1", "b/2"]);
     assert_eq!(after("c/1"), [""; 0]);
@@ -82,7 +82,7 @@ async fn keys_come_and_go() {
         write(store, name);
     }
     assert_eq!(store.keys("", None, 2).unwrap(), ["b", "d"]);
-    // Between two pages: one goes behind and one ahead of the place, one comes on each side.
+    // Between two pages, delete one key and add one key on each side of the cursor.
     for name in ["d", "f"] {
         store.delete(&Key::<PnCounter>::of(name)).unwrap();
     }
@@ -91,7 +91,7 @@ async fn keys_come_and_go() {
     }
     assert_eq!(store.keys("", Some("d"), 2).unwrap(), ["e"]);
     assert_eq!(by_pages(store, "", 1), ["b", "c", "e"]);
-    // A deleted key that is used again is there again.
+    // A deleted key is listed again after it is rewritten.
     write(store, "d");
     assert_eq!(by_pages(store, "", 1), ["b", "c", "d", "e"]);
 }
@@ -105,7 +105,7 @@ async fn a_key_is_there_while_anything_is_under_it() {
     store.update(&cart, |cart| cart.remove("apple")).unwrap();
     assert_eq!(store.keys("", None, 9), Ok(Vec::new()));
     assert_eq!(store.status().unwrap().replica.keys, 0);
-    // Reading makes no key.
+    // Reading does not create a key.
     store.read(&cart, |cart| cart.len()).unwrap();
     assert_eq!(store.keys("", None, 9), Ok(Vec::new()));
 }

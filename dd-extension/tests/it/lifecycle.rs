@@ -1,4 +1,4 @@
-//! Start, get and stop: one store, the same handle for everyone, and errors that say what to do.
+//! The store lifecycle (start, get, stop): one shared handle, and actionable errors.
 
 use std::future::Future;
 use std::pin::pin;
@@ -30,7 +30,7 @@ async fn get_before_start_is_an_error() {
     let error = dd.get().unwrap_err();
     assert_eq!(error, NotStarted);
     assert!(error.to_string().contains("call `start` first"), "{error}");
-    // There is nothing to stop, and that is fine.
+    // Stopping before starting is a no-op.
     assert_eq!(dd.stop().await, Ok(()));
     assert!(!DistributedData::default().is_started());
 }
@@ -43,7 +43,7 @@ async fn start_again_and_get_give_the_same_handle() {
     assert!(dd.is_started());
     store.update(&HITS, |hits| hits.add(1)).unwrap();
 
-    // A clone of the cluster is the same one; the settings of the first start stand.
+    // A clone counts as the same cluster, and the settings of the first start stay in effect.
     let again = dd
         .start(&cluster.clone(), StoreConfig::wan())
         .await
@@ -73,7 +73,7 @@ async fn start_with_another_cluster_is_an_error() {
         "{error}"
     );
     assert!(error.to_string().contains("stop it first"), "{error}");
-    // The store that runs goes on, and the other cluster can be used afterwards.
+    // The running store is unaffected, and the other cluster can still be used later.
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
     node.dd.stop().await.unwrap();
     let store = node.dd.start(&other, StoreConfig::default()).await.unwrap();
@@ -106,11 +106,11 @@ async fn after_stop_every_call_says_so() {
     let said = StoreError::Stopped.to_string();
     assert!(said.contains("use the new handle"), "{said}");
 
-    // Calls that need no replica still answer, and snapshots are the caller's.
+    // Calls that don't need the replica still work, and snapshots outlive the store.
     assert_eq!(store.replica_id(), id_before);
     assert_eq!(snapshot.view().value(), 1);
     assert!(soon(subscription.next()).await.is_none());
-    // Once more: nothing to do.
+    // Stopping again is a no-op.
     assert_eq!(dd.stop().await, Ok(()));
 }
 
@@ -121,7 +121,7 @@ async fn start_after_stop_is_a_new_incarnation() {
     let before = node.store.replica_id();
     node.dd.stop().await.unwrap();
 
-    // A transport of the user's own was used up, and can't be bound again for them.
+    // The first start consumed the custom transport, which the library can't recreate.
     let error = node.dd.start(&node.cluster, StoreConfig::default()).await;
     let error = error.unwrap_err();
     assert!(matches!(error, StartError::TransportUsed), "{error}");
@@ -131,9 +131,9 @@ async fn start_after_stop_is_a_new_incarnation() {
     let store = node.dd.start(&again, StoreConfig::default()).await.unwrap();
     assert_eq!(store.replica_id().node(), before.node());
     assert_ne!(store.replica_id(), before);
-    // There was nobody who kept it.
+    // No other node had a copy of the data.
     assert_eq!(store.read(&HITS, |hits| hits.value()), Ok(0));
-    // The former handle stays what it is.
+    // The old handle stays stopped.
     assert_eq!(node.store.read(&HITS, |_| ()), Err(StoreError::Stopped));
 }
 
@@ -233,7 +233,7 @@ fn without_a_runtime_there_is_an_error_and_no_panic() {
     };
     assert!(matches!(result, Err(StartError::NoRuntime)), "{result:?}");
 
-    // Nothing was used up by that.
+    // The failed start did not consume the cluster.
     let runtime = runtime();
     let store = runtime.block_on(dd.start(&cluster, StoreConfig::default()));
     store.unwrap().update(&HITS, |hits| hits.add(1)).unwrap();
@@ -311,7 +311,7 @@ async fn settings_that_make_no_sense_are_errors_that_name_them() {
     for config in [StoreConfig::lan(), StoreConfig::wan(), StoreConfig::local()] {
         assert_eq!(config.validate(), Ok(()));
     }
-    // Nothing was used up.
+    // The failed starts did not consume the cluster.
     dd.start(&cluster, StoreConfig::default()).await.unwrap();
     dd.stop().await.unwrap();
 
@@ -327,7 +327,7 @@ async fn settings_that_make_no_sense_are_errors_that_name_them() {
     }
 }
 
-/// Services start their store in a task.
+/// Applications start their store in a spawned task, so these futures must be `Send`.
 #[tokio::test]
 async fn whatever_waits_can_be_spawned() {
     fn spawns<T>(future: impl Future<Output = T> + Send) -> impl Future<Output = T> + Send {

@@ -1,7 +1,7 @@
-//! The store as a service sees it: a handle on real replicas that talk to each other.
+//! Integration tests of the store's public API, using real replicas that communicate.
 //!
-//! Tests over the in-memory network run on a clock that stands still and jumps to the next timer
-//! when nobody has anything to do, so their waits cost nothing; those over QUIC wait for events.
+//! Tests on the in-memory network use tokio's paused clock, which jumps to the next timer when all
+//! tasks are idle, so their waits take no real time. Tests over QUIC wait for events.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"

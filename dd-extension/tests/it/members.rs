@@ -1,4 +1,4 @@
-//! Nodes that join, leave, fail and return, as users see them.
+//! Membership through the public API: nodes joining, leaving, failing and returning.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::node::{Node, agree, cluster_id, id, soon, until, until_real};
 const HITS: Key<PnCounter> = Key::new("hits");
 const MAJORITY: Consistency = Consistency::majority();
 
-/// A cluster over an in-memory network, where addresses are names, by SWIM.
+/// Creates a cluster with SWIM membership on an in-memory network, where addresses are node names.
 pub(crate) fn swim(
     network: &MemoryNetwork,
     name: &str,
@@ -130,8 +130,10 @@ async fn a_node_that_is_down_counts_in_majorities_until_it_is_removed() {
 
 const FRUIT: Key<OrSet<String>> = Key::new("fruit");
 
-/// Cuts c off for long, while both sides write and delete, and lets all meet again. `day` is as long as a removed member may
-/// return; `removed`: somebody removes c meanwhile. Returns what is in the set then, and the cause for which c began anew.
+/// Partitions c for a long time while both sides write and delete, and then heals the partition.
+///
+/// `day` is how long a removed member may still return. If `removed` is true, c is removed during
+/// the partition. Returns the final contents of the set and, if c was reset, the cause.
 async fn after_a_long_cut(day: Duration, removed: bool) -> (Vec<String>, Option<(Damage, u64)>) {
     let network = MemoryNetwork::new();
     let timing = SwimTiming {
@@ -213,7 +215,7 @@ async fn whoever_leaves_counts_no_more_and_nothing_is_kept_for_it() {
     b.store.update(&HITS, |hits| hits.reset()).unwrap();
     soon(a.store.refreshed(Consistency::All)).await.unwrap();
     assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(0));
-    // It may come back.
+    // The node can rejoin.
     let c = Node::start(swim(&network, "c", 2, Some("a")), StoreConfig::default()).await;
     until(|| up(&a) == 3 && up(&b) == 3 && up(&c) == 3).await;
 }
@@ -234,7 +236,7 @@ async fn changes_of_members_are_told_however_late() {
     until(|| state(&a, "c") == Some(MemberState::Down)).await;
     let c = Node::start(swim(&network, "c", 2, Some("a")), StoreConfig::default()).await;
     until(|| up(&a) == 3 && up(&c) == 3).await;
-    // Up before and after, but another life.
+    // The member is up both before and after, but with a new generation.
     let change = soon(changes.next()).await.unwrap();
     let (before, after) = (change.before.unwrap(), change.after.unwrap());
     assert_eq!(
@@ -256,14 +258,14 @@ async fn a_cluster_is_there_without_a_store() {
         members.len() == 2 && members.iter().all(|m| m.state == MemberState::Up)
     };
     until(|| both(&a) && both(&b)).await;
-    // A store that is started later meets whoever is there.
+    // A store that starts later connects to the existing members.
     let (first, second) = (DistributedData::new(), DistributedData::new());
     let one = first.start(&a, StoreConfig::default()).await.unwrap();
     one.update(&HITS, |hits| hits.add(1)).unwrap();
     let two = second.start(&b, StoreConfig::default()).await.unwrap();
     soon(two.ready()).await.unwrap();
     assert_eq!(two.read(&HITS, |hits| hits.value()), Ok(1));
-    // And a cluster that nobody uses any more is gone.
+    // Dropping the last handle to a cluster shuts it down.
     let c = swim(&network, "c", 1, Some("a"));
     until(|| a.members().len() == 3).await;
     drop(c);
@@ -292,7 +294,7 @@ async fn who_is_down_and_lacks_something_is_waited_for_and_who_is_gone_is_not() 
         told.collect::<Vec<_>>(),
         [("a", up), ("b", removed), ("c", up)]
     );
-    // A node that leaves is waited for no more, also before its connection ends.
+    // A node that has left no longer counts, even before its connection closes.
     c.cluster.leave().await;
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until(|| state(&a, "c") == Some(MemberState::Left)).await;
@@ -309,7 +311,7 @@ async fn leaving_ends_when_the_store_does() {
     soon(c.cluster.leave()).await;
 }
 
-/// A node that has left is disconnected, whatever it still has to say.
+/// A node is disconnected once it has left, even if it has unsent data.
 #[tokio::test]
 async fn others_have_everything_before_a_node_has_left() {
     const TEXT: Key<LwwRegister<String>> = Key::new("text");
@@ -355,7 +357,7 @@ fn at_address(name: &str, listen: SocketAddr) -> ClusterConfig {
 async fn nodes_over_quic_are_told_one_address_and_meet_all() {
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
     let address = a.local_addr().unwrap().to_string();
-    // All may be given the same seeds, dead ones among them.
+    // All nodes can share one seed list, even if some seeds are dead.
     let join = |name: &str| {
         let config = quic(name).seed("127.0.0.1:9").seed(&address);
         Cluster::join(config)
@@ -372,7 +374,7 @@ async fn nodes_over_quic_are_told_one_address_and_meet_all() {
     c.store.refreshed(MAJORITY).await.unwrap();
     assert_eq!(c.store.read(&HITS, |hits| hits.value()), Ok(3));
 
-    // The one that began it goes, and comes back through another.
+    // The bootstrap node goes down and rejoins through another node.
     let before = a.cluster.local_addr().unwrap();
     drop(a);
     until_real(|| state(&b, "a") == Some(MemberState::Down)).await;
@@ -403,7 +405,7 @@ async fn who_joins_never_begins_a_cluster_of_its_own() {
         said.contains("127.0.0.1:9") && said.contains("bootstrap"),
         "{said}"
     );
-    // The error tells the outcome for each seed, also where there was no time to find out more.
+    // The error reports the outcome for each seed, even if the timeout was too short to get one.
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let silent = silent.local_addr().unwrap().to_string();
     let own = dd_testkit::free_address().unwrap();
@@ -434,7 +436,7 @@ async fn who_joins_never_begins_a_cluster_of_its_own() {
 
 #[tokio::test]
 async fn nodes_that_look_for_a_cluster_are_none_when_they_meet() {
-    // Addresses that are known beforehand, as those of machines are.
+    // Pick the addresses in advance, as in a real deployment.
     let [at_a, at_b] = [(); 2].map(|()| dd_testkit::free_address().unwrap());
     let limit = Duration::from_secs(2);
     let config = |name: &str, at: SocketAddr, other: SocketAddr| {
@@ -454,7 +456,7 @@ async fn nodes_that_look_for_a_cluster_are_none_when_they_meet() {
         assert_eq!(newcomers, [id(other)]);
         assert!(said.contains("only looked for a cluster too"), "{said}");
     }
-    // One that begins a cluster does so though another waits at its seed, which joins it.
+    // A node bootstraps even though its seed is waiting to join. The seed then joins it.
     let patient = config("b", at_b, at_a).join_timeout(Duration::from_secs(20));
     let (a, b) = tokio::join!(
         Cluster::bootstrap(config("a", at_a, at_b)),
@@ -476,7 +478,7 @@ async fn a_store_that_is_started_again_counts_those_who_were_members() {
     until_real(|| up(&first) == 2 && up(&b) == 2).await;
     first.dd.stop().await.unwrap();
     b.dd.stop().await.unwrap();
-    // The other does not run any more, and counts.
+    // The other node is stopped, but still counts towards the majority.
     let again = Node::start(a, config).await;
     again.store.update(&HITS, |hits| hits.add(1)).unwrap();
     let error = again.store.confirmed(MAJORITY).await.unwrap_err();
@@ -523,7 +525,8 @@ async fn others_are_told_an_address_that_they_can_dial() {
     let own = a.members().into_iter().find(|m| m.node == id("a")).unwrap();
     let own: SocketAddr = own.address.parse().unwrap();
     assert!(!own.ip().is_unspecified() && own.port() == port, "{own}");
-    // The way to a node beside this one is loopback. With a way out of the machine that is where others are.
+    // The route to a local seed is loopback. If the machine has an external route, that address is
+    // advertised instead.
     let way_out = UdpSocket::bind("0.0.0.0:0").unwrap();
     let outside = way_out.connect("192.0.2.1:9").is_ok();
     assert_eq!(own.ip().is_loopback(), !outside);
@@ -554,7 +557,7 @@ async fn a_certificate_is_renewed_without_a_stop() {
     a.renew(issued(&new, "a")).unwrap();
     let b = Cluster::join(of(&new, "b").seed(&seed)).await.unwrap();
     until_real(|| up(&first) == 2).await;
-    // And so it is when the store is started again.
+    // The renewed certificate stays in use after the store restarts.
     first.dd.stop().await.unwrap();
     let _again = Node::start(a, StoreConfig::local()).await;
     Cluster::join(of(&new, "c").seed(&seed)).await.unwrap();

@@ -1,4 +1,4 @@
-//! Nodes that have no memory left.
+//! Nodes that have reached their memory limit.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -12,10 +12,10 @@ use crate::node::{Node, agree, cluster_over, id, until};
 const CART: Key<OrSet<String>> = Key::new("cart");
 const OTHER: Key<OrSet<String>> = Key::new("other");
 
-/// A test itself uses less.
+/// The unit for simulated memory usage. The test process itself uses less than this.
 const GIB: u64 = 1 << 30;
 
-/// Nodes a, which may use 1000 GiB, and b.
+/// Starts nodes a and b. Node a has a limit of 1000 GiB and measures its usage with `in_use`.
 async fn pair(in_use: fn() -> u64) -> [Node; 2] {
     let (network, all) = (MemoryNetwork::new(), ["a", "b"]);
     let [a, b] = all.map(|name| cluster_over(Box::new(network.transport(id(name))), name, &all));
@@ -57,7 +57,7 @@ async fn while_a_node_has_no_memory_left_all_refuse_updates_and_take_the_rest() 
     assert_eq!(a.store.read(&CART, |cart| cart.contains("pear")), Ok(false));
     assert!(a.store.get(&OTHER).unwrap().exists());
 
-    // Replication goes on: another node has taken this.
+    // Replication continues: a still receives a write that another node accepted.
     let late = |w: Writing<'_, '_>| {
         w.transaction.edit::<LwwRegister<u64>>(b"late").set(&7);
         Ok::<_, UpdateError>(())

@@ -1,4 +1,4 @@
-//! A node of a test: a store with the lifecycle that started it, and what tests ask of several.
+//! Test helpers: a node with its store and lifecycle, and functions to wait for and compare nodes.
 
 use std::future::Future;
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use dd_extension::{Cluster, ClusterId, DistributedData, NodeId, Store, StoreConfig, Transport};
 use dd_testkit::MemoryNetwork;
 
-/// Far longer than anything here takes.
+/// Timeout for waits. Much longer than any test needs.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// One of several stores of this process; a service has one, in a `static`.
+/// One of several stores in the test process. A real application has just one, in a `static`.
 pub(crate) struct Node {
     pub(crate) dd: DistributedData,
     pub(crate) cluster: Cluster,
@@ -23,25 +23,25 @@ impl Node {
         Self { dd, cluster, store }
     }
 
-    /// A node of an in-memory network; `all` are the names of all nodes, its own among them.
+    /// Starts a node on an in-memory network. `all` lists all node names, including `name`.
     pub(crate) async fn in_memory(network: &MemoryNetwork, name: &str, all: &[&str]) -> Self {
         let transport = Box::new(network.transport(id(name)));
         Self::start(cluster_over(transport, name, all), StoreConfig::default()).await
     }
 
-    /// A node that has no peers.
+    /// Starts a node without peers.
     pub(crate) async fn alone() -> Self {
         Self::in_memory(&MemoryNetwork::new(), "a", &["a"]).await
     }
 
-    /// A node that has no peers, with settings.
+    /// Starts a node without peers, using `config`.
     pub(crate) async fn alone_with(config: StoreConfig) -> Self {
         let transport = Box::new(MemoryNetwork::new().transport(id("a")));
         Self::start(cluster_over(transport, "a", &["a"]), config).await
     }
 }
 
-/// Nodes that all know each other, over one in-memory network.
+/// Starts a fully connected set of nodes on `network`.
 pub(crate) async fn mesh<const N: usize>(network: &MemoryNetwork, all: [&str; N]) -> [Node; N] {
     let mut nodes = Vec::new();
     for name in all {
@@ -58,20 +58,21 @@ pub(crate) fn cluster_id() -> ClusterId {
     "shop".parse().unwrap()
 }
 
-/// The cluster `shop` over a transport of the test's, where addresses are names. The list is the same on all nodes.
+/// Creates the cluster `shop` on `transport`, where addresses are node names. All nodes use the
+/// same member list, `all`.
 pub(crate) fn cluster_over(transport: Box<dyn Transport>, name: &str, all: &[&str]) -> Cluster {
     let peers = all.iter().map(|&node| (id(node), node.to_owned()));
     Cluster::with_transport(cluster_id(), id(name), peers.collect(), transport).unwrap()
 }
 
-/// The result of a future, which must not take forever.
+/// Awaits `future`, and panics if it takes longer than `LIMIT`.
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, future)
         .await
         .expect("nothing happened within the limit")
 }
 
-/// Waits until something is so. For clocks that stand still: every look lets them jump on.
+/// Polls until `is_so` returns true. Meant for the paused clock, which each poll advances.
 pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
     soon(async {
         while !is_so() {
@@ -81,7 +82,7 @@ pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
     .await;
 }
 
-/// The same over real sockets: others get a turn, and nobody sleeps.
+/// Like `until`, but yields instead of sleeping. Meant for real sockets.
 pub(crate) async fn until_real(mut is_so: impl FnMut() -> bool) {
     soon(async {
         while !is_so() {
@@ -91,20 +92,20 @@ pub(crate) async fn until_real(mut is_so: impl FnMut() -> bool) {
     .await;
 }
 
-/// Hashes of what a store has seen and of what it holds.
+/// Returns the context hash and the fingerprint of `store`.
 pub(crate) fn state(store: &Store) -> (u128, u128) {
     let replica = store.status().unwrap().replica;
     (replica.context_hash, replica.fingerprint)
 }
 
-/// Whether all stores have seen and hold the same.
+/// Returns true if all nodes have the same context and contents.
 pub(crate) fn agree(nodes: &[&Node]) -> bool {
     let mut states = nodes.iter().map(|node| state(&node.store));
     let first = states.next();
     states.all(|other| Some(other) == first)
 }
 
-/// Whether a store is connected to a peer that said who it is.
+/// Returns true if `store` is connected to `peer` and the peer has identified itself.
 pub(crate) fn is_up(store: &Store, peer: &str) -> bool {
     let peers = store.status().unwrap().replica.peers;
     peers.iter().any(|known| known.node == id(peer) && known.up)

@@ -1,4 +1,4 @@
-//! Keys that belong to a node and go with it.
+//! Owned (ephemeral) keys, which are deleted when their node goes away.
 
 use dd_extension::types::{LwwRegister, OrSet, PnCounter};
 use dd_extension::{
@@ -54,7 +54,7 @@ async fn what_a_node_owned_goes_when_it_fails_and_nothing_else_does() {
     let (key, change) = soon(sessions.next()).await.unwrap();
     assert!(change.is_gone());
     assert_eq!(SESSIONS.owner_of(&key), Some((id("c"), "web")));
-    // One deleted it, not both.
+    // Only one of the two surviving nodes issued the delete.
     let minted = |node: &Node| {
         let context = node.store.status().unwrap().replica.context;
         (
@@ -63,7 +63,8 @@ async fn what_a_node_owned_goes_when_it_fails_and_nothing_else_does() {
         )
     };
     until(|| agree(&[&a, &b])).await;
-    // Each made the family known, not having heard of it, and wrote its session.
+    // Each node registered the prefix, not yet knowing of the other's registration, and wrote its
+    // session.
     assert_eq!(minted(&a), (2 + 2, 2));
 
     let first = a.store.keys_of(SESSIONS.all(), None, 1).unwrap();
@@ -71,7 +72,7 @@ async fn what_a_node_owned_goes_when_it_fails_and_nothing_else_does() {
     let rest = a.store.keys_of(SESSIONS.all(), first.first(), 10).unwrap();
     assert_eq!(rest.len(), 2);
 
-    // It comes back, and writes.
+    // c rejoins and writes again.
     let c = Node::start(swim(&network, "c", 2, Some("b")), StoreConfig::default()).await;
     until(|| state(&a, "c") == Some(MemberState::Up)).await;
     enter(&c, "cleo");
@@ -136,7 +137,7 @@ async fn a_room_is_read_watched_and_cleared_on_all_nodes() {
     enter(&b, "bar", "bea");
     assert_eq!(a.store.delete_all(&lobby), Ok(3));
     assert_eq!(present(&a), [""; 0]);
-    // Owners write again only what others deleted because they took them for dead.
+    // An owner only rewrites keys that were deleted because it was presumed dead.
     until(|| agree(&[&a, &b, &c]) && present(&b).is_empty()).await;
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert!(present(&a).is_empty() && present(&c).is_empty());
@@ -194,7 +195,7 @@ async fn a_process_begins_without_what_a_former_one_of_its_node_owned() {
     let [a, b, c] = three(&network).await;
     enter(&c, "cid");
     until(|| keys(&b) == ["session/c/web"]).await;
-    // Back before anybody has noticed.
+    // Restart c before the others detect the failure.
     drop(c);
     let c = Node::start(swim(&network, "c", 2, Some("a")), StoreConfig::default()).await;
     until(|| keys(&a).is_empty() && keys(&b).is_empty() && keys(&c).is_empty()).await;
@@ -215,7 +216,7 @@ async fn only_the_owner_writes() {
     let present = |node: &Node| node.store.read(&key, |s| s.iter().collect::<Vec<_>>());
     until(|| present(&a) == Ok(vec!["bob".to_owned()]) && agree(&[&a, &b])).await;
     assert_eq!(present(&b), Ok(vec!["bob".to_owned()]));
-    // The owner may take it away.
+    // The owner itself can delete the key.
     b.store.delete(&key).unwrap();
     until(|| keys(&a).is_empty()).await;
 }
@@ -229,7 +230,7 @@ async fn families_have_limits_and_the_stores_own_keys_are_nobodys() {
         matches!(refused, StoreError::Update(UpdateError::Family(0))),
         "{refused}"
     );
-    // A key that can't be used does not make its family known either.
+    // An invalid key does not register its prefix either.
     let refused = node.store.own(&LOADS, "x".repeat(MAX_KEY)).unwrap_err();
     let len = "load/a/".len() + MAX_KEY;
     assert_eq!(refused, StoreError::Update(UpdateError::Key(len)));

@@ -1,4 +1,4 @@
-//! The problems that a status names, in situations that are made up from a real one.
+//! Problem detection, tested by modifying a real status to simulate each situation.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,7 +10,8 @@ use crate::node::{agree, id, mesh, until};
 
 use MemberState::{Down, Suspect, Up};
 
-/// The status of node a beside others, each with its state and region. Those that are up are connected.
+/// Returns the status of node a with `others` as members, each given as name, state and region.
+/// Members that are up are connected.
 async fn beside(others: &[(&str, MemberState, Option<&str>)]) -> StoreStatus {
     let nodes = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     until(|| agree(&[&nodes[0], &nodes[1]]) && nodes[0].store.is_ready()).await;
@@ -50,7 +51,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 async fn a_member_that_fails_is_a_problem_until_it_is_back() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
-    // The clocks of the machine don't stand still with that of the test.
+    // Ignore clock problems: the system clock keeps running while the test clock is paused.
     let problems = || {
         let all = a.store.problems().unwrap().into_iter();
         let all = all.filter(|problem| problem.kind != ProblemKind::ClockWrong);
@@ -83,7 +84,7 @@ async fn a_member_that_fails_is_a_problem_until_it_is_back() {
 #[tokio::test(start_paused = true)]
 async fn nobody_is_to_be_removed_while_the_network_may_be_cut() {
     let (eu, us) = (Some("eu"), Some("us"));
-    // A region falls silent, one member after the other.
+    // A region becomes unreachable, one member at a time.
     let region = beside(&[
         ("b", Up, eu),
         ("c", Up, eu),
@@ -95,7 +96,7 @@ async fn nobody_is_to_be_removed_while_the_network_may_be_cut() {
         texts(&region.problems()),
         ["no member of us answers: that region may be cut off"]
     );
-    // A node that was started meanwhile does not know where they are.
+    // A node started during the outage does not know the regions of the other members.
     let half = [
         ("b", Up, None),
         ("c", Up, None),
@@ -138,7 +139,7 @@ async fn a_node_that_is_down_is_not_called_refused() {
     refuse(&mut status, "seed b:7400", silent, MINUTE);
     refuse(&mut status, "seed n4:7400", silent, MINUTE);
     assert_eq!(kinds(&status), [ProblemKind::MemberDown]);
-    // A seed is needed to find the others.
+    // An unreachable seed is a problem when it is needed to find the other nodes.
     let mut alone = beside(&[]).await;
     refuse(&mut alone, "seed n4:7400", silent, MINUTE);
     assert_eq!(texts(&alone.problems()), ["seed n4:7400 is not reached"]);
@@ -160,7 +161,7 @@ async fn a_refusal_is_the_reason_while_its_member_is_away_and_over_when_it_is_co
         (reason, &None)
     );
     assert_eq!(kinds(&refused(Up).await), []);
-    // A second process under the name of one that is connected.
+    // A second process uses the name of a connected member.
     let mut status = beside(&[("b", Up, None)]).await;
     refuse(&mut status, "b", "two processes are node b", 9 * MINUTE);
     assert_eq!(kinds(&status), [ProblemKind::Refused]);
@@ -224,7 +225,7 @@ async fn a_cluster_that_one_more_failure_stops_says_so() {
             .remedy
             .starts_with("One more failure stops majorities")
     );
-    // One of four may fail.
+    // Four nodes can tolerate one failure.
     let mut four = beside(&[("b", Up, None), ("c", Up, None), ("d", Up, None)]).await;
     four.expected_nodes = Some(5);
     assert_eq!(kinds(&four), []);
@@ -250,7 +251,7 @@ async fn a_cluster_that_one_more_failure_stops_says_so() {
     assert!(five.contains("nothing is lost. Only"), "{five}");
 }
 
-/// The words of others were read late, and make clocks look wrong.
+/// After a stall, messages from peers are processed late, which looks like clock skew.
 #[tokio::test(start_paused = true)]
 async fn a_process_that_stood_still_is_not_called_a_wrong_clock() {
     let mut status = beside(&[("b", Up, None), ("c", Up, None)]).await;
@@ -277,7 +278,7 @@ async fn a_process_notices_that_it_stood_still() {
     until(|| agree(&[&nodes[0], &nodes[1]]) && nodes[0].store.is_ready()).await;
     let standstill = || nodes[0].store.status().unwrap().standstill;
     assert_eq!(standstill(), None);
-    // Timers that are due meanwhile fire at the end.
+    // Timers that expire during the jump only fire at its end, as in a stall.
     tokio::time::advance(Duration::from_secs(30)).await;
     until(|| standstill().is_some()).await;
     let (_, lasted) = standstill().unwrap();
@@ -302,7 +303,7 @@ async fn a_disk_needs_room_for_another_copy() {
         texts(&problems),
         ["a has 1016 MB left on its disk, and needs 1016"]
     );
-    // One problem says all of a disk that is full.
+    // A full disk is reported as a single problem.
     if let Some(disk) = &mut status.disk {
         disk.error = Some("the disk is full: make room".to_owned());
     }

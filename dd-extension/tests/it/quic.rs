@@ -1,4 +1,4 @@
-//! Stores over real QUIC on this machine: who gets in, who does not, and what stop and start do.
+//! Stores over real QUIC on localhost: authentication, refusals, stopping and restarting.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -24,7 +24,7 @@ fn issued(authority: &Authority, name: &str) -> Identity {
     Identity::from_pem(ca, issued.certificate_pem(), issued.key_pem()).unwrap()
 }
 
-/// Listens at a free port, and dials again soon.
+/// Returns a configuration that listens on a free port and reconnects quickly.
 fn config(identity: Identity) -> ClusterConfig {
     ClusterConfig::new(([127, 0, 0, 1], 0).into())
         .identity(identity)
@@ -38,7 +38,7 @@ fn address(node: &Node) -> String {
     node.cluster.local_addr().unwrap().to_string()
 }
 
-/// A node that dials the ones before it: their ports are known, and one side is enough.
+/// Starts a node that dials the already running `peers`. Only one side has to dial.
 async fn join(identity: Identity, peers: &[(&str, &Node)]) -> Node {
     let mut config = config(identity);
     for (name, node) in peers {
@@ -56,7 +56,7 @@ fn refusals(store: &Store) -> Vec<(String, String)> {
     store.status().unwrap().refusals
 }
 
-/// Waits for a refusal, and checks whom it names and why.
+/// Waits for a refusal, and asserts that every refusal mentions `whom` and `why`.
 async fn refused(store: &Store, whom: &str, why: &str) {
     until_real(|| !refusals(store).is_empty()).await;
     for (who, reason) in refusals(store) {
@@ -101,12 +101,12 @@ async fn s30_a_certificate_of_another_authority_is_refused() {
     let a = join(issued(&ours.unwrap(), "a"), &[]).await;
     let b = join(issued(&theirs.unwrap(), "b"), &[("a", &a)]).await;
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
-    // Both can say whom and why: who was dialled by name, who came by address.
+    // Both sides report the reason and the peer: the dialler by name, the listener by address.
     refused(&b.store, &format!("a at {}", address(&a)), "authority").await;
     refused(&a.store, "127.0.0.1", "authority").await;
     assert!(!is_up(&a.store, "b") && !is_up(&b.store, "a"));
     assert_eq!(b.store.read(&HITS, |hits| hits.value()), Ok(0));
-    // Each goes on with its own replica.
+    // Each node keeps working with its own replica.
     assert_eq!(b.store.update(&HITS, |hits| hits.add(1)), Ok(()));
 }
 
@@ -114,7 +114,7 @@ async fn s30_a_certificate_of_another_authority_is_refused() {
 async fn what_was_refused_before_the_store_started_is_told_all_the_same() {
     let (ours, theirs) = (Authority::new(&cluster_id()), Authority::new(&cluster_id()));
     let a = join(issued(&ours.unwrap(), "a"), &[]).await;
-    // It listens to its seed before it begins a cluster of its own, and is refused.
+    // b tries its seed before bootstrapping its own cluster, and is refused.
     let config = config(issued(&theirs.unwrap(), "b")).seed(address(&a));
     let cluster = Cluster::bootstrap(config).await.unwrap();
     let b = Node::start(cluster, StoreConfig::local()).await;
@@ -138,7 +138,7 @@ async fn another_secret_is_refused() {
 async fn a_node_of_another_name_than_the_one_dialled_is_refused() {
     let authority = Authority::new(&cluster_id()).unwrap();
     let a = join(issued(&authority, "a"), &[]).await;
-    // A wrong address in a list: at it there is a, and not c.
+    // The peer list is wrong: the address given for c belongs to a.
     let b = join(issued(&authority, "b"), &[("c", &a)]).await;
     let whom = format!("c at {}", address(&a));
     refused(&b.store, &whom, "not that of the expected node").await;
@@ -175,7 +175,7 @@ async fn start_after_stop_is_a_new_incarnation_that_catches_up() {
     b.dd.stop().await.unwrap();
     a.store.update(&HITS, |hits| hits.add(2)).unwrap();
 
-    // The same cluster, at the same address.
+    // Restart with the same cluster and address.
     let store = b.dd.start(&b.cluster, StoreConfig::local()).await.unwrap();
     assert!(store.replica_id() > before);
     assert_eq!(store.replica_id().node(), before.node());
@@ -185,7 +185,7 @@ async fn start_after_stop_is_a_new_incarnation_that_catches_up() {
     until_real(|| a.store.read(&HITS, |hits| hits.value()) == Ok(7)).await;
 }
 
-/// Warnings about certificates, of this thread.
+/// Collects the certificate warnings logged on this thread.
 #[derive(Clone, Default)]
 struct Warnings(Arc<Mutex<Vec<String>>>);
 
@@ -260,7 +260,7 @@ async fn an_address_that_is_taken_is_said() {
         matches!(&error, JoinError::Bind(BindError::Socket { address, .. }) if *address == taken),
         "{error}"
     );
-    // A second store on the same cluster has to wait for the first.
+    // A second store can't use the cluster until the first has stopped.
     let second = dd_extension::DistributedData::new();
     let error = second.start(&a.cluster, StoreConfig::default()).await;
     assert!(matches!(error, Err(StartError::InUse)), "{error:?}");
@@ -305,7 +305,7 @@ async fn a_wrong_configuration_is_said() {
     let error = Cluster::join(config(dev("a")).peer("b", "127.0.0.1"));
     let error = error.await.unwrap_err();
     assert!(error.to_string().starts_with("peer b: "), "{error}");
-    // A list of all nodes may be the same on each: a node leaves itself out.
+    // A node ignores its own entry, so all nodes can share one peer list.
     let cluster = Cluster::join(config(dev("a")).peer("a", "127.0.0.1:1")).await;
     let node = Node::start(cluster.unwrap(), StoreConfig::local()).await;
     soon(node.store.ready()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Readers, as users see them.
+//! Read replicas through the public API.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::node::{Node, agree, cluster_id, id, soon, until, until_real};
 const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
 
-/// A reader that is told of one node.
+/// Starts a read replica with `seed` as its only seed.
 async fn reader(network: &MemoryNetwork, name: &str, seed: &str) -> Node {
     let mut transport = Box::new(network.transport(id(name)));
     dd_extension::Transport::seed(transport.as_mut(), seed).unwrap();
@@ -26,7 +26,7 @@ async fn reader(network: &MemoryNetwork, name: &str, seed: &str) -> Node {
     Node::start(cluster, StoreConfig::default()).await
 }
 
-/// The node that feeds a reader.
+/// Returns the name of the node that `reader` replicates from.
 fn source(reader: &Node) -> Option<String> {
     let members = reader.cluster.members().into_iter();
     let mut others = members.filter(|other| other.node != *reader.cluster.node());
@@ -57,7 +57,7 @@ async fn a_reader_has_everything_and_writes_nothing() {
         .await
         .unwrap();
     assert_eq!(r.store.read(&HITS, |hits| hits.value()), Ok(6));
-    // It counts nowhere.
+    // A read replica does not count as a member.
     assert_eq!(a.cluster.members().len(), 3);
     let (fed, feeds) = (r.store.status().unwrap(), b.store.status().unwrap());
     assert!(fed.is_reader && !feeds.is_reader);
@@ -90,7 +90,7 @@ async fn a_reader_whose_source_is_gone_finds_another() {
     until(|| s.store.read(&HITS, |hits| hits.value()) == Ok(2)).await;
 }
 
-/// Nobody takes from a reader what only that has.
+/// Members never pull data from a read replica, so its copy does not count as a handover.
 #[tokio::test(start_paused = true)]
 async fn whoever_leaves_waits_for_members_whatever_a_reader_has() {
     const BUSY: Duration = Duration::from_secs(3);
@@ -150,7 +150,8 @@ async fn readers_run_over_quic_and_keep_a_folder_of_their_own() {
     until_real(|| s.store.read(&HITS, |hits| hits.value()) == Ok(6)).await;
     r.dd.stop().await.unwrap();
     drop(r);
-    // A member needs what readers forget, and is missed where a reader takes its place.
+    // The two roles can't share a data directory: a member needs state that read replicas discard,
+    // and would be missing from the cluster if a read replica took its place.
     let as_member = config("r").seed(address(&a.cluster)).data(folder.path());
     let refused = Cluster::join(as_member).await.unwrap_err();
     assert!(matches!(

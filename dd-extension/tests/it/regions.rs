@@ -1,4 +1,4 @@
-//! Regions, as users see them.
+//! Regions through the public API.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::node::{Node, agree, cluster_id, id, until};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 
-/// The region of a node: the letters before `m`, or after it.
+/// Returns the region of node `name`: east if it sorts before `m`, otherwise west.
 fn region(name: &str) -> &'static str {
     if name < "m" { "east" } else { "west" }
 }
 
-/// Two nodes in each of two regions.
+/// Starts two regions with two nodes each.
 async fn two_regions(network: &MemoryNetwork) -> [Node; 4] {
     let start = |name: &'static str| async move {
         let mut transport = Box::new(network.transport(id(name)));
@@ -41,7 +41,7 @@ async fn two_regions(network: &MemoryNetwork) -> [Node; 4] {
     all
 }
 
-/// Whether a node knows the lag of the other region, with both members there.
+/// Returns true if `node` sees both members of the other region up and has measured its lag.
 fn has_measured(node: &Node) -> bool {
     let status = node.store.status().unwrap();
     let regions = status.regions.first();
@@ -118,7 +118,7 @@ async fn a_region_that_is_cut_off_has_a_lag_and_what_it_lacks() {
     until(|| lag() < Duration::from_secs(1)).await;
 }
 
-/// A region of which all members were removed is none.
+/// A region ceases to exist when all its members have been removed.
 #[tokio::test(start_paused = true)]
 async fn a_region_whose_members_were_removed_has_no_lag() {
     let network = MemoryNetwork::new();

@@ -1,4 +1,4 @@
-//! A replica that is at fault finds it out and is made anew from the others.
+//! A corrupted replica detects the damage and rebuilds itself from its peers.
 
 use std::task::{Context, Poll};
 
@@ -16,8 +16,8 @@ const TITLE: Key<LwwRegister<String>> = Key::new("title");
 const FRUIT: Key<OrSet<String>> = Key::new("fruit");
 const HERE: OwnedKeys<OrSet<String>> = Keys::owned("here/");
 
-/// A transport that turns one word into another of its length: a fault in a memory, as far as whoever receives
-/// can tell.
+/// A transport that replaces one word with another of the same length. To the receiving replica,
+/// this looks like memory corruption.
 #[derive(Debug)]
 struct Faulty(MemoryTransport);
 
@@ -71,7 +71,7 @@ fn title(node: &Node) -> String {
     title.unwrap().unwrap_or_default()
 }
 
-/// Stores of these names, of which the last one hears wrong.
+/// Starts a store for each name in `all`. The last one receives corrupted data.
 async fn scene(network: &MemoryNetwork, all: &[&str]) -> Vec<Node> {
     let mut nodes = Vec::new();
     for name in all {
@@ -107,7 +107,7 @@ async fn a_replica_that_nobody_agrees_with_is_made_anew() {
 
     a.store.update(&TITLE, |title| title.set("right")).unwrap();
     until(|| title(c) == "wrong").await;
-    // An event that was received wrongly once comes wrongly again. Somebody mends it by another write.
+    // The event is corrupted again each time it is resent, so only a new write fixes the value.
     until(|| !c.store.status().unwrap().repairs.is_empty()).await;
     let repair = c.store.status().unwrap().repairs[0];
     assert_eq!((repair.damage, repair.unshared), (Damage::Others, 0));
@@ -123,7 +123,7 @@ async fn a_replica_that_nobody_agrees_with_is_made_anew() {
     a.store.update(&TITLE, |title| title.set("other")).unwrap();
     until(|| agree(&[a, b, c]) && title(c) == "other").await;
     assert_eq!(state(&a.store), state(&c.store));
-    // Its own keys are still there, and subscribers were not told that all was gone.
+    // c's owned keys survived the repair, and subscribers saw no spurious deletes.
     assert_eq!(a.store.read(&own, |here| here.contains("cid")), Ok(true));
     a.store
         .update(&FRUIT, |fruit| fruit.insert("pear"))

@@ -1,4 +1,4 @@
-//! A transport of the test's own: the test says what happens on it, and sees what it is told.
+//! A mock transport: the test injects events and inspects the store's calls.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -11,7 +11,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::node::id;
 
-/// A store's calls of its transport.
+/// The calls that the store has made to the transport.
 #[derive(Debug, Default)]
 struct Log {
     sent: Vec<Bytes>,
@@ -20,13 +20,13 @@ struct Log {
     never_closes: bool,
 }
 
-/// The test's end: the peer `b`, and the wire to it.
+/// The test's end of the transport, acting as peer `b`.
 pub(crate) struct Script {
     events: UnboundedSender<TransportEvent>,
     log: Arc<Mutex<Log>>,
 }
 
-/// The store's end.
+/// The store's end of the transport.
 #[derive(Debug)]
 pub(crate) struct Scripted {
     events: UnboundedReceiver<TransportEvent>,
@@ -63,22 +63,22 @@ impl Script {
         self.events.send(event).expect("the store runs");
     }
 
-    /// The frames that were sent since the test last asked.
+    /// Returns the frames sent since the last call.
     pub(crate) fn sent(&self) -> Vec<Bytes> {
         std::mem::take(&mut self.log.lock().sent)
     }
 
-    /// The reasons for which the store ended the connection, since the test last asked.
+    /// Returns the reasons for the store's disconnects since the last call.
     pub(crate) fn disconnects(&self) -> Vec<String> {
         std::mem::take(&mut self.log.lock().disconnects)
     }
 
-    /// Whether there is room for frames; `Writable` is the test's to send.
+    /// Sets whether the send queue is full. The test has to send `Writable` itself.
     pub(crate) fn set_full(&self, full: bool) {
         self.log.lock().full = full;
     }
 
-    /// A clean close never comes to its end.
+    /// Makes a graceful close hang forever.
     pub(crate) fn never_close(&self) {
         self.log.lock().never_closes = true;
     }

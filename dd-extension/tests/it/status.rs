@@ -1,4 +1,4 @@
-//! A status as data.
+//! The store status and its serialized form.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ fn names(value: &Value) -> BTreeSet<&str> {
     fields.keys().map(String::as_str).collect()
 }
 
-/// Others read them by these names.
+/// External tools depend on these field names.
 #[tokio::test(start_paused = true)]
 async fn a_status_is_serialized_under_names_that_stay() {
     let network = MemoryNetwork::new();
@@ -85,7 +85,7 @@ async fn each_node_shows_the_profiles_of_the_others() {
     assert_eq!((shown.redis_clients, shown.history_since), (None, None));
     assert_eq!(nodes[1].store.status().unwrap().replica.keys, 0);
     assert!(nodes[1].store.keys("", None, 9).unwrap().is_empty());
-    // Nothing has changed for an hour, so nothing is written.
+    // An idle hour causes almost no writes.
     let events = || nodes[1].store.status().unwrap().replica.context.len();
     let before = events();
     tokio::time::sleep(std::time::Duration::from_secs(3600)).await;
@@ -95,7 +95,7 @@ async fn each_node_shows_the_profiles_of_the_others() {
     );
 }
 
-/// Names without a common beginning, and beginnings beyond the limit, are not among them.
+/// Keys without a common prefix, and prefixes over the limit, are not listed.
 #[tokio::test(start_paused = true)]
 async fn keys_are_counted_by_their_beginnings() {
     let nodes = mesh(&MemoryNetwork::new(), ["a", "b"]).await;

@@ -1,4 +1,5 @@
-//! Subscriptions as streams: together with other streams, beside other tasks, and closed by themselves.
+//! Subscriptions as `Stream`s: combining them, yielding to other tasks, and closing them
+//! individually.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -32,7 +33,7 @@ async fn subscriptions_are_streams() {
     assert_eq!(soon(names.take(1).collect::<Vec<_>>()).await, ["a"]);
 }
 
-/// How often another task has its turn on this one thread while this is done.
+/// Counts how often another task on the same thread is polled while `work` runs.
 async fn turns_of_others(work: impl Future<Output = ()>) -> usize {
     let turns = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&turns);
@@ -72,7 +73,7 @@ async fn a_subscription_with_much_to_tell_lets_others_have_their_turn() {
         is_initial = change.is_initial();
     }
 
-    // Much to look at, and nothing to tell: what came went again.
+    // Create and delete many keys, so that the subscription has much to scan but nothing to report.
     for n in 0..MANY {
         let flicker = COUNTS.key(format_args!("flicker/{n}"));
         node.store.update(&flicker, |count| count.add(1)).unwrap();
@@ -97,7 +98,7 @@ async fn one_subscription_is_closed_while_the_store_goes_on() {
     soon(closed.next()).await.unwrap();
     soon(open.next()).await.unwrap();
     soon(members.next()).await.unwrap();
-    // They wait when they are closed.
+    // Close the subscriptions while a task is waiting on them.
     let ends = tokio::spawn(async move {
         let ends = tokio::join!(closed.next(), all.next(), members.next());
         assert!(ends.0.is_none() && ends.1.is_none() && ends.2.is_none());

@@ -1,4 +1,4 @@
-//! Subscriptions: the value first, then what was added and removed; slow subscribers; the end.
+//! Subscriptions: initial values, additions and removals, slow subscribers, and shutdown.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn texts(elements: impl Iterator<Item = String>) -> String {
     elements.collect::<Vec<_>>().join(" ")
 }
 
-/// Added, removed, as one text each.
+/// Returns the added and the removed elements of `change`, each joined into a string.
 fn difference(change: &Change<OrSet<String>>) -> (String, String) {
     (texts(change.added()), texts(change.removed()))
 }
@@ -79,7 +79,7 @@ async fn a_family_tells_its_values_in_order_then_changes() {
     for name in ["zoe", "ann", "bob"] {
         insert(store, &CARTS.key(name), &[name]);
     }
-    // Beside the family, and in it with another type.
+    // Neither key matches: one is outside the prefix, and the other has a different type.
     insert(store, &Key::new("cart"), &["no"]);
     let other = Key::<PnCounter>::new("cart/count");
     store.update(&other, |n| n.add(1)).unwrap();
@@ -100,7 +100,7 @@ async fn a_family_tells_its_values_in_order_then_changes() {
     let (key, change) = soon(carts.next()).await.unwrap();
     assert_eq!((key, change.is_gone()), (CARTS.key("bob"), true));
     assert_eq!(difference(&change), (String::new(), "bob".into()));
-    // Used again, it begins from nothing.
+    // A reused key starts out empty.
     insert(store, &CARTS.key("bob"), &["again"]);
     let (_, change) = soon(carts.next()).await.unwrap();
     assert_eq!(difference(&change), ("again".into(), String::new()));
@@ -108,7 +108,7 @@ async fn a_family_tells_its_values_in_order_then_changes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_large_family_is_told_whole() {
-    // More than a page, and written to while it is told.
+    // Use more than one page of keys, and write to them during the initial delivery.
     let node = Node::alone().await;
     let store = &node.store;
     let numbers = Keys::<PnCounter>::with_prefix("n/");
@@ -128,7 +128,7 @@ async fn a_large_family_is_told_whole() {
                     .unwrap();
             }
         }
-        // The key that was still to come is told with its newest value, once.
+        // A key that was not delivered yet arrives once, with its latest value.
         let expected = if n == 999 { 2 } else { 1 };
         assert_eq!(change.after().value(), expected);
     }
@@ -172,7 +172,7 @@ async fn other_collections_tell_what_was_added_and_removed() {
     assert_eq!(change.removed().collect::<Vec<_>>(), [1, 2]);
     let change = soon(map_changes.next()).await.unwrap();
     assert_eq!(change.removed().collect::<Vec<_>>(), [1]);
-    // A key whose value changed was neither added nor removed.
+    // A map key whose value changed counts as neither added nor removed.
     assert_eq!(change.added().count(), 0);
     let change = soon(flag_changes.next()).await.unwrap();
     assert_eq!(change.removed().collect::<Vec<_>>(), [2]);
@@ -224,7 +224,8 @@ async fn a_subscriber_that_waits_for_more_keys_than_are_kept_is_told_all() {
             let key = numbers.key(format_args!("{n:05}"));
             store.update(&key, |count| count.add(1)).unwrap();
         }
-        // Lets the store mark what is due: the subscriber has too much, not the replica.
+        // Let the store mark the keys as pending, so that the subscriber's queue overflows and not
+        // the replica's.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     for n in 0..many {
@@ -234,7 +235,7 @@ async fn a_subscriber_that_waits_for_more_keys_than_are_kept_is_told_all() {
     }
     let (key, change) = soon(all.next()).await.unwrap();
     assert_eq!((key, change.is_gone()), (gone, true));
-    // And nothing twice: the next thing told is the next change.
+    // Nothing is delivered twice: the next item is a new change.
     store.update(&numbers.key("stays"), |n| n.add(1)).unwrap();
     let (key, change) = soon(all.next()).await.unwrap();
     assert_eq!((key.as_str(), change.after().value()), ("n/stays", 2));
@@ -247,7 +248,7 @@ async fn a_stop_ends_subscriptions() {
     let mut untold = node.store.subscribe(&CART).unwrap();
     let mut all = node.store.subscribe_all(&CARTS).unwrap();
     soon(idle.next()).await.unwrap();
-    // One waits while the store is stopped.
+    // One subscriber is waiting when the store stops.
     let waiting = tokio::spawn(async move {
         assert!(idle.next().await.is_none());
         idle
@@ -255,7 +256,7 @@ async fn a_stop_ends_subscriptions() {
     tokio::task::yield_now().await;
     node.dd.stop().await.unwrap();
     let mut idle = soon(waiting).await.unwrap();
-    // However often one asks.
+    // Every further call returns `None` too.
     for _ in 0..2 {
         assert!(soon(idle.next()).await.is_none());
         assert!(soon(untold.next()).await.is_none());
@@ -311,12 +312,12 @@ async fn two_types_under_one_key_are_kept_apart_and_reported() {
     assert!(soon(sets.next()).await.unwrap().is_gone());
 
     insert(store, &set, &["apple"]);
-    // Nobody else had a turn since.
+    // The conflict is reported before any other task has run.
     assert_eq!(store.status().unwrap().conflicts, ["k"]);
     let change = soon(sets.next()).await.unwrap();
     assert_eq!(difference(&change), ("apple".into(), String::new()));
     assert_eq!(store.status().unwrap().conflicts, ["k"]);
-    // The other type's subscriber has nothing to be told.
+    // The subscriber for the other type was not notified.
     store.update(&number, |n| n.add(1)).unwrap();
     let change = soon(numbers.next()).await.unwrap();
     assert_eq!((change.before().value(), change.after().value()), (7, 8));
@@ -327,7 +328,7 @@ async fn two_types_under_one_key_are_kept_apart_and_reported() {
     assert_eq!(store.status().unwrap().conflicts, ["k"]);
     assert_eq!(store.keys("", None, 9).unwrap(), ["k"]);
 
-    // A delete through either takes both, and then there is nothing to report.
+    // Deleting through either type removes both values, which clears the conflict.
     assert_eq!(store.delete(&number), Ok(true));
     assert!(soon(sets.next()).await.unwrap().is_gone());
     assert!(soon(numbers.next()).await.unwrap().is_gone());
@@ -335,7 +336,7 @@ async fn two_types_under_one_key_are_kept_apart_and_reported() {
     assert!(store.shapes("k").unwrap().is_empty());
 }
 
-/// Those of keys that have one type again leave room for others.
+/// Resolved type conflicts free their slots in the report for new ones.
 #[tokio::test(start_paused = true)]
 async fn of_many_keys_that_had_two_types_the_last_is_reported_still() {
     let node = Node::alone().await;
@@ -353,7 +354,7 @@ async fn of_many_keys_that_had_two_types_the_last_is_reported_still() {
             soon(told.next()).await.unwrap();
             assert_eq!(store.status().unwrap().conflicts, [key]);
         } else {
-            // The store's task has seen it, and then it is gone.
+            // Let the store's task record the conflict before it is resolved.
             tokio::task::yield_now().await;
         }
         store.delete(&number).unwrap();
@@ -364,7 +365,7 @@ async fn of_many_keys_that_had_two_types_the_last_is_reported_still() {
 async fn a_subscription_that_is_dropped_is_counted_no_more() {
     let node = Node::alone().await;
     let subscriptions = || node.store.status().unwrap().subscriptions;
-    // Subscriptions to keys that never change.
+    // These keys never change, so only the drop can remove the subscriptions.
     let one = node.store.subscribe(&CART).unwrap();
     let all = node.store.subscribe_all(&CARTS).unwrap();
     assert_eq!(subscriptions(), 2);

@@ -1,4 +1,4 @@
-//! Transactions of a store: what their closures see, and that no subscriber anywhere sees a part.
+//! Transactions: what their closures see, and that no subscriber on any node sees a partial result.
 
 use std::convert::Infallible;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,7 +25,7 @@ fn shift(store: &Store, element: &str) -> Result<bool, TryUpdateError<Infallible
     })
 }
 
-/// In which of the two sets an element is.
+/// Returns whether `element` is in `FROM` and whether it is in `TO`.
 fn places(store: &Store, element: &str) -> (bool, bool) {
     let both = |tx: &mut Transaction<'_>| {
         let from = tx.read(&FROM, |set| set.contains(element));
@@ -71,7 +71,7 @@ async fn what_gives_up_fails_or_panics_writes_nothing() {
     });
     let key = TryUpdateError::Store(StoreError::Update(UpdateError::Key(0)));
     assert_eq!(refused, Err(key.clone()));
-    // A read alone is no better than a write.
+    // Even just reading an invalid key aborts the transaction.
     let refused = store.transaction(|tx| {
         tx.edit(&FROM).remove("x");
         Ok::<_, Infallible>(tx.read(&nameless, |n| n.value()))
@@ -84,7 +84,7 @@ async fn what_gives_up_fails_or_panics_writes_nothing() {
         })
     }));
     assert!(panicked.is_err());
-    // One that never gives up is refused alike.
+    // `update_together`, whose closure can't fail, is rejected in the same way.
     let refused = store.update_together(|tx| {
         tx.edit(&FROM).remove("x");
         tx.edit(&nameless).add(1);
@@ -151,7 +151,8 @@ async fn who_catches_up_through_a_third_node_sees_no_part() {
     let text = "x".repeat(100_000);
     for n in 0..40 {
         assert_eq!(shift(&a.store, &n.to_string()), Ok(true));
-        // Over several frames, and replaced before c has any of it.
+        // The transaction spans several frames, and is partly overwritten before c receives any of
+        // it.
         a.store
             .update_together(|tx| {
                 tx.edit(&COUNT).add(1);

@@ -1,4 +1,4 @@
-//! Updates and reads: every type through the store, and its limits.
+//! Updates and reads of every data type through the store, and the store's limits.
 
 use dd_extension::types::{
     EditError, GCounter, GCounterMap, GSet, LwwMap, LwwRegister, MvRegister, OrMap, OrSet,
@@ -52,7 +52,7 @@ async fn sets() {
         .update(&CART, |cart| {
             cart.insert("pear");
             cart.insert("apple");
-            // An update sees what it did so far.
+            // An update sees its own earlier changes.
             assert!(cart.contains("pear") && cart.remove("pear"));
         })
         .unwrap();
@@ -149,11 +149,11 @@ async fn what_is_not_there_is_empty_and_a_snapshot_stays() {
     assert_eq!(store.delete(&CART), Ok(true));
     assert!(snapshot.exists() && snapshot.view().contains("apple"));
     assert!(!store.get(&CART).unwrap().exists());
-    // A deleted key can be used again, with nothing of before.
+    // A deleted key can be reused, and starts out empty.
     store.update(&CART, |cart| cart.insert("pear")).unwrap();
     let now = store.get(&CART).unwrap();
     assert_eq!(now.view().iter().collect::<Vec<_>>(), ["pear"]);
-    // It outlives the store, and may go to another thread.
+    // A snapshot is independent of the store, and can be sent to another thread.
     let sent = std::thread::spawn(move || snapshot.view().len());
     assert_eq!(sent.join().unwrap(), 1);
 }
@@ -206,7 +206,7 @@ async fn keys_have_1_to_1024_bytes() {
 async fn values_beyond_a_limit_are_refused_whole() {
     let mut config = StoreConfig::default();
     config.limits.payload = 100;
-    // The key, its shape, and two levels of a value.
+    // One level for the key, one for the shape, and two for the value.
     config.limits.depth = 4;
     let node = Node::alone_with(config).await;
     let store = &node.store;
@@ -236,10 +236,10 @@ async fn values_beyond_a_limit_are_refused_whole() {
     }));
     assert_eq!(error, EditError::TooDeep { depth: 5, max: 4 });
 
-    // Nothing was written, not even the apple before the element that was too long.
+    // Nothing was written, not even the apple inserted before the oversized element.
     assert_eq!(state(store), before);
     assert_eq!(store.keys("", None, 10), Ok(Vec::new()));
-    // At the limits all is well.
+    // Values exactly at the limits are accepted.
     store
         .update(&CART, |cart| cart.insert("x".repeat(max).as_str()))
         .unwrap();
@@ -272,7 +272,7 @@ async fn limits_that_differ_keep_no_value_out() {
         .store
         .read(&motd, |motd| motd.get().unwrap().unwrap().len());
     assert_eq!(size, Ok(2000));
-    // A node that could not have written the element goes on with it.
+    // A node can remove an element that its own limits would not let it write.
     let removed = a.store.update(&CART, |cart| cart.remove(&long));
     assert_eq!(removed, Ok(true));
     let error = write(&a, 2000).unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! Certificates that the program makes and reads, and the identity that it keeps.
+//! Creating and loading certificates with `dd-node`, and storing an enrolled identity.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ fn file(folder: &Path, name: &str) -> String {
     folder.join(name).to_str().unwrap().to_owned()
 }
 
-/// Makes certificates in a folder.
+/// Runs `dd-node certs` with `folder` as the output directory.
 fn certs(folder: &Path, more: &[&str]) -> (bool, String) {
     let folder = folder.to_str().unwrap();
     let arguments = ["certs", "--cluster", "shop", "--out", folder];
@@ -45,8 +45,8 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
         "{}",
         a.first
     );
-    // A key whose line breaks were lost is read, and one that is damaged is not shown: neither on the way to standard
-    // error nor by the line `renew`.
+    // A key that has lost its line breaks is accepted. A damaged key must not be leaked, either on
+    // standard error or in the response to `renew`.
     let path = folder.join("a.key");
     let key = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, key.replace('\n', " ")).unwrap();
@@ -65,7 +65,7 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
         assert!(!said.contains(secret), "{said}");
         assert!(!said.contains(numbers.trim_matches(['[', ']'])), "{said}");
     }
-    // Nothing is replaced without a word.
+    // Existing files are never overwritten silently.
     for (arguments, why) in [
         (&["c", "ca"][..], "can't be called ca"),
         (&["c", "No Name"], "can't name a node"),
@@ -95,7 +95,7 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
         "--token",
         "b",
     ]);
-    // With blank lines and a byte-order mark, as an editor leaves it.
+    // Add blank lines and a byte-order mark, as an editor might.
     let token = file(place.path(), "token");
     std::fs::write(&token, format!("\u{feff}{}\r\n\r\n", made.first)).unwrap();
     let [ca, key] = ["ca.pem", "ca.key"].map(|name| file(&certs_folder, name));
@@ -133,8 +133,8 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
         (&["--seed", &seed, "--node", "B!"], "can't name a node"),
         (&["--peer", "C!=127.0.0.1:1"], "can't name a node"),
     ] {
-        // Without a folder, where a token that was used up would not be missed. A node that starts all the same is to
-        // end, and not to serve.
+        // Omit `--identity`, whose stored certificate would hide a consumed token. If the node
+        // starts unexpectedly, make it exit instead of serving.
         let ends = ["--until-input-ends"];
         let (success, stderr) = run(&[&enrol[..4], mistake, &ends].concat());
         assert!(!success && stderr.contains(why), "{why}: {stderr}");
@@ -144,7 +144,8 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
     assert_eq!(b.ask("leave"), "ok left");
     assert!(b.end().success());
 
-    // The token is used up and gone, and the node comes back all the same, also without the service.
+    // The node restarts although its token is consumed and deleted, even without the enrolment
+    // service.
     std::fs::remove_file(&token).unwrap();
     for arguments in [&enrol[..], &["--identity", &kept]] {
         let mut b = Program::start(&[arguments, &["--seed", &seed]].concat());

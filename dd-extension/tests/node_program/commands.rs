@@ -1,4 +1,4 @@
-//! Commands for a node that runs.
+//! Admin commands sent to a running node.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::fast;
 use crate::program::{Program, command, dev, run, terminal};
 
-/// Runs the program beside the node of a folder.
+/// Runs an admin command against the node whose data directory is `folder`.
 fn ask(folder: &Path, words: &[&str]) -> Output {
     let folder = folder.to_str().unwrap();
     command(&[words, &["--data", folder]].concat())
@@ -25,7 +25,7 @@ fn said(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
-/// The answer of a command that succeeds.
+/// Runs an admin command, asserts that it succeeds, and returns its output.
 fn text(folder: &Path, words: &[&str]) -> String {
     let output = ask(folder, words);
     assert!(output.status.success(), "{words:?}: {output:?}");
@@ -46,7 +46,7 @@ fn other_programs_ask_a_node_by_its_folder() {
     assert_eq!(a.ask("repeat 2500 add hits-{i} 1"), "ok 2500 times");
     assert_eq!(a.ask("set \"my motd\" hello"), "ok written");
 
-    // A reader such as `head` ends before all was written.
+    // Close the pipe before all output is written, as `head` does.
     let mut keys = command(&["keys", "--data", data.to_str().unwrap()]);
     let mut keys = keys
         .stdout(Stdio::piped())
@@ -71,14 +71,14 @@ fn other_programs_ask_a_node_by_its_folder() {
     assert_eq!(as_json(&data, &["status"])["node"], "a");
     assert_eq!(text(&data, &["get", "hits-7"]), "pn_counter 1\n");
     assert_eq!(text(&data, &["get", "nothing"]), "");
-    // More than one page, and a name that stands in quotes on lines.
+    // The listing spans several pages, and includes a key that needs quoting.
     assert_eq!(text(&data, &["keys"]).lines().count(), 2501);
     assert_eq!(text(&data, &["keys", "my"]), "\"my motd\"\n");
     assert_eq!(as_json(&data, &["keys", "my"]), json!(["my motd"]));
     assert_eq!(as_json(&data, &["keys"]).as_array().unwrap().len(), 2501);
     assert_eq!(as_json(&data, &["keys", "none"]), json!([]));
 
-    // The folder is named from where the command runs, not from where the node does.
+    // A relative path is resolved against the command's working directory, not the node's.
     let folder_of = |name: &str| folder.path().join(name);
     let backup = command(&["backup", "monday", "--data", data.to_str().unwrap()])
         .current_dir(folder.path())
@@ -89,7 +89,7 @@ fn other_programs_ask_a_node_by_its_folder() {
     let verified = { verified }.output().unwrap();
     assert!(said(&verified).contains("keys: 2501"), "{verified:?}");
 
-    // Back comes what was deleted, and nothing else changes.
+    // The deleted key is restored, and nothing else changes.
     a.ask("delete hits-7");
     a.ask("add hits-8 1");
     let backup = folder_of("monday");
@@ -111,7 +111,7 @@ fn other_programs_ask_a_node_by_its_folder() {
         "{why}"
     );
 
-    // It answers, hands over, and then its process ends.
+    // The node hands over its data, responds and exits.
     assert_eq!(text(&data, &["leave"]), "left: a\n");
     assert!(a.end().success());
     let gone = ask(&data, &["members"]);
@@ -119,7 +119,7 @@ fn other_programs_ask_a_node_by_its_folder() {
     assert!(!data.join("dd-node.sock").exists());
 }
 
-/// Docker and Kubernetes start each process again that ends.
+/// Docker and Kubernetes restart every process that exits.
 #[test]
 fn a_node_that_left_waits_when_it_is_started_again() {
     let folder = tempfile::tempdir().unwrap();
@@ -179,7 +179,7 @@ fn a_node_with_a_history_goes_back_to_a_time() {
     assert_eq!(text(&data, &["get", "motd"]), "lww_register hello\n");
     assert_eq!(text(&data, &["keys"]), "motd\n");
 
-    // A single key, and not those that begin with its name.
+    // `--exact` restores a single key, not all keys with that prefix.
     a.ask("set motd-2 new");
     a.ask("delete motd");
     let exact = ["restore-keys", "motd", "--exact", "--at", &ago()];
@@ -198,7 +198,7 @@ fn a_node_with_a_history_goes_back_to_a_time() {
     }
 }
 
-/// Runs the program beside the node of a folder, at a terminal where somebody types a line.
+/// Like `ask`, but with a terminal as standard input, on which `line` is typed.
 fn ask_at_terminal(folder: &Path, words: &[&str], line: &str) -> Output {
     let (mut keys, input) = terminal();
     writeln!(keys, "{line}").unwrap();
@@ -229,7 +229,7 @@ fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
         let motd = text(&data, &["get", "motd"]);
         assert_eq!(motd.contains("hello"), is_done, "{motd}");
     }
-    // Nothing is to be changed any more, and so to be asked.
+    // There is nothing left to change, so there is no prompt.
     assert!(ask_at_terminal(&data, &restore, "n").status.success());
     let revert = ["revert", "a", "--since", "0s"];
     let output = ask_at_terminal(&data, &revert, "n");
@@ -309,7 +309,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     let mut r = fast("r", &["--reader", "--seed", &seed, "--control", socket]);
     assert_eq!(a.ask("set motd hello"), "ok written");
     r.ask_until("get motd", |motd| motd == "ok lww_register hello");
-    // Another member lists it, too.
+    // Other members list the read replica too.
     let own = folder.path().join("b");
     let mut b = fast("b", &["--seed", &seed, "--data", own.to_str().unwrap()]);
     let line = format!("; r reader {} fed by a", r.address());
@@ -351,7 +351,7 @@ fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
     let data = folder.path().join("a");
     let options = ["--nodes", "1", "--data", data.to_str().unwrap()];
     let mut a = fast("a", &options);
-    // Lines are answered once commands are, too.
+    // Once the node responds on standard input, its control socket is ready too.
     a.ask("members");
     a.kill();
     assert!(data.join("dd-node.sock").exists(), "nobody removed it");
@@ -367,7 +367,7 @@ fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
     drop(a);
 }
 
-/// Every command of the page for those who look for help, as it stands there.
+/// Runs every command on the troubleshooting page exactly as written.
 #[test]
 fn commands_of_the_page_for_trouble_work_as_they_stand() {
     let page = include_str!("../../../docs/wrong.md");
@@ -448,7 +448,7 @@ fn a_backup_is_written_by_the_program_that_asks_for_it() {
     let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
     assert_eq!(a.ask("add hits 3"), "ok 3");
 
-    // As one file, which is of no use if it was cut off anywhere.
+    // Back up to a single file. Truncating it anywhere makes it invalid.
     let file = ask(&data, &["backup", "-"]);
     assert!(file.status.success(), "{file:?}");
     let (whole, cut) = (path("monday.dd"), path("cut.dd"));
@@ -470,7 +470,7 @@ fn a_backup_is_written_by_the_program_that_asks_for_it() {
     let mut b = fast("b", &["--bootstrap", "--data", &path("b")]);
     assert_eq!(b.ask("get hits"), "ok pn_counter 3");
 
-    // A folder has the members too. Nothing is written where there is something.
+    // A backup directory also contains the member list. A non-empty directory is not overwritten.
     let backup = ["backup", &path("tuesday")];
     assert_eq!(text(&data, &backup), format!("folder: {}\n", backup[1]));
     let verified = command(&["verify", backup[1]]).output().unwrap();
@@ -507,7 +507,7 @@ fn a_node_that_has_not_caught_up_does_not_answer_for_the_cluster() {
     second.close();
     assert!(second.end().success());
     assert_eq!(first.ask("set motd hello"), "ok written");
-    // It knows that there is another member, which does not answer yet.
+    // Restart b while the other member, which it remembers, is paused.
     first.signal("STOP");
     let mut second = start("b", &b, &addresses[1]);
     second.ask("members");
@@ -574,7 +574,7 @@ fn keys_and_values_break_no_line_and_control_no_terminal() {
     assert_eq!(as_json(&data, &["keys"]), json!([key]));
 }
 
-/// Clients of Redis name keys by any bytes.
+/// Redis keys can contain arbitrary bytes.
 #[test]
 fn keys_that_are_no_text_can_be_typed() {
     let folder = tempfile::tempdir().unwrap();
@@ -596,7 +596,7 @@ fn keys_that_are_no_text_can_be_typed() {
     };
     let key = b"id/\xff\x00 \n1";
     assert_eq!(command(&[b"SET", key, b"one"]), "+OK\r\n");
-    // A name that a program made of bytes by mistake.
+    // A key that a client accidentally built by converting bytes to their string representation.
     assert_eq!(command(&[b"SET", b"id/b'\\xff'", b"two"]), "+OK\r\n");
     let name = r"id/\xff\x00 \x0a1";
     let listed = format!("\"id/b'\\\\x5cxff'\"\n'{name}'\n");
@@ -624,7 +624,7 @@ fn keys_that_are_no_text_can_be_typed() {
     assert_eq!(text(&data, &["get", name]), "counted_register one\n");
 }
 
-/// A token in the address must have no character with a meaning there.
+/// The token is passed in a URL, so it must not contain reserved characters.
 #[test]
 fn a_token_made_as_the_page_says_is_taken() {
     let page = include_str!("../../../docs/changes.md");

@@ -1,4 +1,4 @@
-//! Nodes with a folder: everything is there when they start again.
+//! Nodes with a data directory keep their data across restarts.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! Nodes that get their certificates by token.
+//! Nodes that obtain their certificates with an enrolment token.
 
 use std::path::Path;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use dd_testkit::free_address;
 
 use crate::program::{Program, run};
 
-/// Writes a file, and returns its path.
+/// Writes `text` to the file `name` in `folder`, and returns its path.
 fn file(folder: &Path, name: &str, text: &str) -> String {
     let path = folder.join(name);
     std::fs::write(&path, text).unwrap();
     path.to_str().unwrap().to_owned()
 }
 
-/// An authority, and the files of its certificate and key.
+/// Creates a certificate authority, and returns it with the paths of its certificate and key.
 fn authority(folder: &Path) -> (Authority, [String; 2]) {
     let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
     let (certificate, key) = authority.to_pem();
@@ -68,7 +68,8 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     assert_eq!(one.ask("add hits 3"), "ok 3");
     other.ask_until("get hits", |hits| hits == "ok pn_counter 3");
 
-    // A certificate is taken anew while the node runs; not by token, under a name that is up.
+    // A running node can renew its certificate, but not by token, because its name belongs to a
+    // live member.
     let renewed = a.ask("renew");
     assert!(renewed.starts_with("ok valid for "), "{renewed}");
     let refused = other.ask("renew");
@@ -77,14 +78,14 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
         "{refused}"
     );
 
-    // Nor under a name that is made up anew: it is not even asked for.
+    // A token that generates a new name each time is refused too, without contacting the service.
     let refused = one.ask("renew");
     assert!(
         refused.starts_with("error ") && refused.contains("restart it with a new token"),
         "{refused}"
     );
 
-    // Each refusal says why, and the remedy.
+    // Each refusal gives the reason and a remedy.
     let mut chars: Vec<char> = pods.chars().collect();
     let at = chars.len() - 20;
     chars[at] = if chars[at] == 'A' { 'B' } else { 'A' };
@@ -113,7 +114,7 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
         let (success, stderr) = run(&arguments);
         assert!(!success && stderr.contains(why), "{why}: {stderr}");
     }
-    // One for a single name is good for once, also when its node is gone.
+    // A token for one name is single-use, even after that node has left.
     let once = enrol(&token("b", minute));
     let once: Vec<&str> = once.iter().map(String::as_str).collect();
     let mut b = Program::start(&once);
@@ -131,7 +132,7 @@ fn certificates_are_served_before_there_is_a_cluster() {
     let options = TokenOptions::new("pod-*".parse().unwrap());
     let token = authority.token(options).unwrap().as_str().to_owned();
     let [own, other, service] = [(); 3].map(|()| free_address().unwrap().to_string());
-    // Neither begins the cluster without the other.
+    // Neither node can bootstrap the cluster without the other.
     let alike = ["--nodes", "2", "--seed", &format!("{own},{other}")].map(str::to_owned);
     let a = ["--listen", &own, "--node", "a", "--enrolment", &service];
     let a = [&a[..], &["--authority", &certificate, &key]].concat();

@@ -1,4 +1,4 @@
-//! Lines as people type and save them.
+//! Command input as users type it and as editors save it.
 
 use std::io::Write;
 
@@ -35,7 +35,7 @@ fn lines_are_read_however_they_were_saved() {
         let mut node = Program::start(&[&ALONE[..], &["--file", &path]].concat());
         assert_eq!(node.line(), "ok 3");
         assert_eq!(node.line(), "ok written");
-        // Standard input has marks of its own.
+        // Standard input can have its own byte-order mark.
         node.say_bytes(bytes);
         assert_eq!(node.line(), "ok 6");
         assert_eq!(node.line(), "ok written");
@@ -81,7 +81,7 @@ fn a_key_that_gets_a_second_type_is_said_once() {
     );
     assert_eq!(node.ask("add cart 3"), "ok 6");
     assert_eq!(node.ask("delete cart"), "ok done");
-    // Neither does a deadline count as a type, nor what the same line deletes.
+    // No type warning for a TTL, or for a type that the same command deletes.
     for (line, answer) in [
         ("add cart 3", "ok 3"),
         ("expire cart 600", "ok ends in 600 s"),

@@ -1,4 +1,4 @@
-//! The node program: what it answers to lines, and how it ends.
+//! Tests of the `dd-node` binary: its responses to commands, and how it exits.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -70,7 +70,7 @@ fn every_kind_of_line_is_answered() {
         ),
     ];
     node.answers(&cases);
-    // Two types under one key stand side by side.
+    // One key can hold values of two types.
     node.ask("add ids 1");
     let both = node.ask("get ids");
     assert!(both.contains(" | pn_counter 1"), "{both}");
@@ -95,7 +95,7 @@ fn lines_write_several_keys_as_one() {
         ),
         ("get ready", "ok nothing"),
         ("get taken", "ok or_set<str> {job}"),
-        // Later ones see what the earlier ones did.
+        // Later commands in a transaction see the effects of earlier ones.
         ("together add made 1 ; add made -3", "ok 2; -1"),
         (
             "repeat 2 together add made 5 ; put by-{i} k v",
@@ -110,7 +110,7 @@ fn lines_write_several_keys_as_one() {
         ("keys", "ok 1 keys: taken"),
     ];
     node.answers(&cases);
-    // One that is refused refuses all.
+    // One rejected command aborts the whole transaction.
     let long = "k".repeat(1025);
     let answer = node.ask(&format!("together delete taken ; insert {long} job"));
     assert_eq!(answer, "error a key of 1025 bytes; keys have 1 to 1024");
@@ -144,7 +144,7 @@ fn lines_say_when_keys_end() {
         ("expire-idle session/ never", "ok done"),
     ];
     node.answers(&cases);
-    // From its end on, and not only when it is deleted.
+    // The key reads as empty as soon as it expires, even before it is deleted.
     node.ask_until("get token", |token| token == "ok nothing");
     assert_eq!(node.ask("get cart"), "ok or_set<str> {apple}");
     let answer = node.ask("expire-idle session/ 0");
@@ -214,13 +214,13 @@ fn errors_say_how_a_line_should_look() {
         let answer = node.ask(&line);
         assert_eq!(answer, "error a key of 1025 bytes; keys have 1 to 1024");
     }
-    // After an error it goes on, and nothing was written.
+    // The node keeps running after the errors, and nothing was written.
     assert_eq!(node.ask("keys"), "ok 0 keys: ");
-    // Empty lines and comments have no answer.
+    // Empty lines and comments get no response.
     node.say("");
     node.say("# a comment");
     assert_eq!(node.ask("add hits 1"), "ok 1");
-    // Each line of the help is one that works.
+    // Every command listed by `help` works.
     node.say("help");
     let mut usages = Vec::new();
     let end = loop {
@@ -249,7 +249,7 @@ fn lines_of_a_file_run_first_and_the_end_of_the_input_stops() {
     node.close();
     assert!(node.end().success());
 
-    // `quit` in the file ends it before standard input is read.
+    // `quit` in the file stops the node before it reads standard input.
     writeln!(file, "quit\nadd hits 1").unwrap();
     let mut node = Program::start(&with_file);
     for _ in 0..3 {
@@ -273,7 +273,7 @@ fn a_watched_key_prints_what_another_node_does() {
     assert_eq!(b.line(), "change cart nothing");
     assert_eq!(b.ask("unwatch cart"), "ok cart");
     assert_eq!(b.ask("unwatch cart"), "ok was not watched");
-    // The end of the input hands over what was written last.
+    // At the end of input, the node hands over its latest writes.
     assert_eq!(b.ask("watch hits"), "ok watching hits");
     a.say("add hits 5");
     a.close();
@@ -302,12 +302,12 @@ fn members_leave_and_are_removed() {
     b.kill();
     a.ask_until("members", |members| members.contains("; b down "));
     assert_eq!(a.ask("add hits 1"), "ok 1");
-    // After some seconds a node writes its profile, too.
+    // A node also writes its profile after a few seconds, so b may be two events behind.
     a.ask_until("status", |status| {
         let lacks = |n| format!("b:down:away-behind-{n},c:left ");
         status.contains(&lacks(1)) || status.contains(&lacks(2))
     });
-    // A member that is down counts; what was written stands.
+    // A member that is down still counts towards the quorum. The write is kept despite the error.
     let answer = a.ask("confirm");
     assert!(
         answer.starts_with("error 2 of 2 nodes are needed, ")
@@ -357,7 +357,7 @@ fn a_status_page_is_served_where_it_is_told() {
     );
     assert_eq!(member["address"], seed.as_str());
     assert!(member["round_trip_ms"].as_f64().unwrap() > 0.0, "{member}");
-    // Nobody else can have the address, and that is said.
+    // A second node can't bind the same address, and reports that.
     let (success, stderr) = run(&[
         "--dev",
         "s",
@@ -373,7 +373,7 @@ fn a_status_page_is_served_where_it_is_told() {
     );
 }
 
-/// The answer of a status page, with its head.
+/// Requests `path` from the status page, and returns the raw response including headers.
 fn get(address: &str, path: &str) -> String {
     let mut stream = std::net::TcpStream::connect(address).unwrap();
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
@@ -383,7 +383,7 @@ fn get(address: &str, path: &str) -> String {
     answer
 }
 
-/// The status at an address, once it is like that.
+/// Polls `/status.json` until `is_so` accepts the status, and returns it.
 fn get_until(address: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
     let begin = std::time::Instant::now();
     loop {

@@ -1,4 +1,5 @@
-//! The image, the service and the manifests give the program options that it takes.
+//! Checks that the Docker image, systemd unit and Kubernetes manifests pass valid options to
+//! `dd-node`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,7 +13,7 @@ fn read(file: &str) -> String {
     std::fs::read_to_string(root.join(file)).unwrap()
 }
 
-/// Systemd starts it again after other failures, which may pass.
+/// systemd only restarts the node after other failures, which may be temporary.
 #[test]
 fn a_wrong_option_is_not_tried_again_and_again() {
     let unit = read("dd-extension/packaging/systemd/dd-node.service");
@@ -27,7 +28,8 @@ fn a_wrong_option_is_not_tried_again_and_again() {
     }
 }
 
-/// Runs it without certificates. It misses them after it has read all options, and before it does anything.
+/// Asserts that `command` fails on the missing certificates. They are loaded after all options have
+/// been parsed and before the node does anything else.
 fn takes_all(command: &mut Command) {
     let output = command.stdin(Stdio::null()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
@@ -79,7 +81,7 @@ fn only_a_purge_removes_the_key_and_the_data() {
     }
 }
 
-/// `systemctl reload dd-node` runs this.
+/// Runs the command behind `systemctl reload dd-node`.
 #[cfg(unix)]
 #[test]
 fn the_service_reloads_a_node_that_runs() {
@@ -117,7 +119,7 @@ fn the_image_and_the_manifests_give_options_that_there_are() {
     takes_all(command(&arguments).envs(variables));
 }
 
-/// The variables of the program that the image sets.
+/// Returns the `DD_NODE_*` variables that `image` sets.
 fn variables(image: &str) -> BTreeMap<&str, &str> {
     let pairs = image
         .split_whitespace()
@@ -135,7 +137,7 @@ fn probes_ask_for_what_a_node_serves() {
         .split_once(':')
         .unwrap();
     assert!(nodes.contains(&format!("{{name: metrics, containerPort: {port}}}")));
-    // A proxy would be asked for it.
+    // Without `-Y off`, wget would send the request to a configured proxy.
     let wget = format!(r#""-Y", "off", "-O", "/dev/null", "http://127.0.0.1:{port}/"#);
     let (_, asked) = image.split_once(&wget).unwrap();
     let mut asked = BTreeSet::from([asked.split('"').next().unwrap()]);
@@ -154,7 +156,7 @@ fn probes_ask_for_what_a_node_serves() {
     }
 }
 
-/// Kubernetes takes names that lead nowhere, and its pods wait for them.
+/// Kubernetes accepts dangling references, and the pods then wait for them.
 #[test]
 fn the_manifests_name_what_there_is() {
     let [nodes, service, kustomization] = ["nodes", "service", "kustomization"]

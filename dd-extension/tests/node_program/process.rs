@@ -1,4 +1,4 @@
-//! The program as a service: who stops it, and how.
+//! Running `dd-node` as a service: what stops it, and how it shuts down.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -26,7 +26,7 @@ fn without_anybody_to_give_lines_it_serves_until_a_signal() {
         let mut a = Program::spawn(command);
         a.close();
         let seed = a.address().to_owned();
-        // It answers, and has what others write.
+        // The node still responds and replicates.
         let mut b = Program::start(&dev("b", &["--seed", &seed]));
         assert_eq!(b.ask("ready"), "ok ready");
         b.ask_until("status", |status| status.contains(" peers=a:up:equal "));
@@ -51,7 +51,7 @@ fn a_signal_hands_over_what_was_written_and_leaves_if_told_so() {
         let mut one = Program::start(&dev(name, &[&["--seed", &seed], more].concat()));
         assert_eq!(one.ask("ready"), "ok ready");
         assert_eq!(one.ask("add hits 5"), "ok 5");
-        // A line that waits does not hold it up.
+        // A long-running command does not delay the shutdown.
         one.say("repeat 100000000 get hits");
         one.signal("TERM");
         assert!(one.end().success());
@@ -90,7 +90,7 @@ fn a_second_signal_ends_it_at_once() {
     let errors = b.process.child.stderr.take().unwrap();
     let mut errors = BufReader::new(errors).lines();
     b.ask_until("status", |status| status.contains(" peers=a:up:equal "));
-    // Nobody takes what it has to hand over.
+    // Pause the only peer, so that the handover can't complete.
     a.signal("STOP");
     assert_eq!(
         b.ask(&format!("set blob {}", "x".repeat(20_000_000))),
@@ -112,7 +112,7 @@ fn a_terminal_that_is_closed_ends_it_in_order() {
     let mut b = Program::spawn(command(&arguments).stdin(input));
     writeln!(keys, "add hits 5").unwrap();
     assert_eq!(b.line(), "ok 5");
-    // The shell sends one, and the system another.
+    // Closing a terminal sends two SIGHUPs: one from the shell and one from the kernel.
     b.signal("HUP");
     b.signal("HUP");
     assert!(b.end().success());
@@ -148,7 +148,7 @@ fn it_goes_on_and_stops_while_nobody_takes_what_it_says() {
     let mut output = BufReader::with_capacity(1, child.stdout.take().unwrap());
     output.read_line(&mut first).unwrap();
     let seed = first.trim().rsplit(' ').next().unwrap();
-    // More than a pipe holds.
+    // Produce more output than fits in the pipe buffer.
     let mut input = child.stdin.take().unwrap();
     writeln!(input, "add hits 1\n{}", "help\n".repeat(200)).unwrap();
     let mut b = Program::start(&dev("b", &["--seed", seed]));
@@ -176,7 +176,7 @@ fn options_come_from_the_environment_and_a_file_too() {
     let first = "ok from-environment of dev listens at 127.0.0.1:";
     assert!(node.first.starts_with(first), "{}", node.first);
     assert_eq!(node.ask("quit"), "ok bye");
-    // Quotes stay where a file has them in its name.
+    // Quotes are kept if they are part of an existing file's name.
     let place = tempfile::tempdir().unwrap();
     std::fs::write(place.path().join("'lines'"), "add hits 3").unwrap();
     let mut node = Program::spawn(

@@ -1,4 +1,4 @@
-//! A process of the node program, and a conversation with it.
+//! Helpers to spawn a `dd-node` process and talk to it.
 
 use std::fs::File;
 use std::io::Write;
@@ -7,33 +7,33 @@ use std::time::{Duration, Instant};
 
 use dd_testkit::process::{Process, node_command};
 
-/// Far longer than any answer takes.
+/// Timeout for responses. Much longer than any should take.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A cluster of one node.
+/// Arguments for a single-node cluster.
 pub(crate) const ALONE: [&str; 5] = ["--dev", "secret", "--node", "a", "--bootstrap"];
 
-/// A node that finds out soon that another is gone.
+/// Returns the arguments for a node with fast failure detection.
 pub(crate) fn dev<'a>(name: &'a str, more: &[&'a str]) -> Vec<&'a str> {
     let dev = ["--dev", "secret", "--node", name, "--probe", "50"];
     [&dev[..], more].concat()
 }
 
-/// A running program. It ends with the test, however that ends.
+/// A running `dd-node` process. Killed when the test ends, even by a panic.
 pub(crate) struct Program {
     pub(crate) process: Process,
-    /// The line that it begins with.
+    /// The first line that the process printed.
     pub(crate) first: String,
 }
 
-/// The program with these arguments, and without what the environment of the test says to a node.
+/// Builds a `dd-node` command with `arguments`, ignoring node settings in the test's environment.
 pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = node_command(env!("CARGO_BIN_EXE_dd-node"));
     command.args(arguments).env_remove("RUST_LOG");
     command
 }
 
-/// A terminal: what somebody types goes to the first, and comes out of the second.
+/// Opens a pseudo-terminal. Input written to the first file can be read from the second.
 #[cfg(unix)]
 pub(crate) fn terminal() -> (File, File) {
     use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
@@ -47,7 +47,8 @@ pub(crate) fn terminal() -> (File, File) {
     (terminal.into(), input.unwrap())
 }
 
-/// Runs it to its end without input; says whether it succeeded, and its error output.
+/// Runs `dd-node` to completion without input. Returns whether it succeeded, and its standard
+/// error.
 pub(crate) fn run(arguments: &[&str]) -> (bool, String) {
     let output = command(arguments).stdin(Stdio::null()).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -65,7 +66,7 @@ impl Program {
         Self { process, first }
     }
 
-    /// The address that it listens at.
+    /// Returns the node's listen address.
     pub(crate) fn address(&self) -> &str {
         self.first.rsplit(' ').next().unwrap()
     }
@@ -79,18 +80,18 @@ impl Program {
         input.expect("not closed yet").write_all(bytes).unwrap();
     }
 
-    /// Sends it a signal.
+    /// Sends `signal` to the process.
     #[cfg(unix)]
     pub(crate) fn signal(&self, signal: &str) {
         dd_testkit::process::signal(self.process.child.id(), signal).unwrap();
     }
 
-    /// The next line that it prints.
+    /// Reads the next output line.
     pub(crate) fn line(&mut self) -> String {
         self.process.line().unwrap()
     }
 
-    /// The next line that does not begin so.
+    /// Reads the next output line that does not start with `begin`.
     pub(crate) fn line_but(&mut self, begin: &str) -> String {
         loop {
             let line = self.line();
@@ -105,7 +106,7 @@ impl Program {
         self.line()
     }
 
-    /// Checks the answer to each line.
+    /// Sends each command in `cases` and asserts its response.
     #[track_caller]
     pub(crate) fn answers(&mut self, cases: &[(&str, &str)]) {
         for (line, answer) in cases {
@@ -113,7 +114,7 @@ impl Program {
         }
     }
 
-    /// Asks again and again, until the answer is like that.
+    /// Sends `line` repeatedly until `is_so` accepts the response.
     pub(crate) fn ask_until(&mut self, line: &str, is_so: impl Fn(&str) -> bool) {
         let begin = Instant::now();
         loop {
@@ -125,17 +126,17 @@ impl Program {
         }
     }
 
-    /// Ends it without a word.
+    /// Kills the process without a graceful shutdown.
     pub(crate) fn kill(&mut self) {
         self.process.kill().unwrap();
     }
 
-    /// Ends its input.
+    /// Closes standard input.
     pub(crate) fn close(&mut self) {
         self.process.child.stdin = None;
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit.
     pub(crate) fn end(&mut self) -> ExitStatus {
         self.process.end().unwrap()
     }

@@ -5,7 +5,7 @@ use serde_json::Value;
 use crate::fast;
 use crate::program::{Program, command, run};
 
-/// A node in a region, which answers commands at a socket.
+/// Starts a node in `region`, with its control socket at `socket`.
 fn within(name: &str, region: &str, socket: &str, more: &[&str]) -> Program {
     let options = ["--region", region, "--control", socket];
     fast(name, &[&options[..], more].concat())
@@ -29,7 +29,7 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
     let mut b = within("b", "eu-west", at_b, &seeds);
     let mut x = within("x", "us-east", at_x, &seeds);
     let mut y = within("y", "us-east", at_y, &seeds);
-    // Each region has a gateway, which the other one feeds, and all know how long a write needs.
+    // Wait until each region's gateway replicates from the other region and all nodes know the lag.
     let is_measured = |status: &str, other: &str| {
         let begin = format!(" regions={other}:up-2-of-2:lag-");
         status.contains(&begin) && status.contains(" peers=")
@@ -76,7 +76,7 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
     });
     assert_eq!(sources.iter().flatten().count(), 1, "{sources:?}");
 
-    // A region that is silent as a whole may be cut off.
+    // If a whole region is unreachable, the status suggests a network partition.
     x.kill();
     y.kill();
     let is_down = |members: &str| members.contains("x down") && members.contains("y down");
@@ -102,7 +102,7 @@ fn a_wrong_name_for_a_region_is_told_with_the_right_ones() {
             "{name}: {errors}"
         );
     }
-    // Such a cluster has none.
+    // A cluster with a static member list can't have regions.
     let listed = ["--dev", "secret", "--node", "a", "--peer", "b=127.0.0.1:1"];
     let (success, errors) = run(&[&listed[..], &["--region", "eu"]].concat());
     assert!(!success && errors.contains("--peer"), "{errors}");

@@ -1,4 +1,4 @@
-//! The program serves more than lines: clients of Redis, metrics and probes.
+//! The servers in `dd-node`: Redis, metrics and health probes.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -12,7 +12,7 @@ use dd_testkit::redis::Client;
 use crate::get;
 use crate::program::{ALONE, Program, command, dev};
 
-/// A node that may open so many files, as the shell says.
+/// Starts a node under `ulimit`, with `limit` as its arguments.
 fn limited(limit: &str, more: &[&str]) -> Program {
     let node = command(&[]);
     let mut shell = Command::new("sh");
@@ -22,7 +22,7 @@ fn limited(limit: &str, more: &[&str]) -> Program {
     Program::spawn(shell.args(ALONE).args(more))
 }
 
-/// The reply to a `PING` of a new client of Redis, and the client.
+/// Connects a Redis client and sends `PING`. Returns the reply and the client.
 fn ping(address: &str) -> (String, Client) {
     let mut client = Client::connect(address).unwrap();
     (client.ask("PING").expect("it is not answered"), client)
@@ -60,7 +60,7 @@ fn more_clients_than_open_files_hold_up_neither_the_disk_nor_probes() {
     assert_eq!(node.ask("add hits 1"), "ok 1");
     assert_eq!(node.ask("persist"), "ok persisted");
     assert!(get(metrics, "/healthz").starts_with("HTTP/1.1 200 "));
-    // Those that leave make room.
+    // Disconnecting clients frees their slots.
     clients.clear();
     let begin = Instant::now();
     while ping(&redis).0 != "+PONG" {
@@ -141,7 +141,7 @@ fn the_line_renew_reads_the_certificate_for_clients_of_redis_too() {
     assert!(answer.starts_with(why), "{answer}");
 }
 
-/// The reply to a command of a client of Redis. Nothing if it is disconnected.
+/// Sends a Redis command and returns the reply, or an empty string if the client is disconnected.
 fn reply(client: &mut Client, command: &str) -> String {
     client.ask(command).unwrap_or_default()
 }
@@ -187,7 +187,7 @@ fn a_password_is_replaced_without_a_break() {
     assert!(reply(&mut connect(), "AUTH old").starts_with("-WRONGPASS"));
     assert_eq!(reply(&mut former, "PING"), "", "it gave the old one");
     assert_eq!(reply(&mut client, "PING"), "+PONG");
-    // A file without a password does not open the server.
+    // An empty password file does not disable authentication.
     write("");
     let answer = node.ask("renew");
     assert!(
@@ -252,7 +252,7 @@ fn a_reader_shows_what_others_write_and_says_readonly() {
         line.starts_with("-READONLY this node is a reader"),
         "{line}"
     );
-    // Load balancers look there for a node that takes writes.
+    // Load balancers check these fields to find a writable node.
     let info = reply(&mut client, "INFO replication");
     for line in ["role:slave", "master_link_status:up"] {
         assert!(info.split("\\r\\n").any(|one| one == line), "{info}");
@@ -272,17 +272,17 @@ fn a_node_with_no_memory_left_takes_writes_again_after_deletes() {
     let set = |n: usize| format!("*3\r\n$3\r\nSET\r\n$3\r\nk{n:02}\r\n$1000000\r\n{value}");
     let fill = |ask: &mut dyn FnMut(&str) -> String| {
         let is_taken = |n: &usize| {
-            // The node measures its memory 100 times a second.
+            // The node samples its memory usage every 10 ms.
             std::thread::sleep(Duration::from_millis(11));
             ask(&set(*n)) == "+OK"
         };
         (0..100).take_while(is_taken).count()
     };
     let taken = fill(&mut ask);
-    // The program itself and the command that comes in take some.
+    // The process itself and the incoming command use part of the limit.
     assert!((40..64).contains(&taken), "{taken}");
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
-    // The refused command itself was in memory: small ones fill what it left.
+    // The rejected command occupied memory too. Fill the space it freed with small writes.
     let small = |n: usize| format!("SET small{n} {}", "x".repeat(10_000));
     let rest = (0..1000).find(|n| ask(&small(*n)) != "+OK");
     assert!(rest.is_some());

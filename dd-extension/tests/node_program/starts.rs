@@ -1,4 +1,4 @@
-//! Starts that fail, and starts that wait for others.
+//! Startups that fail or wait for other nodes.
 
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
@@ -52,7 +52,7 @@ fn a_start_that_fails_leaves_no_member_behind() {
     }
     assert_eq!(a.ask("members"), format!("ok 1 members: a up {seed}"));
 
-    // That a folder has the store of another node is found after it has joined.
+    // A data directory that belongs to another node is only detected after joining.
     let data = place.path().join("x");
     let data = data.to_str().unwrap();
     let mut x = Program::start(&dev("x", &["--bootstrap", "--data", data]));

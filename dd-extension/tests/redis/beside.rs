@@ -1,4 +1,4 @@
-//! Random commands beside a real Redis: both say the same.
+//! Differential test: random commands must get the same replies from this server and a real Redis.
 
 use std::net::SocketAddr;
 
@@ -8,8 +8,8 @@ use dd_testkit::redis::Redis;
 use crate::client::Client;
 use crate::served::Served;
 
-/// Commands. A word in braces stands for one of a kind; behind a `?` the rest is there at times, and behind a `~` the parts
-/// of the reply have no order.
+/// Command templates. A word in braces is a placeholder from `KINDS`. Everything after a `?` is
+/// optional, and a leading `~` marks a reply whose elements are unordered.
 const COMMANDS: &str = "
 GET {key}
 ~MGET {key} {key}
@@ -176,7 +176,7 @@ XINFO STREAM {stream}
 COPY {stream} {stream} ?REPLACE
 ";
 
-/// The values of the words in braces.
+/// The possible values of each placeholder.
 const KINDS: [(&str, &str); 23] = [
     ("{key}", "a a b b c"),
     ("{member}", "x y z 1 2"),
@@ -195,9 +195,9 @@ const KINDS: [(&str, &str); 23] = [
     ("{aggregate}", "AGGREGATE WEIGHTS BAD"),
     ("{how}", "SUM MIN MAX BAD"),
     ("{range}", "REV BYSCORE BYLEX WITHSCORES LIMIT"),
-    // Redis rounds where sums have more digits than its numbers, so these hold no large integers.
+    // Redis rounds sums that exceed its precision, so these keys never hold large integers.
     ("{sum}", "s t"),
-    // Keys of strings alone.
+    // Keys that only hold strings.
     ("{text}", "e f"),
     ("{stream}", "u v"),
     ("{id}", "0 1 1-1 1-* 2 2-5 3 4-1 5 x"),
@@ -227,7 +227,7 @@ fn command(templates: &[&str], random: &mut Rng) -> String {
     words.join(" ")
 }
 
-/// The parts of a reply, in the order in which they can be compared.
+/// Splits `reply` into its elements, and sorts them unless `are_in_order` is true.
 fn parts(reply: &str, are_in_order: bool) -> Vec<&str> {
     let parts = reply.split(['[', ']', ',']).map(str::trim);
     let mut parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
@@ -237,8 +237,10 @@ fn parts(reply: &str, are_in_order: bool) -> Vec<&str> {
     parts
 }
 
-/// Redis 7.0 writes decimals with all digits that a float has, and rounds where this server adds up exactly. Later versions write
-/// fewer large numbers without an exponent, as this server does.
+/// Compares two reply elements, tolerating differences in float formatting.
+///
+/// Redis 7.0 prints floats with full precision, and rounds where this server adds exactly. Later
+/// versions, like this server, switch to exponent notation earlier for large numbers.
 fn is_same(here: &str, there: &str) -> bool {
     let number = |part: &str| part.trim_matches('"').parse::<f64>().ok();
     let is_close = |a: f64, b: f64| (a - b).abs() <= a.abs() * 1e-15;
@@ -251,11 +253,11 @@ fn is_same(here: &str, there: &str) -> bool {
                 .is_some_and(|(a, b)| is_close(a, b))
 }
 
-/// Returns true if two replies to a command are not the same.
+/// Returns true if our reply to `command` differs from the real Redis's.
 fn differ(command: &str, own: &str, real: &str) -> bool {
     let are_in_order = !command.starts_with('~');
     let (a, b) = (parts(own, are_in_order), parts(real, are_in_order));
-    // A second may end between the two.
+    // Times may differ if the clock ticks over to the next second between the two replies.
     let seconds = |reply: &str| {
         reply
             .strip_prefix(':')
@@ -270,7 +272,8 @@ fn differ(command: &str, own: &str, real: &str) -> bool {
     !is_same && !is_near
 }
 
-/// Sends random commands to both, in every second round several at once.
+/// Sends random commands to both servers, and returns the differences. Every other round sends
+/// several commands at once.
 fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
     let mut clients = [here, there].map(Client::connect);
     let templates: Vec<&str> = COMMANDS.trim().lines().collect();

@@ -1,4 +1,4 @@
-//! A client that shows replies as they are on the wire, one line each, and fails its test when the connection does.
+//! A test client that renders each wire reply as one line, and panics on connection errors.
 
 use std::net::SocketAddr;
 
@@ -16,28 +16,28 @@ impl Client {
         self.0.send(bytes).unwrap();
     }
 
-    /// Sends bytes, unless the connection has ended.
+    /// Sends `bytes`. Returns false if the connection is closed.
     pub(crate) fn try_send(&mut self, bytes: &[u8]) -> bool {
         self.0.send(bytes).is_ok()
     }
 
-    /// A command that is typed, and its reply.
+    /// Sends a command written as a line of text, and returns the reply.
     pub(crate) fn ask(&mut self, line: &str) -> String {
         self.0.ask(line).unwrap()
     }
 
-    /// A command of any bytes, and its reply.
+    /// Sends a command with binary arguments, and returns the reply.
     pub(crate) fn ask_bytes(&mut self, words: &[&[u8]]) -> String {
         self.send(&request(words));
         self.reply()
     }
 
-    /// The next reply: its kind as the protocol marks it, and what it is.
+    /// Reads the next reply, rendered as its RESP type marker and content.
     pub(crate) fn reply(&mut self) -> String {
         self.0.reply().unwrap()
     }
 
-    /// Everything until the server ends the connection.
+    /// Reads until the server closes the connection.
     pub(crate) fn rest(&mut self) -> String {
         String::from_utf8(self.0.rest()).unwrap()
     }

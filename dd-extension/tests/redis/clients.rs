@@ -1,4 +1,4 @@
-//! Clients that ask about each other and about the server, and notifications.
+//! Client and server introspection commands, and keyspace notifications.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use crate::client::{Client, request};
 use crate::cluster::until;
 use crate::served::Served;
 
-/// The text of a reply, with its line ends.
+/// Returns the text of `reply`, with escaped line breaks restored.
 fn text(reply: &str) -> String {
     let text = reply.trim_matches('"').replace("\\r", "");
     text.replace("\\n", "\n")
 }
 
-/// The fields of `INFO`.
+/// Sends `INFO` and returns its fields.
 fn info(client: &mut Client) -> BTreeMap<String, String> {
     let text = text(&client.ask("INFO"));
     let fields = text.lines().filter_map(|line| line.split_once(':'));
@@ -52,7 +52,7 @@ async fn clients_are_listed_and_ended() {
         a.ask(&format!("CLIENT KILL {address}")),
         "-ERR No such client"
     );
-    // Its own connection ends after the reply.
+    // A client that kills itself is disconnected after the reply.
     assert_eq!(a.ask("CLIENT KILL TYPE normal SKIPME no"), ":1");
     assert_eq!(a.rest(), "");
 }
@@ -99,7 +99,7 @@ async fn monitoring_finds_its_fields() {
     let commands: u64 = fields["total_commands_processed"].parse().unwrap();
     assert!((101..=103).contains(&commands), "{commands}");
     if cfg!(target_os = "linux") {
-        // A test takes some megabytes.
+        // The test process uses at least a few megabytes.
         let bytes: u64 = fields["used_memory"].parse().unwrap();
         assert!(bytes > 1 << 20 && bytes < 1 << 40, "{bytes}");
     }
@@ -111,7 +111,7 @@ async fn a_command_that_takes_long_is_in_the_log() {
     let served = Served::alone().await;
     let mut client = served.connect();
     assert_eq!(client.ask("SLOWLOG LEN"), ":0");
-    // A hundred thousand keys in one command take more than the hundredth of a second from which on it counts.
+    // A command with 100,000 keys exceeds the slow log threshold of 10 ms.
     let keys: Vec<String> = (0..100_000).map(|n| format!("key{n}")).collect();
     let mut words: Vec<&[u8]> = vec![b"MSET"];
     words.extend(keys.iter().flat_map(|key| [key.as_bytes(), b"1"]));
@@ -123,7 +123,7 @@ async fn a_command_that_takes_long_is_in_the_log() {
     assert_eq!(client.ask("SLOWLOG LEN"), ":0");
 }
 
-/// The next events of keys, each with its key.
+/// Reads the next `count` key events, each formatted as `event key`.
 fn events(client: &mut Client, count: usize) -> Vec<String> {
     let event = |_| {
         let message = client.reply();
@@ -176,7 +176,7 @@ async fn events_have_the_names_that_redis_gives_them() {
         let expected: Vec<&str> = expected.split(';').collect();
         assert_eq!(events(&mut b, expected.len()), expected, "{commands}");
     }
-    // Nothing else was told.
+    // No other events were published.
     a.ask("SET last 1");
     assert_eq!(events(&mut b, 1), ["set last"]);
 }
@@ -203,7 +203,7 @@ async fn a_long_pipeline_gives_way_to_others() {
     let large = vec![b'x'; 10_000_000];
     assert_eq!(a.ask_bytes(&[b"SET", b"k", &large]), "+OK");
     a.send(&request(&[b"APPEND", b"k", b"y"]).repeat(20));
-    // The other one is answered before the pipeline is done.
+    // The other client gets a reply before the pipeline has finished.
     let len = loop {
         let len = b.ask("STRLEN k").replace(':', "").parse::<usize>().unwrap();
         if len > large.len() {

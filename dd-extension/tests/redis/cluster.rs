@@ -1,4 +1,4 @@
-//! Clients on several nodes: what one writes, others read.
+//! Redis clients on different nodes see each other's writes.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use dd_extension::redis::{RedisHash, RedisList, RedisSet, RedisSortedSet, RedisS
 use crate::client::Client;
 use crate::served::Served;
 
-/// Asks again until the reply is this one.
+/// Repeats `command` until it returns `reply`.
 pub(crate) fn until(client: &mut Client, command: &str, reply: &str) {
     let begin = Instant::now();
     loop {
@@ -57,7 +57,7 @@ async fn all_nodes_read_what_one_writes() {
     assert_eq!(a.ask("WAIT 2 60000"), ":2");
     assert_eq!(b.ask("GET last"), "\"1\"");
     assert_eq!(c.ask("GET last"), "\"1\"");
-    // No more are asked for than there are.
+    // `WAIT` does not wait for more replicas than exist.
     assert_eq!(a.ask("WAIT 9 60000"), ":2");
     c.ask("FLUSHALL");
     until(&mut a, "DBSIZE", ":0");
@@ -139,7 +139,8 @@ async fn messages_reach_subscribers_on_all_nodes() {
             format!(r#"*["pmessage", "n*", "news", "{text}"]"#)
         );
     }
-    // Those of a transaction count as its keys do, of which only so many are seen together.
+    // Messages published in a transaction count like keys towards the size limit of an atomic
+    // group.
     a.send(b"MULTI\r\n");
     for at in 0..300 {
         a.send(format!("SET key{at} 1\r\nPUBLISH news {at}\r\n").as_bytes());
@@ -147,7 +148,7 @@ async fn messages_reach_subscribers_on_all_nodes() {
     a.send(b"EXEC\r\nFLUSHALL\r\n");
     let replies: Vec<String> = (0..603).map(|_| a.reply()).collect();
     assert!(replies[601].starts_with("*[+OK, :2, "), "{}", replies[601]);
-    // Nobody finds them among the keys.
+    // Messages are not visible as keys.
     assert_eq!(a.ask("DBSIZE"), ":0");
     assert_eq!(a.ask("KEYS *"), "*[]");
 }
@@ -180,7 +181,7 @@ async fn a_lock_holds_among_the_clients_of_a_node() {
     }
 }
 
-/// Changes of other nodes count too, as soon as they are here.
+/// Changes from other nodes also abort the transaction, once they have been replicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watched_key_may_change_on_another_node() {
     let nodes = Served::three().await;
@@ -194,7 +195,7 @@ async fn a_watched_key_may_change_on_another_node() {
     assert_eq!(client.ask("GET k"), "\"1\"");
 }
 
-/// Load balancers ask by `PING` where to send clients.
+/// Load balancers use `PING` to decide where to route clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_loads_or_stops_wants_no_clients() {
     let loading = Served::loading().await;
@@ -237,7 +238,7 @@ async fn subscribers_are_counted_on_all_nodes() {
     drop((c, other));
     until(&mut a, "PUBSUB NUMSUB news", r#"*["news", :1]"#);
     until(&mut a, "PUBSUB NUMPAT", ":0");
-    // Those of clusters are apart.
+    // Sharded (Redis Cluster) channels are counted separately.
     let mut shard = nodes[1].connect();
     assert_eq!(
         shard.ask("SSUBSCRIBE news"),
@@ -249,7 +250,7 @@ async fn subscribers_are_counted_on_all_nodes() {
     assert_eq!(shard.reply(), r#"*["smessage", "news", "hi"]"#);
 }
 
-/// Libraries send pipelines as transactions, also where they only read.
+/// Client libraries wrap pipelines in transactions, even read-only ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_does_whatever_needs_no_writing() {
     let served = Served::alone().await;

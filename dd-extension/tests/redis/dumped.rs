@@ -1,11 +1,11 @@
-//! Values go from Redis to a node as bytes, and back.
+//! Round-trips serialized values between a real Redis and a node.
 
 use dd_testkit::redis::Redis;
 
 use crate::replies::in_order;
 use crate::served::Served;
 
-/// The end of a command that adds so many elements.
+/// Builds an argument list of `count` elements, to append to a command.
 fn many(count: usize, element: impl Fn(usize) -> String) -> String {
     (0..count).map(|n| format!(" {}", element(n))).collect()
 }

@@ -1,4 +1,4 @@
-//! Clients that send what is no command, too much, or nothing.
+//! Clients that send malformed commands, too much data, or nothing.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ async fn what_is_no_command_ends_the_connection() {
     assert_eq!(served.connect().ask("PING"), "+PONG");
 }
 
-/// A page that somebody opens can have the browser send such requests.
+/// A web page can make the user's browser send such requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_speaks_http_is_disconnected_before_anything_is_done() {
     let served = Served::alone().await;
@@ -44,7 +44,7 @@ async fn who_speaks_http_is_disconnected_before_anything_is_done() {
         for piece in [1, 7, request.len()] {
             let mut client = served.connect();
             for piece in request.as_bytes().chunks(piece) {
-                // It may have ended.
+                // The server may already have closed the connection.
                 if !client.try_send(piece) {
                     break;
                 }
@@ -55,7 +55,7 @@ async fn who_speaks_http_is_disconnected_before_anything_is_done() {
             assert_eq!(served.connect().ask("EXISTS webpage"), ":0", "{request}");
         }
     }
-    // It is no name of a key that does it.
+    // The same words are harmless as arguments.
     assert_eq!(served.connect().ask("SET POST Host:"), "+OK");
 }
 

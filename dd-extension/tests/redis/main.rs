@@ -1,4 +1,4 @@
-//! The server for clients of Redis, over real sockets.
+//! Tests of the Redis-compatible server, over real sockets.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"

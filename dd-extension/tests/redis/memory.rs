@@ -1,4 +1,4 @@
-//! Clients of a node that has no memory left are answered as Redis answers them.
+//! A node at its memory limit gives the same replies as Redis.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -10,7 +10,7 @@ use crate::served::Served;
 
 const REFUSED: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 
-/// Commands and the beginnings of their replies, of this server and of Redis.
+/// Commands and the expected reply prefixes, for both this server and Redis.
 const REPLIES: [(&str, &str); 24] = [
     ("SET a 1", REFUSED),
     ("SET a", "-ERR wrong number"),
@@ -19,7 +19,7 @@ const REPLIES: [(&str, &str); 24] = [
     ("BLMOVE l m LEFT LEFT 1", REFUSED),
     ("EVAL \"return redis.call('SET', 'a', 1)\" 0", REFUSED),
     ("EVAL \"return redis.call('GET', 'k')\" 0", "\"1\""),
-    // A script that has written goes on.
+    // A script that has already written may keep writing.
     (
         "EVAL \"redis.call('DEL', 'k') return redis.call('SET', 's', 1)\" 0",
         "+OK",
@@ -50,7 +50,7 @@ fn check(client: &mut Client) {
         let said = client.ask(command);
         assert!(said.starts_with(reply), "{command}: {said}");
     }
-    // The first line of a script may say that it runs all the same.
+    // Flags in a script's shebang line can allow it to run anyway.
     let run = |client: &mut Client, script: &[u8]| client.ask_bytes(&[b"EVAL", script, b"0"]);
     assert_eq!(run(client, b"#!lua\nreturn 1"), REFUSED);
     assert_eq!(run(client, b"#!lua flags=no-writes\nreturn 1"), ":1");
@@ -69,7 +69,7 @@ async fn commands_that_make_the_store_grow_are_refused_where_no_memory_is_left()
     other.ask("MULTI");
     other.ask("SET late 1");
     USED.store(1001, Relaxed);
-    // It is measured some times a second.
+    // Memory usage is sampled periodically, so wait for the next sample.
     while client.ask("SET k 1") == "+OK" {}
     let because = format!(
         "-EXECABORT Transaction discarded because of: {}",
@@ -77,7 +77,7 @@ async fn commands_that_make_the_store_grow_are_refused_where_no_memory_is_left()
     );
     assert_eq!(other.ask("EXEC"), because);
     check(&mut client);
-    // Deletes are taken in a transaction too, where Redis refuses everything.
+    // Unlike Redis, which rejects all commands in a transaction, we accept deletes there too.
     for (command, reply) in [("MULTI", "+OK"), ("DEL a", "+QUEUED"), ("EXEC", "*[:1]")] {
         assert_eq!(client.ask(command), reply);
     }
@@ -112,7 +112,7 @@ async fn redis_refuses_the_same_commands() {
     }
     real.ask("SET k 1");
     real.ask("RPUSH l a");
-    // Less than it uses.
+    // Set a limit below the current usage.
     real.ask("CONFIG SET maxmemory 1000");
     check(&mut real);
 }

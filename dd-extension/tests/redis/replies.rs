@@ -1,9 +1,19 @@
-//! Replies are those of Redis.
+//! Compares our replies with replies recorded from Redis.
 //!
-//! The files in `replies` have commands, and below each what Redis 7 replied. A `~` before a command says that the parts of
-//! its reply have no order, and a `!` that its reply is the server's own. What stands
-//! behind `=` below a reply is said here instead: decimals are added up exactly, and written as Redis 7.2 writes them; there is one database. With `redis-server` on the machine, a test holds the files against that; after new commands were
-//! added, `RECORD=1 cargo test -p dd-extension --features redis --test redis redis_says_so` writes the replies.
+//! The files in `replies` contain commands, each followed by the reply from Redis 7. They use these
+//! markers:
+//!
+//! * `~` before a command: the elements of the reply are unordered.
+//! * `!` before a command: the reply is specific to the server.
+//! * `=` below a reply: this server gives the following reply instead. It adds decimals exactly,
+//!   formats them like Redis 7.2, and has only one database.
+//!
+//! If `redis-server` is installed, a test checks the files against it. After adding commands,
+//! record their replies with:
+//!
+//! ```text
+//! RECORD=1 cargo test -p dd-extension --features redis --test redis redis_says_so
+//! ```
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,10 +24,10 @@ use dd_testkit::redis::Redis;
 use crate::client::Client;
 use crate::served::Served;
 
-/// Commands with a reply for each name.
+/// Commands that send one reply per channel or pattern.
 const LISTENING: [&str; 4] = ["subscribe", "unsubscribe", "psubscribe", "punsubscribe"];
 
-/// Before a reply of this server that is another one than that of Redis.
+/// Marks a reply where this server differs from Redis.
 const INSTEAD: &str = "    = ";
 
 fn files() -> Vec<PathBuf> {
@@ -30,7 +40,7 @@ fn files() -> Vec<PathBuf> {
     files
 }
 
-/// Has the conversation in a text, and writes it as it went.
+/// Runs the commands in `text`, and returns a transcript with the actual replies.
 fn converse(address: SocketAddr, text: &str) -> String {
     let mut client = Client::connect(address);
     client.ask("FLUSHALL");
@@ -63,7 +73,7 @@ fn converse(address: SocketAddr, text: &str) -> String {
     said
 }
 
-/// A list with its parts in order.
+/// Sorts the elements of an aggregate reply.
 pub(crate) fn in_order(reply: &str) -> String {
     let Some((kind, parts)) = reply.split_once('[') else {
         return reply.to_owned();

@@ -1,4 +1,4 @@
-//! Scripts: their limits, and what becomes of them on several nodes.
+//! Lua scripts: their limits, and their behaviour across several nodes.
 
 use std::io::{Write, read_to_string};
 use std::net::TcpStream;
@@ -24,7 +24,7 @@ fn run(client: &mut Client, code: &str) -> String {
     client.reply()
 }
 
-/// Waits until a script takes long, and ends it.
+/// Retries `SCRIPT KILL` until it kills a running script.
 fn kill(client: &mut Client) {
     until(client, "SCRIPT KILL", "+OK");
 }
@@ -57,7 +57,7 @@ async fn a_script_that_takes_too_long_is_ended_and_undone() {
         );
         assert_eq!(client.ask("MGET stays gone"), r#"*["1", $nothing]"#);
     }
-    // The whole transaction around it is undone too.
+    // The enclosing transaction is rolled back too.
     client.ask("MULTI");
     client.ask("SET gone 1");
     client.ask(r#"EVAL "while true do end" 0"#);
@@ -87,7 +87,7 @@ async fn a_script_that_takes_a_while_is_done_once() {
     begin(&mut client, code);
     assert_eq!(client.reply(), "+QUEUED");
     assert_eq!(client.ask("EXEC"), "*[:4, :5]");
-    // It may come with other writes.
+    // The script can be pipelined with other writes.
     let increment = request(&[b"INCR", b"n"]);
     client.send(&increment.repeat(2));
     begin(&mut client, code);
@@ -96,7 +96,7 @@ async fn a_script_that_takes_a_while_is_done_once() {
     assert_eq!(replies, [":6", ":7", ":8", ":9"]);
 }
 
-// A client that waits must not hold up the only thread of the runtime.
+// A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
     let nodes = Served::three().await;
@@ -104,7 +104,7 @@ async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
     assert!(other.ask("SCRIPT KILL").starts_with("-NOTBUSY"));
     other.ask("SET a 1");
     begin(&mut looping, "redis.call('set', 'a', 2) while true do end");
-    // Writers wait for its end.
+    // Writers wait for the script to finish.
     let mut writers: Vec<Client> = (0..32).map(|_| nodes[0].connect()).collect();
     for writer in &mut writers {
         writer.send(b"INCR n\r\n");
@@ -119,7 +119,7 @@ async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
     }
     assert_eq!(other.ask("MGET a n"), r#"*["1", "32"]"#);
     until(&mut other, "GET b", "\"1\"");
-    // One that only reads takes no lock.
+    // A read-only script does not take the write lock.
     looping.send(&request(&[b"EVAL_RO", b"while true do end", b"0"]));
     assert_eq!(other.ask("SET a 3"), "+OK");
     kill(&mut other);
@@ -130,7 +130,7 @@ async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
 async fn a_script_that_was_just_begun_can_be_killed() {
     let served = Served::alone().await;
     let (mut looping, mut other) = (served.connect(), served.connect());
-    // With so much in it, Lua is not kept for the next one, which takes a while to begin by that.
+    // A Lua VM that uses this much memory is not reused, so each script takes a while to start.
     let code = "local s = ('x'):rep(9000000) while true do end";
     for eval in ["EVAL", "EVAL_RO"].repeat(5) {
         looping.send(&request(&[eval.as_bytes(), code.as_bytes(), b"0"]));
@@ -140,7 +140,7 @@ async fn a_script_that_was_just_begun_can_be_killed() {
     }
 }
 
-// A client that waits must not hold up the only thread of the runtime.
+// A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
     let served = Served::alone().await;
@@ -152,13 +152,13 @@ async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
         "redis.call('rpush', 'q', 'a') while true do end",
     );
     let begun = Instant::now();
-    // Each command is one after which those who wait may be served.
+    // Any command can trigger an attempt to serve blocked clients.
     assert_eq!(other.ask("EXISTS q"), ":0");
     assert_eq!(
         listener.ask("SUBSCRIBE news"),
         r#"*["subscribe", "news", :1]"#
     );
-    // Other nodes are told of the listener.
+    // Allow time for the subscription to be announced to other nodes.
     std::thread::sleep(Duration::from_millis(50));
     assert_eq!(other.ask("EXISTS q"), ":0");
     kill(&mut other);
@@ -171,7 +171,7 @@ async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
     assert_eq!(waiting.reply(), r#"*["q", "b"]"#);
 }
 
-// A client that waits must not hold up the only thread of the runtime.
+// A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_script_holds_up_neither_the_status_page_nor_who_waits_for_other_nodes() {
     let served = Served::alone().await;
@@ -186,7 +186,7 @@ async fn a_script_holds_up_neither_the_status_page_nor_who_waits_for_other_nodes
     begin(&mut looping, "while true do end");
     let store = served.store.clone();
     let waits = tokio::spawn(async move {
-        // Until the script is there, nothing is to be waited for.
+        // The barrier completes immediately until the script starts.
         let confirmed = || store.confirmed(Consistency::majority());
         while timeout(Duration::from_millis(10), confirmed())
             .await
@@ -287,7 +287,7 @@ async fn a_script_leaves_nothing_for_the_next_one() {
         run(&mut client, code);
     }
     let code = "return {_G[1] or string[1] or 'x', ('x'):upper(), cjson.encode({0.12345, cjson.null}), type(redis.call('get', 'none')), tostring(KEYS.x)}";
-    // Each thread of the server has its own Lua.
+    // Each server thread has its own Lua VM, so try several connections.
     for _ in 0..20 {
         let reply = run(&mut served.connect(), code);
         assert!(reply.contains("nonexistent global variable '1'"), "{reply}");
@@ -339,13 +339,14 @@ async fn other_nodes_see_all_writes_of_a_script_together() {
     for _ in 0..300 {
         a.reply();
     }
-    // More keys than can be seen together are written all the same.
+    // A script can write more keys than fit in one atomic group.
     let many = "for n = 1, 1000 do redis.call('set', 'k' .. n, n) end return redis.call('dbsize')";
     assert_eq!(run(&mut a, many), ":1002");
     until(&mut b, "DBSIZE", ":1002");
 }
 
-/// Scripts of each kind that applications send, on two nodes at the same time. The page `docs/redis.md` has the same rows.
+/// Runs typical application scripts on two nodes concurrently. The cases match the table in
+/// `docs/redis.md`.
 #[tokio::test(flavor = "multi_thread")]
 async fn scripts_on_two_nodes_are_merged_by_what_they_call() {
     let nodes = Served::three().await;
@@ -360,17 +361,17 @@ async fn scripts_on_two_nodes_are_merged_by_what_they_call() {
             });
         }
     };
-    // Adds to a counter, and sets its end if it is new.
+    // Increments a counter, and sets its TTL if it is new.
     let code =
         "local n = redis.call('incr', 'n') if n == 1 then redis.call('expire', 'n', 1000) end";
     each(&mut clients, code);
-    // Keeps a window as a sorted set.
+    // Tracks a window in a sorted set.
     let code = "redis.call('zadd', 'window', 5, redis.call('zcard', 'window') .. redis.sha1hex(tostring(math.random())))";
     each(&mut clients, code);
-    // Changes a field, and gives the old one.
+    // Updates hash fields and reads one back.
     let code = "local n = redis.call('hincrby', 'h', 'all', 1) redis.call('hset', 'h', n, 1) return redis.call('hget', 'h', n)";
     each(&mut clients, code);
-    // Reads, computes and sets: what one node did may be lost.
+    // Read-modify-write: one node's updates may be lost.
     let code = "local n = redis.call('get', 'last') or 0 redis.call('set', 'last', n + 1)";
     each(&mut clients, code);
     for client in &mut clients {
@@ -392,7 +393,7 @@ async fn two_nodes_may_both_set_what_is_not_there() {
     let nodes = Served::three().await;
     let [mut a, mut b, mut c] = nodes.each_ref().map(Served::connect);
     let add = "if redis.call('exists', 'k') == 0 then redis.call('set', 'k', ARGV[1], 'EX', 100) return 1 end return 0";
-    // They do if neither has heard of the other.
+    // Retry until both scripts succeed, which happens if neither node has seen the other's write.
     loop {
         for (client, name) in [(&mut a, b"a"), (&mut b, b"b")] {
             client.send(&request(&[b"EVAL", add.as_bytes(), b"0", name]));

@@ -1,4 +1,4 @@
-//! Nodes that serve clients of Redis.
+//! Test helpers that start nodes with a Redis server.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,14 +17,14 @@ fn dev(name: &str) -> ClusterConfig {
 
 pub(crate) struct Served {
     cluster: Cluster,
-    // Stops the store when it is dropped.
+    // Dropping this stops the store.
     pub(crate) dd: DistributedData,
     pub(crate) store: Store,
     pub(crate) redis: RedisServer,
 }
 
 impl Served {
-    /// A cluster of one node.
+    /// Starts a single-node cluster.
     pub(crate) async fn alone() -> Self {
         Self::alone_with(RedisConfig::default()).await
     }
@@ -33,14 +33,14 @@ impl Served {
         Self::start("a", None, redis).await
     }
 
-    /// The same, with a limit on its memory.
+    /// Starts a single-node cluster with a memory limit.
     pub(crate) async fn alone_within(max_memory: MaxMemory) -> Self {
         let mut config = StoreConfig::default();
         config.max_memory = Some(max_memory);
         Self::over(dev("a"), None, RedisConfig::default(), config).await
     }
 
-    /// A cluster of three nodes, which have caught up with each other.
+    /// Starts three nodes and waits until they have caught up with each other.
     pub(crate) async fn three() -> [Self; 3] {
         let a = Self::start("a", None, RedisConfig::default()).await;
         let b = Self::start("b", Some(&a), RedisConfig::default()).await;
@@ -59,7 +59,7 @@ impl Served {
         all
     }
 
-    /// A node that only reads what this one has.
+    /// Starts a read replica of this node.
     pub(crate) async fn reader(&self) -> Self {
         let seed = self.cluster.local_addr().unwrap().to_string();
         let cluster = Cluster::read(dev("r").seed(seed)).await.unwrap();
@@ -72,7 +72,7 @@ impl Served {
         Self::over(dev(name), seed, redis, StoreConfig::default()).await
     }
 
-    /// A node that waits for another one, which never comes.
+    /// Starts a node that stays in the loading state, because its only peer never comes up.
     pub(crate) async fn loading() -> Self {
         let nobody = dd_testkit::free_address().unwrap().to_string();
         let config = dev("a").peer("b", nobody);

@@ -1,4 +1,4 @@
-//! Passwords and encryption.
+//! Password authentication and TLS.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -36,13 +36,13 @@ async fn a_password_is_asked_for() {
     assert_eq!(other.ask("GET a"), "_");
     assert_eq!(other.ask("RESET"), "+RESET");
     assert_eq!(other.ask("PING"), "-NOAUTH Authentication required.");
-    // A stranger's command is short.
+    // Unauthenticated clients can only send short commands.
     let mut stranger = served.connect();
     stranger.send(&request(&[b"AUTH", &[b'x'; 20_000]])[..30]);
     assert!(stranger.rest().starts_with("-ERR Protocol error"));
 }
 
-/// Certificates for a server, and what clients trust.
+/// An authority that issues server certificates, and the matching trust roots for clients.
 struct Issued {
     authority: Authority,
     roots: Arc<RootCertStore>,
@@ -58,7 +58,7 @@ impl Issued {
         Self { authority, roots }
     }
 
-    /// Connects a client that has these versions of TLS.
+    /// Connects a client that supports the given TLS `versions`.
     fn connect(&self, address: SocketAddr, versions: &[&'static SupportedProtocolVersion]) -> Tls {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let client = ClientConfig::builder_with_provider(provider)
@@ -100,12 +100,12 @@ async fn connections_are_encrypted() {
         assert_eq!(ask(&mut client, "PING\r\n"), "+PONG\r\n");
         clients.push(client);
     }
-    // One too many learns why.
+    // A client over the connection limit gets an error message.
     let mut client = issued.connect(served.address(), ALL_VERSIONS);
     let refusal = "-ERR max number of clients reached\r\n";
     assert_eq!(ask(&mut client, "PING\r\n"), refusal);
     drop((client, clients));
-    // One that is not encrypted learns nothing.
+    // A plaintext client is not served.
     assert!(!served.connect().rest().contains("PONG"));
 }
 
@@ -131,11 +131,11 @@ async fn a_certificate_is_replaced_while_it_is_in_use() {
     let second = issue();
     served.redis.renew().unwrap();
     assert_eq!(shown(), second);
-    // A certificate without its key changes nothing, and is said.
+    // If the key is missing, the reload fails and the old certificate stays in use.
     std::fs::write(&files[1], "").unwrap();
     assert!(served.redis.renew().is_err());
     assert_eq!(shown(), second);
-    // It is also found by itself.
+    // A changed certificate is also picked up automatically.
     let third = issue();
     let begin = Instant::now();
     while shown() != third {

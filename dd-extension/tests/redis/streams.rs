@@ -1,4 +1,4 @@
-//! Streams that several nodes write, and clients that wait for entries.
+//! Streams written by several nodes, and blocking stream reads.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use crate::cluster::until;
 use crate::served::Served;
 use crate::waiting::waiting;
 
-/// The ids in a reply.
+/// Extracts the entry IDs from `reply`.
 pub(crate) fn ids(reply: &str) -> Vec<(u64, u64)> {
     let texts = reply.split('"').skip(1).step_by(2);
     let ids = texts.filter_map(|text| {
@@ -40,19 +40,20 @@ async fn entries_of_all_nodes_stay_in_one_order() {
         assert!(ids(&client.ask("XRANGE s - +")).iter().eq(&all));
         assert!(ids(&client.ask("XREVRANGE s + -")).iter().rev().eq(&all));
     }
-    // One trims what the others added too.
+    // Trimming on one node also removes entries added by the others.
     assert_eq!(clients[1].ask("XTRIM s MAXLEN 10"), ":590");
     until(&mut clients[2], "XLEN s", ":10");
     let left = ids(&clients[2].ask("XRANGE s - +"));
     assert!(left.iter().eq(all.iter().skip(590)));
 }
 
-/// Two nodes add entries at one time, so that the one with the lesser id comes last to the first node.
+/// Adds entries on two nodes concurrently, so that the first node receives the lower ID last.
+/// Returns true if both were accepted.
 fn cross(nodes: &[Served; 3], name: &str) -> bool {
     let [mut a, mut b] = [nodes[0].connect(), nodes[1].connect()];
     a.send(format!("XADD {name} 9-1 a 1\r\n").as_bytes());
     b.send(format!("XADD {name} 5-1 b 1\r\n").as_bytes());
-    // If it knows the other one already, it refuses the lesser id.
+    // b rejects the lower ID if it has already received the higher one.
     a.reply() == "\"9-1\"" && b.reply() == "\"5-1\""
 }
 
@@ -120,7 +121,7 @@ async fn readers_share_entries_and_consumers_share_them_out() {
     assert_eq!(second.reply(), entry("3-3", "c"));
     client.ask("XADD s 8-8 d 8");
     assert_eq!(late.reply(), entry("8-8", "d"));
-    // They are told when their group is gone.
+    // Blocked consumers get an error when their group is deleted.
     assert_eq!(
         first.ask("XREADGROUP GROUP g one STREAMS s >"),
         entry("8-8", "d")
@@ -130,7 +131,7 @@ async fn readers_share_entries_and_consumers_share_them_out() {
     assert!(waits.reply().starts_with("-NOGROUP "));
 }
 
-/// Another node goes on where the consumers of one had stopped.
+/// Consumers on another node resume where the first node's consumers stopped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_moves_to_another_node() {
     let nodes = Served::three().await;
@@ -156,7 +157,7 @@ async fn streams_have_so_many_groups_and_consumers_at_most() {
     const STREAM: Key<RedisStream> = Key::new("s");
     let served = Served::alone().await;
     let mut client = served.connect();
-    // A script has little time for each part.
+    // Create the groups in batches, to stay within the script time limit.
     let add = "for i=ARGV[1],ARGV[2] do redis.call('xgroup','create',KEYS[1],i,'0','mkstream') end";
     for first in (1..=MAX_GROUPS).step_by(1_000) {
         let last = MAX_GROUPS.min(first + 999);
@@ -199,7 +200,7 @@ async fn a_group_gives_out_so_many_entries_before_they_are_acknowledged() {
     let fill = |stream: &mut dd_extension::redis::RedisStreamEdit<'_>| {
         let mut groups = stream.groups();
         let mut group = groups.entry(&b"g"[..]);
-        // All but one of those that can wait.
+        // Fill the pending entries list to one below its limit.
         for id in 1..MAX_PENDING as u128 {
             group.pending().insert(&id, &Default::default());
         }
@@ -212,7 +213,7 @@ async fn a_group_gives_out_so_many_entries_before_they_are_acknowledged() {
     );
     assert_eq!(client.ask(read), refusal);
     assert_eq!(client.ask("XCLAIM s g c 0 9-2 FORCE"), refusal);
-    // Those that wait already can be had again, and others without a wait for an answer.
+    // Pending entries can still be claimed, and new ones can be read with `NOACK`.
     assert_eq!(ids(&client.ask("XCLAIM s g d 0 9-1")), [(9, 1)]);
     assert_eq!(
         ids(&client.ask("XREADGROUP GROUP g c COUNT 1 NOACK STREAMS s >")),

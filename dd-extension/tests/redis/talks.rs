@@ -1,4 +1,5 @@
-//! Talks of several clients with one server: what each of them is told, and when. A real Redis says the same, where it is installed.
+//! Scripted conversations between several clients and one server, which check what each client
+//! receives and when. They also run against a real Redis, if it is installed.
 
 use std::net::SocketAddr;
 
@@ -8,11 +9,12 @@ use crate::client::Client;
 use crate::served::Served;
 use crate::waiting::until_waiting;
 
-/// The name of a client, and what it says, or hears after `<`. A client that is to wait says so by `...`.
+/// The steps of a conversation. Each is a client name followed by a command to send, `<` and an
+/// expected reply, or `...` if the client should be blocked.
 type Talk = &'static [&'static str];
 
 const TALKS: [Talk; 6] = [
-    // A client that wants no replies is told what it listens to all the same.
+    // A client that turned replies off still receives pub/sub messages.
     &[
         "a CLIENT REPLY OFF",
         "a SUBSCRIBE c",
@@ -32,7 +34,7 @@ const TALKS: [Talk; 6] = [
         "a SUBSCRIBE c",
         r#"a <*["subscribe", "c", :1]"#,
     ],
-    // A client that waits for several lists gets an element of the one that was filled first.
+    // A client blocked on several lists is served from the list that was pushed to first.
     &[
         "a BLPOP x y 0",
         "a ...",
@@ -55,7 +57,7 @@ const TALKS: [Talk; 6] = [
         "b <$nothing",
         r#"a <*["y", "1"]"#,
     ],
-    // Nobody is notified of the keys that FLUSHALL deletes.
+    // `FLUSHALL` sends no notifications for the keys that it deletes.
     &[
         "a CONFIG SET notify-keyspace-events KEA",
         "a <+OK",
@@ -84,7 +86,7 @@ const TALKS: [Talk; 6] = [
         r#"b <*["pmessage", "__keyevent*", "__keyevent@0__:expire", "e"]"#,
         r#"b <*["pmessage", "__keyevent*", "__keyevent@0__:expired", "e"]"#,
     ],
-    // A write of another client that changes nothing does not stop a transaction.
+    // Another client's no-op write to a watched key does not abort the transaction.
     &[
         "a SADD s x y",
         "a <:2",

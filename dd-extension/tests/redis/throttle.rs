@@ -1,4 +1,4 @@
-//! `CL.THROTTLE`: one limit for the clients of all nodes.
+//! `CL.THROTTLE`: a rate limit shared by the clients of all nodes.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use dd_extension::Budgets;
 use crate::client::Client;
 use crate::served::Served;
 
-/// Five units in a window that ends in years.
+/// A limit of five units, in a window that lasts for years.
 const LIMIT: &str = "4 5 1000000000";
 
-/// The reply without the times, which go on.
+/// Sends `command` and returns the reply without its time fields, which keep changing.
 fn ask(client: &mut Client, command: &str) -> String {
     let reply = client.ask(command);
     without_times(&reply)
@@ -46,7 +46,7 @@ async fn replies_are_the_five_numbers_of_redis_cell() {
         let command = format!("CL.THROTTLE ann {LIMIT} {units}");
         assert_eq!(ask(&mut client, &command), reply, "{command}");
     }
-    // Another client of the service, and another limit for the same one.
+    // A different key, or a different limit for the same key, has its own budget.
     for other in [
         "CL.THROTTLE bob 4 5 1000000000",
         "CL.THROTTLE ann 4 5 2000000000",
@@ -100,7 +100,7 @@ async fn clients_of_all_nodes_together_get_no_more_than_the_limit() {
     });
     let granted: usize = calls.map(|calls| calls.join().unwrap()).iter().sum();
     assert!(granted <= 60, "{granted}");
-    // Two who are short at one moment may both be told that there are none.
+    // Two nodes that run short at the same time may both be refused, so use up any leftovers.
     let mut last = nodes[0].connect();
     let mut call = || ask(&mut last, "CL.THROTTLE ann 59 60 1000000000");
     let rest = (granted..70).filter(|_| call().starts_with('0')).count();

@@ -1,4 +1,4 @@
-//! Clients that wait for an element of a list.
+//! Blocking list commands.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use dd_extension::redis::{MAX_WAITED, RedisList};
 use crate::client::{Client, request};
 use crate::served::Served;
 
-/// Waits until so many clients wait at a server.
+/// Waits until `count` clients are blocked on the server at `address`.
 pub(crate) fn until_waiting(address: SocketAddr, count: usize) {
     let mut client = Client::connect(address);
     let begin = Instant::now();
@@ -22,7 +22,7 @@ pub(crate) fn until_waiting(address: SocketAddr, count: usize) {
     }
 }
 
-/// Clients that wait, in the order in which they came.
+/// Blocks one new client on each of `commands`, in order.
 pub(crate) fn waiting<const N: usize>(node: &Served, commands: [&str; N]) -> [Client; N] {
     let mut count = 0;
     commands.map(|command| {
@@ -47,7 +47,7 @@ async fn who_came_first_is_served_first() {
             "BLPOP q 0",
         ],
     );
-    // They take what was pushed before anybody else does.
+    // Blocked clients are served before the next command can pop an element.
     client.send(b"RPUSH q a b c d e\r\nLPOP q\r\n");
     assert_eq!(client.reply(), ":5");
     assert_eq!(client.reply(), "$nothing");
@@ -87,7 +87,7 @@ async fn whatever_fills_a_list_serves_those_who_wait() {
         }
         assert_eq!(waits.reply(), format!(r#"*["q", "{taken}"]"#), "{fill}");
     }
-    // An element goes on from list to list.
+    // An element moved by one blocked client unblocks the next.
     let [mut last, mut moves] = waiting(&served, ["BLPOP end 0", "BLMOVE q end LEFT RIGHT 0"]);
     client.ask("MULTI");
     client.ask("SET q text");
@@ -119,7 +119,7 @@ async fn clients_are_told_to_wait_no_longer() {
     assert_eq!(waits.ask("BZMPOP 0 1 z MAX"), r#"*["z", *[*["b", "2"]]]"#);
 }
 
-/// Notifications are the same as if the elements had been there before.
+/// A blocking pop sends the same notifications as if the element had already been there.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_taken_is_notified_as_taken() {
     let served = Served::alone().await;
@@ -202,7 +202,7 @@ async fn who_has_gone_takes_nothing() {
     client.ask("RPUSH q 1 2");
     assert_eq!(stays.reply(), r#"*["q", "1"]"#);
     assert_eq!(client.ask("LRANGE q 0 -1"), r#"*["2"]"#);
-    // A client whose time is over takes nothing either, and goes on with what it sent meanwhile.
+    // A client that timed out takes no element either, and continues with its pipelined commands.
     client.send(b"BLPOP other 0.01\r\nRPUSH other 3\r\nLLEN other\r\n");
     assert_eq!(
         [client.reply(), client.reply(), client.reply()],
@@ -210,7 +210,7 @@ async fn who_has_gone_takes_nothing() {
     );
 }
 
-/// Each job is done once, although workers come, wait and go all the time.
+/// Each job is delivered once, even though workers keep connecting, blocking and disconnecting.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_element_is_taken_once() {
     const JOBS: usize = 2_000;
@@ -280,11 +280,11 @@ async fn clients_wait_for_so_many_lists_at_most() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reply_does_not_wait_for_the_end_of_a_long_pipeline() {
-    // The server reads them at one time.
+    // Few enough that the server receives them in a single read.
     const COMMANDS: usize = 100;
     let served = Served::alone().await;
     let [mut client, mut other] = [(); 2].map(|()| served.connect());
-    // Each takes two milliseconds.
+    // Each script runs for 2 ms.
     let script =
         b"local e = os.clock() + 0.002 while os.clock() < e do end return redis.call('INCR', 'n')";
     client.send(&request(&[b"EVAL", script, b"0"]).repeat(COMMANDS));

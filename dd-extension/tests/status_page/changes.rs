@@ -1,4 +1,4 @@
-//! Changes as server-sent events.
+//! The change feed, served as server-sent events.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Answer, LIMIT, Served};
 
-/// A client as browsers are one: it keeps what it was told, and the id to come back with.
+/// A browser-like client that keeps the received values and the last event ID for reconnecting.
 struct Client {
     lines: Lines<BufReader<TcpStream>>,
     keys: BTreeMap<String, Value>,
@@ -41,7 +41,7 @@ impl Client {
         }
     }
 
-    /// Reads until the next id.
+    /// Reads events up to the next event ID.
     async fn next(&mut self) {
         let mut is_reset = false;
         loop {
@@ -165,7 +165,7 @@ async fn only_who_has_the_token_is_told_from_elsewhere() {
     let wrong = format!("/changes?token={token}&since=zz");
     assert_eq!(ask(&wrong).await, "HTTP/1.1 400 Bad Request");
 
-    // Clients with a token that is replaced are told no more.
+    // Clients stop receiving changes when their token is replaced.
     let mut client = TcpStream::connect(served.address()).await.unwrap();
     let request = format!("GET /changes?token={token} HTTP/1.1\r\n\r\n");
     client.write_all(request.as_bytes()).await.unwrap();
@@ -189,7 +189,7 @@ async fn a_client_forgets_what_a_node_lost() {
     let mut client = Client::connect(&before, None).await;
     client.until(&[("cart/ann", json!(["apple"]))]).await;
     before.dd.stop().await.unwrap();
-    // It was in memory, and begins with nothing.
+    // The store was in memory only, so it restarts empty.
     let after = Served::start().await;
     order(&after.store, "bob", "pear");
     let mut client = Client::connect(&after, Some(client)).await;
@@ -230,7 +230,7 @@ async fn a_client_that_was_away_is_told_of_keys_that_ended_while_a_member_is_dow
     a.dd.stop().await.unwrap();
 }
 
-/// Clients of Redis name keys by any bytes.
+/// Redis keys can contain arbitrary bytes.
 #[tokio::test]
 async fn keys_that_are_no_text_are_told_escaped() {
     let served = Served::start().await;

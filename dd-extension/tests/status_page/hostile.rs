@@ -1,4 +1,4 @@
-//! Requests that are none, or too much.
+//! Malformed and oversized HTTP requests.
 
 use std::time::Duration;
 
@@ -35,14 +35,14 @@ async fn what_is_too_large_is_refused() {
         format!("GET / HTTP/1.1\r\n{host}Cookie: {huge}\r\n\r\n"),
         format!("GET / HTTP/1.1\r\n{host}{many}\r\n"),
         format!("GET /keys.json?prefix={huge} HTTP/1.1\r\n{host}\r\n"),
-        // Never ends.
+        // An unterminated request line.
         format!("GET /{huge}"),
     ] {
         let answer = served.send(request.as_bytes()).await;
         let refused = answer.is_empty() || matches!(Answer::parse(&answer).status, 414 | 431);
         assert!(refused, "{answer}");
     }
-    // The server reads up to its limit, and then nothing else of the connection.
+    // The server reads up to its limit and ignores the rest of the connection.
     let request = format!("GET /nothing HTTP/1.1\r\n{host}Content-Length: 99\r\n\r\n{huge}");
     let answer = served.send(request.as_bytes()).await;
     assert!(
@@ -64,7 +64,8 @@ async fn what_is_no_request_is_refused() {
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
     ] {
-        // Some of them might go on yet; whoever sends no more is not waited for.
+        // Some of these could be incomplete requests. The server does not keep waiting for the
+        // rest.
         let answer = served.send(request).await;
         let refused = answer.is_empty() || Answer::parse(&answer).status >= 400;
         assert!(refused, "{answer}");
@@ -116,7 +117,7 @@ async fn another_name_for_this_machine_is_not_answered() {
         assert_eq!(answer.status, 421, "{host}");
         assert!(!answer.body.contains("context"));
     }
-    // This machine, as IPv6 writes it.
+    // The loopback address in IPv4-mapped IPv6 form.
     let mapped = "[::ffff:127.0.0.1]:0".parse().unwrap();
     served.page = StatusPage::serve(served.store.clone(), mapped)
         .await
@@ -140,7 +141,7 @@ async fn who_says_nothing_holds_up_nobody_for_long() {
         200,
         "there is room"
     );
-    // Browsers open connections in advance. Only a request takes a place.
+    // Browsers open connections speculatively, so only a request counts towards the limit.
     for _ in 0..3 * MAX_CONNECTIONS {
         silent.push(TcpStream::connect(served.address()).await.unwrap());
     }

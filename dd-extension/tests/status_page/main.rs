@@ -1,4 +1,4 @@
-//! The status page over real sockets: what it answers, and to what it does not.
+//! Tests of the status page over real sockets: its responses, and the requests that it rejects.
 #![expect(
     clippy::unwrap_used,
     reason = "helpers of tests fail the test that called them"
@@ -24,13 +24,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// Far longer than any answer takes.
+/// Timeout for responses. Much longer than any should take.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A free port.
+/// Binds to a free port on localhost.
 const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A store with its page.
+/// A store and its status page.
 struct Served {
     dd: DistributedData,
     store: Store,
@@ -57,7 +57,7 @@ impl Served {
         Self { dd, store, page }
     }
 
-    /// The member `name` of a cluster of `a` and `b` in memory.
+    /// Starts node `name` of a two-node in-memory cluster, with `other` as its peer.
     async fn of_two(network: &MemoryNetwork, name: &str, other: &str) -> Self {
         let [node, other]: [NodeId; 2] = [name, other].map(|name| name.parse().unwrap());
         let transport = Box::new(network.transport(node.clone()));
@@ -70,11 +70,11 @@ impl Served {
         self.page.local_addr()
     }
 
-    /// Sends bytes and reads what comes back until the connection ends.
+    /// Sends `bytes` and reads the response until the connection closes.
     async fn send(&self, bytes: &[u8]) -> String {
         let talk = async {
             let mut stream = TcpStream::connect(self.address()).await.unwrap();
-            // It may have heard enough before all is written, and reset the connection then.
+            // The server may reject the request and reset the connection before we finish writing.
             let _ = stream.write_all(bytes).await;
             let mut answer = Vec::new();
             let _ = stream.read_to_end(&mut answer).await;
@@ -83,7 +83,7 @@ impl Served {
         timeout(LIMIT, talk).await.expect("it does not answer")
     }
 
-    /// Status, headers and body of a path.
+    /// Requests `path` and returns the parsed response.
     async fn get(&self, path: &str) -> Answer {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address());
         Answer::parse(&self.send(request.as_bytes()).await)

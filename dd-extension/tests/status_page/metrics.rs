@@ -1,4 +1,4 @@
-//! The metrics, with their values.
+//! The exported metrics and their values.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,14 +15,14 @@ use crate::{LIMIT, LOOPBACK, Served};
 const HITS: Key<PnCounter> = Key::new("hits");
 
 impl Served {
-    /// The metrics as text, to a server that asks for OpenMetrics.
+    /// Fetches the metrics as a scraper that prefers OpenMetrics.
     pub(crate) async fn metrics(&self) -> String {
         self.metrics_as("application/openmetrics-text;version=1.0.0,text/plain;q=0.5")
             .await
             .1
     }
 
-    /// The type of the content, and it.
+    /// Fetches the metrics with the given `Accept` header. Returns the content type and the body.
     async fn metrics_as(&self, accept: &str) -> (String, String) {
         let request =
             format!("GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n");
@@ -33,7 +33,7 @@ impl Served {
         (kind.unwrap().to_owned(), answer.body)
     }
 
-    /// The value of one sample, which is named with its labels.
+    /// Returns the value of `sample`, given as a metric name with its labels.
     pub(crate) async fn metric(&self, sample: &str) -> String {
         let metrics = self.metrics().await;
         let mut lines = metrics.lines().filter_map(|line| line.rsplit_once(' '));
@@ -42,7 +42,7 @@ impl Served {
         value.to_owned()
     }
 
-    /// Waits until the metrics have all of these, as they stand there, and returns them.
+    /// Polls until the metrics contain each of `parts` verbatim, and returns them.
     pub(crate) async fn until_metrics_have(&self, parts: &[&str]) -> String {
         let has_all = async {
             loop {
@@ -82,7 +82,7 @@ async fn writes_are_counted() {
     }
     let removed = served.store.update(&fruit, |set| set.remove("plum"));
     assert!(removed.unwrap());
-    // A tombstone is none.
+    // Tombstones don't count as values.
     assert_eq!(served.metric("dd_values").await, "4");
     let node = concat!(
         "dd_node_info{node=\"a\",version=\"",
@@ -93,7 +93,7 @@ async fn writes_are_counted() {
     let limit = served.metric("dd_memory_limit_bytes").await;
     assert_eq!(limit, (1_u64 << 40).to_string());
     if cfg!(target_os = "linux") {
-        // A test takes some megabytes.
+        // The test process uses at least a few megabytes.
         assert!(served.number("dd_memory_bytes").await > 1e6);
     }
 }
@@ -140,7 +140,7 @@ async fn a_member_that_is_away_is_seen_with_all_that_waits_for_it() {
     assert_eq!(a.metric("dd_peer_behind_events{peer=\"b\"}").await, "0");
     let pushed = "dd_frames_total{direction=\"sent\",kind=\"flush\"}";
     assert!(a.number(pushed).await >= 1.0);
-    // Nodes tell each other the time now and then.
+    // Nodes exchange clock readings periodically.
     a.until_metrics_have(&["dd_peer_clock_skew_seconds{"]).await;
     let skew = a.number("dd_peer_clock_skew_seconds{peer=\"b\"}").await;
     assert!(skew.abs() < 10.0, "one machine has one clock: {skew}");
@@ -156,7 +156,7 @@ async fn a_member_that_is_away_is_seen_with_all_that_waits_for_it() {
         a.metric("dd_peer_awaited_tombstones{peer=\"b\"}").await,
         "1"
     );
-    // A caller that gives up has not reached it either.
+    // A cancelled barrier also counts as missed.
     let hopeless = a.store.confirmed(Consistency::All);
     let short = Duration::from_millis(50);
     assert!(timeout(short, hopeless).await.is_err());
@@ -200,7 +200,7 @@ async fn a_node_with_a_folder_and_a_certificate_tells_of_both() {
         .number("dd_certificate_expiry_timestamp_seconds")
         .await;
     assert!(ends > now, "{ends}");
-    // Without a folder nothing is said of one.
+    // A node without a data directory exports no disk metrics.
     let other = Served::start().await.metrics().await;
     assert!(!other.contains("dd_disk"), "{other}");
 }
@@ -217,7 +217,7 @@ async fn a_service_adds_them_to_its_own() {
         text
     };
     assert!(text(&registry).contains("\nshop_dd_keys 1\n"));
-    // The service goes on without a store, and so do its other metrics.
+    // The application's registry keeps working after the store stops.
     served.dd.stop().await.unwrap();
     assert_eq!(text(&registry), "# EOF\n");
 }

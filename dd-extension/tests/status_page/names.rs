@@ -1,4 +1,4 @@
-//! The page of the docs, the alerts and the dashboard name the metrics that there are.
+//! Checks that the docs, the alert rules and the dashboard match the exported metric names.
 
 use std::collections::BTreeSet;
 use std::fs::read_to_string;
@@ -14,16 +14,17 @@ fn read(path: &str) -> String {
     read_to_string(root.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The metrics that a text names.
+/// Returns the metric names mentioned in `text`.
 fn names(text: &str) -> BTreeSet<&str> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let words = text.split(|c| !is_part(c));
     let names = words.filter(|word| word.starts_with("dd_") && *word != "dd_extension");
-    // An ellipsis stands for several.
+    // A name that ends in `_` is a prefix followed by an ellipsis, not a metric.
     names.filter(|word| !word.ends_with('_')).collect()
 }
 
-/// All that a node tells which has a peer in another region, a folder and a certificate.
+/// Returns the metrics of a node that has a peer in another region, a data directory and a
+/// certificate.
 async fn served() -> String {
     let folder = tempfile::tempdir().unwrap();
     let config = |name: &str| {
@@ -52,7 +53,7 @@ async fn served() -> String {
     b.until_metrics_have(&late).await + &reader.metrics().await
 }
 
-/// Serves clients of Redis, with a certificate.
+/// Starts a Redis server with TLS.
 #[cfg(feature = "redis")]
 async fn serve_redis(store: &dd_extension::Store) -> dd_extension::redis::RedisServer {
     use dd_extension::redis::{RedisConfig, RedisServer};
@@ -89,7 +90,7 @@ async fn what_is_written_of_metrics_is_so() {
     serde_json::from_str::<serde_json::Value>(&dashboard).unwrap();
 }
 
-/// Each alert is a row of the page: its name, its expression and how long it lasts.
+/// Each alert must have a row in the docs with the same name, expression and duration.
 #[test]
 fn the_docs_and_the_rules_have_the_same_alerts() {
     let rules = read("dd-extension/packaging/prometheus/alerts.yml");

@@ -1,4 +1,4 @@
-//! Answers for probes.
+//! The health and readiness probes.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ async fn head_gets_the_same_without_a_body() {
     }
 }
 
-/// Load balancers ask by HTTP/1.0, and don't name whom they ask.
+/// Load balancers probe with HTTP/1.0 and send no `Host` header.
 #[tokio::test]
 async fn a_probe_need_not_name_the_host() {
     let served = Served::start().await;
@@ -76,7 +76,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
     let port = served.address().port();
     let get = async |path: &str| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        // As from another machine.
+        // Use the `Host` header that a remote client would send.
         let request = format!("GET {path} HTTP/1.1\r\nHost: n1.example:{port}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
@@ -119,7 +119,7 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
     assert_eq!(answer.body, "the store has caught up\n");
     a.dd.stop().await.unwrap();
     drop((a, first));
-    // It has to be older than a second.
+    // Wait until the data is more than a second old.
     let is_old = async {
         while reader.get("/readyz?max_age=0").await.status == 200 {
             sleep(Duration::from_millis(100)).await;

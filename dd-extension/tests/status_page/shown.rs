@@ -12,7 +12,7 @@ use crate::{LIMIT, Served};
 
 type Tags = OrSet<String>;
 
-/// Text that would do something if it were taken for HTML.
+/// Text that would run a script if it were interpreted as HTML.
 const MARKUP: &str = "</script><img src=x onerror=alert(1)>&\"'";
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn the_page_needs_nothing_from_elsewhere_and_takes_nothing_for_html() {
     {
         assert!(!page.body.contains(bad), "{bad}");
     }
-    // As JSON it can't be taken for anything else: the type is said, and not guessed.
+    // The JSON response declares its content type, so a browser won't sniff it as HTML.
     let path = "/value.json?key=%3C/script%3E%3Cimg%20src=x%20onerror=alert(1)%3E%26%22'";
     let value = served.json(path).await;
     assert_eq!(value["key"], MARKUP);
@@ -86,7 +86,7 @@ async fn the_status_says_how_the_store_is_doing() {
     let valid_until = status["certificate_until_ms"].as_u64().unwrap();
     assert!(valid_until > own["started_ms"].as_u64().unwrap());
     assert_eq!(status["certificate"], "valid");
-    // Everything that the page shows of a status is there.
+    // Every status field that the page uses exists in the JSON.
     let page = served.get("/").await.body;
     let is_name = |c: char| c.is_ascii_lowercase() || c == '_';
     let shown: BTreeSet<&str> = [" s.", "(s.", "[s.", "{s."]
@@ -120,7 +120,7 @@ async fn a_certificate_that_has_run_out_is_seen() {
         }
     };
     timeout(LIMIT, over).await.expect("it does not run out");
-    // The page has words for each state that it warns of.
+    // The page handles each certificate state that needs a warning.
     let page = served.get("/").await.body;
     for state in [CertificateState::EndsSoon, CertificateState::Over] {
         let compared = format!("s.certificate === \"{state}\"");
@@ -175,7 +175,7 @@ async fn a_value_is_shown_whole_by_itself_and_in_part_among_others() {
     served.store.update(&hits, |hits| hits.add(7)).unwrap();
     let motd = Key::<LwwRegister<String>>::of("motd");
     served.store.update(&motd, |r| r.set("hello")).unwrap();
-    // Two types stand side by side; the larger is cut, and says so.
+    // The key holds two types. The larger value is truncated and marked as incomplete.
     let value = served.json("/value.json?key=k").await;
     let [set, counter] = &value["values"].as_array().unwrap()[..] else {
         panic!("{value}");
@@ -214,7 +214,7 @@ async fn a_page_that_is_dropped_is_gone() {
     let Served { page, dd: _dd, .. } = Served::start().await;
     let address = page.local_addr();
     drop(page);
-    // The task ends at its next turn.
+    // The server task exits the next time it is polled.
     while tokio::net::TcpStream::connect(address).await.is_ok() {
         tokio::task::yield_now().await;
     }
