@@ -1,9 +1,9 @@
-//! Arguments of commands, and the options among them.
+//! Helpers for parsing command arguments and options.
 
 use crate::error_reply::ErrorReply;
 use crate::number::{float, integer};
 
-/// The arguments behind the name of a command. Their number is in the table of commands.
+/// The arguments after the command name. The command table specifies how many are allowed.
 pub(super) type Arguments<'a> = &'a [&'a [u8]];
 
 pub(super) fn is(word: &[u8], option: &str) -> bool {
@@ -18,41 +18,42 @@ pub(super) fn to_float(word: &[u8]) -> Result<f64, ErrorReply> {
     float(word).ok_or(ErrorReply::NO_FLOAT)
 }
 
-/// A number of something, which is not negative.
+/// Parses a non-negative count.
 pub(super) fn to_count(word: &[u8]) -> Result<usize, ErrorReply> {
     let number = integer(word).and_then(|number| usize::try_from(number).ok());
     number.ok_or(ErrorReply::NOT_POSITIVE)
 }
 
-/// A time in milliseconds.
+/// Parses a non-negative timeout in milliseconds.
 pub(super) fn to_millis(word: &[u8]) -> Result<u64, ErrorReply> {
     let millis = integer(word)
         .ok_or_else(|| ErrorReply::new("ERR timeout is not an integer or out of range"))?;
     u64::try_from(millis).map_err(|_| ErrorReply::new("ERR timeout is negative"))
 }
 
-/// The argument behind an option.
+/// Returns the next argument as an option's value, or a syntax error if there is none.
 pub(super) fn value_of<'a>(
     rest: &mut impl Iterator<Item = &'a &'a [u8]>,
 ) -> Result<&'a [u8], ErrorReply> {
     rest.next().copied().ok_or(ErrorReply::SYNTAX)
 }
 
-/// A unit of times in arguments.
+/// The unit of a time argument.
 #[derive(Clone, Copy)]
 pub(super) enum Unit {
     Seconds,
     Millis,
 }
 
-/// The beginning that a time in an argument is measured from.
+/// The reference point of a time argument.
 #[derive(Clone, Copy)]
 pub(super) enum Since {
     Now,
     Epoch,
 }
 
-/// A deadline in milliseconds since 1970, as arguments of commands state it.
+/// Converts the time argument `word` to a Unix timestamp in milliseconds. `wall` is the current
+/// time.
 pub(super) fn deadline(
     word: &[u8],
     unit: Unit,
@@ -73,7 +74,7 @@ pub(super) fn deadline(
     deadline.ok_or_else(|| ErrorReply::expiry(command))
 }
 
-/// The option with which a command says when a value ends: `EX`, `PX`, `EXAT` or `PXAT`.
+/// Parses an expiry option: `EX`, `PX`, `EXAT` or `PXAT`.
 pub(super) fn expiry_option(word: &[u8]) -> Option<(Unit, Since)> {
     [
         ("EX", Unit::Seconds, Since::Now),
@@ -85,7 +86,7 @@ pub(super) fn expiry_option(word: &[u8]) -> Option<(Unit, Since)> {
     .find_map(|(option, unit, since)| is(word, option).then_some((unit, since)))
 }
 
-/// The end of a new value, which has to be later than never.
+/// Parses the deadline of a new value. Unlike `deadline`, this requires `word` to be positive.
 pub(super) fn new_deadline(
     word: &[u8],
     (unit, since): (Unit, Since),
@@ -98,7 +99,8 @@ pub(super) fn new_deadline(
     deadline.ok_or_else(|| ErrorReply::expiry(command))
 }
 
-/// A range of places in a sequence: from both ends, as `0 -1` for all. `None` if nothing is in it.
+/// Converts the inclusive indexes `start` and `end` to a range within `len` elements. Negative
+/// indexes count from the end, so `0 -1` selects everything. Returns `None` if the range is empty.
 pub(super) fn places(start: i64, end: i64, len: usize) -> Option<std::ops::Range<usize>> {
     let len = len as i64;
     let from_start = |at: i64| if at < 0 { at + len } else { at };

@@ -1,18 +1,18 @@
-//! The memory of all clients for commands and replies on their way.
+//! A server-wide limit on the memory used for buffered commands and replies.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes of commands and replies on their way, of all clients together, at most. Beyond it those that need more are
-/// disconnected.
+/// Maximum number of bytes of commands and replies buffered for all clients combined. Once it is
+/// reached, a client that needs more is disconnected.
 pub const MAX_BUFFERED: usize = 1024 * 1024 * 1024;
-/// Each client has so much beside it.
+/// A client that buffers no more than this many bytes does not count towards the limit.
 const FREE: usize = 64 * 1024;
 
-/// The bytes that all clients use.
+/// The total number of bytes buffered for all clients.
 #[derive(Debug, Default)]
 pub(super) struct BufferLimit(AtomicUsize);
 
-/// The bytes that one client uses.
+/// One client's share of the total. Dropping it releases the bytes.
 #[derive(Debug)]
 pub(super) struct BufferShare<'a> {
     all: &'a BufferLimit,
@@ -26,7 +26,8 @@ impl BufferLimit {
 }
 
 impl BufferShare<'_> {
-    /// States what the client uses by now. Returns false if that is too much for all together.
+    /// Updates the client's usage to `bytes`. Returns `false` if it grew and the total is now over
+    /// the limit.
     pub(super) fn set(&mut self, bytes: usize) -> bool {
         let bytes = if bytes <= FREE { 0 } else { bytes };
         if bytes == self.own {

@@ -1,4 +1,4 @@
-//! The certificate of encrypted connections, which may be replaced while the server runs.
+//! The server's TLS certificate, which can be reloaded at runtime.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,40 +14,40 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
-/// Why a certificate can't be used. The types in it are those of rustls 0.23.
+/// An error loading a TLS certificate. The wrapped error types come from rustls 0.23.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// There is no certificate in the text, or one that is damaged.
+    /// The certificate PEM is malformed or contains no certificate.
     #[error("the certificate can't be read as PEM: {0}")]
     Certificate(PemError),
-    /// There is no key in the text, or one that is damaged.
+    /// The key PEM is malformed or contains no private key.
     #[error("the key can't be read as PEM: {0}")]
     Key(PemError),
-    /// They don't belong together, or are of a kind that is not supported.
+    /// The key does not match the certificate, or its type is not supported.
     #[error("the certificate can't be used with this key: {0}")]
     Pair(#[from] rustls::Error),
-    /// A file could not be read.
+    /// The certificate file or the key file could not be read.
     #[error("{path}: {source}")]
     File {
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// How connections are encrypted. Clones share the certificate.
+/// The TLS configuration. Clones share the certificate.
 #[derive(Clone)]
 pub(super) struct Encryption {
-    /// Certificate and key, if they are files.
+    /// The paths of the certificate and the key, if they were loaded from files.
     files: Option<Arc<[PathBuf; 2]>>,
     now: Arc<Mutex<Certificate>>,
-    /// When the certificate ends, in seconds since 1970.
+    /// The certificate's expiry time, in Unix seconds.
     pub(super) ends: Arc<AtomicU64>,
 }
 
-/// A certificate that new connections get.
+/// The certificate presented to new connections.
 struct Certificate {
     chain: Vec<CertificateDer<'static>>,
     tls: Arc<ServerConfig>,
@@ -70,14 +70,14 @@ impl Encryption {
         Ok(made)
     }
 
-    /// Takes what the files have by now. Returns whether that is another certificate.
+    /// Reloads the certificate files. Returns `true` if the certificate changed.
     pub(super) fn renew(&self) -> Result<bool, TlsError> {
         let Some([certificate, key]) = self.files.as_deref() else {
             return Ok(false);
         };
         let new = Certificate::from_pem(&read(certificate)?, &read(key)?)?;
         let mut now = self.now.lock();
-        // Clients resume the sessions that the present one knows.
+        // Keep the current config, so that clients can resume the TLS sessions that it has cached.
         if new.chain == now.chain {
             return Ok(false);
         }
@@ -118,7 +118,7 @@ impl Certificate {
         Ok(Self { chain, tls })
     }
 
-    /// When it ends, or one that leads to its authority, in seconds since 1970; 0 if they don't say so.
+    /// Returns the earliest expiry time in the chain, in Unix seconds, or 0 if it is unknown.
     fn ends(&self) -> u64 {
         let ends = self.chain.iter().filter_map(end_of);
         ends.min().unwrap_or_default()
@@ -129,10 +129,12 @@ fn provider() -> CryptoProvider {
     ring::default_provider()
 }
 
-/// The last second of a certificate. The verifier is asked about a time when all have ended, and says since when: so there is no
-/// second reader of certificates.
+/// Returns the `notAfter` time of `certificate`, in Unix seconds.
+///
+/// To avoid a second X.509 parser, we verify the certificate at a time when all certificates have
+/// expired, and take the value from the resulting error.
 fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
-    /// The year 10000.
+    /// The start of the year 10000.
     const AFTER_ALL: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
     let read = ParsedCertificate::try_from(certificate).ok()?;
     let (nobody, algorithms) = (RootCertStore::empty(), provider());

@@ -1,4 +1,4 @@
-//! Channels: who listens to what on this node.
+//! Pub/sub: tracks this node's subscribers and delivers messages to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -11,15 +11,16 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::glob;
 
-/// Bytes of messages that wait for one subscriber, at most. One that is slower is disconnected.
+/// Maximum number of bytes of messages queued for one subscriber. A subscriber that falls further
+/// behind is disconnected.
 pub const MAX_UNREAD: usize = 32 * 1024 * 1024;
-/// Channels and patterns of one subscriber, at most.
+/// Maximum number of channels and patterns that one client can subscribe to.
 pub const MAX_SUBSCRIPTIONS: usize = 100_000;
 
-/// A message for a subscriber.
+/// A message queued for a subscriber.
 #[derive(Clone, Debug)]
 pub(super) struct Message {
-    /// The pattern through which it came, if it was one.
+    /// The pattern that matched, for a pattern subscription.
     pub(super) pattern: Option<Arc<[u8]>>,
     pub(super) channel: Arc<[u8]>,
     pub(super) text: Arc<[u8]>,
@@ -27,13 +28,13 @@ pub(super) struct Message {
 
 impl Message {
     fn len(&self) -> usize {
-        /// That of the message itself.
+        /// Fixed overhead per message, in bytes.
         const SIZE: usize = 128;
         SIZE + self.channel.len() + self.text.len()
     }
 }
 
-/// All subscribers of this node.
+/// The registry of this node's subscribers.
 #[derive(Debug, Default)]
 pub(super) struct Channels(Mutex<Listeners>, Notify);
 
@@ -43,11 +44,11 @@ struct Listeners {
     queues: BTreeMap<u64, Queue>,
     by_channel: BTreeMap<Arc<[u8]>, BTreeSet<u64>>,
     by_pattern: BTreeMap<Arc<[u8]>, BTreeSet<u64>>,
-    /// Names whose listeners changed, until somebody asks; of a pattern with a `true`.
+    /// Channels and patterns whose subscribers changed since the last call to `Channels::changed`.
     changed: BTreeSet<Listened>,
 }
 
-/// A channel, or a pattern with a `true` before it.
+/// A subscription target: `(is_pattern, name)`.
 type Listened = (bool, Arc<[u8]>);
 
 #[derive(Debug)]
@@ -56,7 +57,7 @@ struct Queue {
     unread: Arc<AtomicUsize>,
 }
 
-/// The messages for one subscriber. Dropping it ends its subscriptions.
+/// One client's subscriptions and message queue. Dropping it unsubscribes from everything.
 #[derive(Debug)]
 pub(super) struct Subscriber {
     id: u64,
@@ -67,29 +68,30 @@ pub(super) struct Subscriber {
     patterns: BTreeSet<Arc<[u8]>>,
 }
 
-/// The meaning of a name that somebody subscribes to.
+/// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum By {
     Channel,
     Pattern,
-    /// A channel apart from the others, for clients of clusters. No pattern fits it.
+    /// A shard channel, as used by Redis Cluster clients. Shard channels have their own namespace
+    /// and never match a pattern.
     Shard,
 }
 
-/// The names of channels for clients of clusters have this before them.
+/// Prefix of the internal name of a shard channel.
 const SHARD: &[u8] = b"\0shard\0";
 
-/// The name that a channel for clients of clusters has for them.
+/// Returns the client-visible name of `channel` if it is a shard channel.
 pub(super) fn in_shard(channel: &[u8]) -> Option<&[u8]> {
     channel.strip_prefix(SHARD)
 }
 
-/// Returns true if a pattern fits a channel.
+/// Returns `true` if `pattern` matches `channel`.
 pub(super) fn fits(pattern: &[u8], channel: &[u8]) -> bool {
     in_shard(channel).is_none() && glob::matches(pattern, channel)
 }
 
-/// The name of a channel or a pattern here.
+/// Returns the internal name of a channel or pattern.
 pub(super) fn own_name(by: By, name: &[u8]) -> Arc<[u8]> {
     match by {
         By::Shard => [SHARD, name].concat().into(),
@@ -105,7 +107,7 @@ impl Listeners {
         }
     }
 
-    /// The listeners of a channel, and the pattern of each.
+    /// Returns the ID of each subscriber to `channel`, with the pattern that matched, if any.
     fn of(&self, channel: &[u8]) -> Vec<(u64, Option<Arc<[u8]>>)> {
         let named = self.by_channel.get(channel).into_iter().flatten();
         let mut all: Vec<_> = named.map(|id| (*id, None)).collect();
@@ -130,12 +132,12 @@ impl Listeners {
 }
 
 impl Channels {
-    /// How many listen to a channel.
+    /// Returns the number of local subscriptions that match `channel`, including patterns.
     pub(super) fn count_listeners(&self, channel: &[u8]) -> usize {
         self.0.lock().of(channel).len()
     }
 
-    /// Tells everyone who listens.
+    /// Queues the message `text` for every local subscriber to `channel`.
     pub(super) fn deliver(&self, channel: &[u8], text: &[u8]) {
         let mut listeners = self.0.lock();
         let to = listeners.of(channel);
@@ -154,19 +156,19 @@ impl Channels {
             };
             let unread = queue.unread.fetch_add(message.len(), Ordering::Relaxed);
             if unread > MAX_UNREAD || queue.messages.send(message).is_err() {
-                // Its connection sees the end of its messages.
+                // Dropping the sender closes the queue, which makes the connection shut down.
                 listeners.queues.remove(id);
             }
         }
     }
 
-    /// Waits until listeners come or go.
+    /// Waits until a subscription is added or removed.
     pub(super) async fn news(&self) {
         self.1.notified().await;
     }
 
-    /// The channels and patterns whose listeners changed since this was asked last, with how many there are now. A pattern has a
-    /// `true` before it.
+    /// Returns the channels and patterns whose subscribers changed since the last call, each with
+    /// its current subscriber count.
     pub(super) fn changed(&self) -> Vec<(Listened, usize)> {
         let mut listeners = self.0.lock();
         let changed = std::mem::take(&mut listeners.changed).into_iter();
@@ -186,7 +188,7 @@ impl Channels {
             .collect()
     }
 
-    /// The channels that somebody listens to, with the number of those.
+    /// Returns the channels that have subscribers, with their subscriber counts.
     pub(super) fn channels(&self) -> Vec<(Arc<[u8]>, usize)> {
         let listeners = self.0.lock();
         let channels = listeners.by_channel.iter();
@@ -195,12 +197,12 @@ impl Channels {
             .collect()
     }
 
-    /// The patterns that somebody listens to.
+    /// Returns the patterns that have subscribers.
     pub(super) fn patterns(&self) -> Vec<Arc<[u8]>> {
         self.0.lock().by_pattern.keys().cloned().collect()
     }
 
-    /// Returns true if somebody listens to a channel that begins so.
+    /// Returns `true` if any subscription may match a channel whose name starts with `beginning`.
     pub(super) fn has_listener(&self, beginning: &[u8]) -> bool {
         let listeners = self.0.lock();
         let from = (Bound::Included(beginning), Bound::Unbounded);
@@ -244,7 +246,7 @@ impl Subscriber {
         }
     }
 
-    /// Listens to a channel or a pattern. Returns false if there are too many.
+    /// Subscribes to a channel or pattern. Returns `false` if the subscription limit is reached.
     pub(super) fn subscribe(&mut self, by: By, name: &[u8]) -> bool {
         if self.count() >= MAX_SUBSCRIPTIONS {
             return false;
@@ -272,7 +274,7 @@ impl Subscriber {
         self.own(by).remove(&name);
     }
 
-    /// The channels or patterns that it listens to.
+    /// Returns the client-visible names of the subscriptions of kind `by`.
     pub(super) fn names(&mut self, by: By) -> Vec<Arc<[u8]>> {
         let is_own =
             |name: &&Arc<[u8]>| by == By::Pattern || in_shard(name).is_some() == (by == By::Shard);
@@ -282,12 +284,12 @@ impl Subscriber {
             .collect()
     }
 
-    /// Number of channels and patterns that it listens to.
+    /// Returns the total number of subscriptions.
     pub(super) fn count(&self) -> usize {
         self.names.len() + self.patterns.len()
     }
 
-    /// Number of those of one kind.
+    /// Returns the number of subscriptions of kind `by`.
     pub(super) fn count_of(&self, by: By) -> usize {
         let shards = self
             .names
@@ -300,7 +302,8 @@ impl Subscriber {
         }
     }
 
-    /// Number of those that a client is told when one of a kind comes or goes.
+    /// Returns the count to report in a subscribe or unsubscribe reply. Shard channels are counted
+    /// separately from channels and patterns.
     pub(super) fn told_count(&self, by: By) -> usize {
         match by {
             By::Shard => self.count_of(by),
@@ -308,14 +311,15 @@ impl Subscriber {
         }
     }
 
-    /// The next message; `None` if it was too slow. Cancel-safe.
+    /// Waits for the next message. Returns `None` if the subscriber fell too far behind.
+    /// Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<Message> {
         let message = self.messages.recv().await?;
         self.unread.fetch_sub(message.len(), Ordering::Relaxed);
         Some(message)
     }
 
-    /// As [`next`](Self::next), without waiting.
+    /// Like [`next`](Self::next), but returns `None` instead of waiting.
     pub(super) fn try_next(&mut self) -> Option<Message> {
         let message = self.messages.try_recv().ok()?;
         self.unread.fetch_sub(message.len(), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! The limit on clients: one beyond it gets an error and is disconnected.
+//! Rejects connections beyond the client limit with an error reply.
 
 use std::io;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-/// Clients that are told at one time why they are not served, at most. Further ones are disconnected at once.
+/// Maximum number of rejections in progress at a time. Further connections are closed immediately.
 pub(super) const MAX_REFUSED: usize = 32;
-/// How long a client may take to hear it.
+/// Timeout for delivering the error to a rejected client.
 const FAREWELL: Duration = Duration::from_secs(1);
 pub(super) const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Tells a client that there are too many.
+/// Sends the "max number of clients" error and closes the connection.
 pub(super) async fn refuse(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<()> {
     let told = async {
         match tls {
@@ -28,7 +28,8 @@ pub(super) async fn refuse(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::R
 async fn tell(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.write_all(FULL).await?;
     stream.shutdown().await?;
-    // If something that it sent were not read, the system would reset the connection, and the client might not see the reason.
+    // Drain the input. Closing a socket with unread data resets the connection, and the client
+    // might then miss the error.
     let mut sent = [0; 1024];
     while stream.read(&mut sent).await? > 0 {}
     Ok(())

@@ -1,4 +1,4 @@
-//! The clients that are connected: for those who ask who they are, end one, or hold all up for a while.
+//! The registry of connected clients, which backs `CLIENT LIST`, `CLIENT KILL` and `CLIENT PAUSE`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-/// All clients of a server.
+/// All clients connected to a server.
 #[derive(Debug)]
 pub(super) struct Clients {
     began: Instant,
@@ -24,42 +24,43 @@ pub(super) struct Clients {
     pub(super) counts: Counts,
 }
 
-/// Commands wait until a time.
+/// A pause requested with `CLIENT PAUSE`.
 #[derive(Clone, Copy, Debug)]
 struct Pause {
     until: Instant,
-    /// Those that only read don't.
+    /// Whether read-only commands may still run.
     only_writes: bool,
 }
 
-/// Totals since the server began.
+/// Statistics since the server started or they were last reset.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) connections: AtomicU64,
     pub(super) refused: AtomicU64,
     pub(super) commands: AtomicU64,
     pub(super) lookups: Lookups,
-    /// The second in which commands were counted last, their number in it, and in the one before.
+    /// State for the commands-per-second rate: the last second in which commands were counted, the
+    /// count for that second, and the count for the second before.
     second: AtomicU64,
     present: AtomicU64,
     former: AtomicU64,
 }
 
-/// A client that is connected.
+/// A connected client.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: u64,
-    /// Its own address, and the one that it connected to.
+    /// The peer address and the local address of the connection.
     addresses: Option<(SocketAddr, SocketAddr)>,
     since: Instant,
     about: Mutex<About>,
-    /// None if it gave no password.
+    /// The password that the client authenticated with, if any.
     password: Mutex<Option<AcceptedSecret>>,
     is_ended: AtomicBool,
     ended: Notify,
 }
 
-/// A description of a client, which changes.
+/// The mutable client details shown by `CLIENT LIST`.
 #[derive(Clone, Debug)]
 pub(super) struct About {
     pub(super) name: String,
@@ -69,7 +70,7 @@ pub(super) struct About {
     pub(super) last: Instant,
     pub(super) channels: usize,
     pub(super) patterns: usize,
-    /// Commands since `MULTI`.
+    /// The number of queued commands, if the client is inside `MULTI`.
     pub(super) queued: Option<usize>,
     pub(super) protocol: u8,
 }
@@ -88,7 +89,7 @@ impl Default for Clients {
 }
 
 impl Clients {
-    /// Notes a new client, until that is dropped.
+    /// Registers a new client. It stays registered until `disconnect` is called.
     pub(super) fn connect(&self, id: u64, stream: Option<&TcpStream>) -> Arc<Client> {
         let client = Arc::new(Client::new(id, stream));
         self.counts.connections.fetch_add(1, Ordering::Relaxed);
@@ -100,16 +101,16 @@ impl Clients {
         self.by_id.lock().remove(&id);
     }
 
-    /// All clients, the first one first.
+    /// Returns all clients, oldest first.
     pub(super) fn all(&self) -> Vec<Arc<Client>> {
         self.by_id.lock().values().cloned().collect()
     }
 
-    /// Holds up the commands of all clients, or those that write.
+    /// Pauses all commands, or only writes, for the duration `time`.
     pub(super) fn pause(&self, time: Duration, only_writes: bool) {
         let mut pause = self.pause.lock();
         let until = Instant::now() + time;
-        // As Redis has it: a second pause does not make the first one shorter or weaker.
+        // As in Redis, a second pause never shortens or weakens an active one.
         *pause = Some(pause.filter(|former| former.until > Instant::now()).map_or(
             Pause { until, only_writes },
             |former| Pause {
@@ -126,7 +127,7 @@ impl Clients {
         self.resumed.notify_waiters();
     }
 
-    /// Waits until commands that write, or those that don't, are no longer held up.
+    /// Waits until no pause applies to a command. `writes` returns whether the command is a write.
     pub(super) async fn turn(&self, writes: impl Fn() -> bool) {
         while self.is_paused() {
             let resumed = self.resumed.notified();
@@ -136,7 +137,7 @@ impl Clients {
                     if pause.only_writes && !writes() {
                         break;
                     }
-                    // Its end is as good as being told.
+                    // A timeout and an explicit resume are handled the same way.
                     let _ = timeout_at(pause.until, resumed).await;
                 }
                 _ => self.resume(),
@@ -148,7 +149,7 @@ impl Clients {
         self.is_paused.load(Ordering::Acquire)
     }
 
-    /// Counts commands that were done.
+    /// Adds executed commands to the statistics.
     pub(super) fn count(&self, commands: u64) {
         let (counts, now) = (&self.counts, self.began.elapsed().as_secs());
         counts.commands.fetch_add(commands, Ordering::Relaxed);
@@ -161,7 +162,7 @@ impl Clients {
         counts.present.fetch_add(commands, Ordering::Relaxed);
     }
 
-    /// Commands in the last whole second.
+    /// Returns the number of commands executed in the last full second.
     pub(super) fn rate(&self) -> u64 {
         self.count(0);
         self.counts.former.load(Ordering::Relaxed)
@@ -230,17 +231,17 @@ impl Client {
         self.since.elapsed()
     }
 
-    /// Notes that it gave a right password.
+    /// Records the password that the client authenticated with.
     pub(super) fn let_in(&self, password: AcceptedSecret) {
         *self.password.lock() = Some(password);
     }
 
-    /// Whether the password that it gave is still right. None if it gave none.
+    /// Returns whether the client's password is still valid, or `None` if it never sent one.
     pub(super) fn has_valid_password(&self) -> Option<bool> {
         self.password.lock().as_ref().map(AcceptedSecret::is_valid)
     }
 
-    /// Ends its connection, after the command that it is at.
+    /// Asks the connection to close after its current command.
     pub(super) fn end(&self) {
         self.is_ended.store(true, Ordering::Release);
         self.ended.notify_one();
@@ -250,7 +251,7 @@ impl Client {
         self.is_ended.load(Ordering::Acquire)
     }
 
-    /// Waits until somebody ends it.
+    /// Waits until `end` is called.
     pub(super) async fn ended(&self) {
         while !self.is_ended() {
             self.ended.notified().await;
@@ -259,7 +260,7 @@ impl Client {
 }
 
 impl std::fmt::Display for Client {
-    /// A line as `CLIENT LIST` has it.
+    /// Formats the client as a line of `CLIENT LIST`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let about = self.about().clone();
         let address = |address: Option<SocketAddr>| {

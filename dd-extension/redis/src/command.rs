@@ -1,4 +1,4 @@
-//! A command: its name, the words that it takes, and the way in which it is done.
+//! Command descriptors (name, arity, key positions and handler), and lookup by name.
 
 use std::sync::OnceLock;
 
@@ -18,89 +18,96 @@ use crate::waiting::QueuePlace;
 
 pub(super) type Done = Result<(), ErrorReply>;
 
-/// A command.
+/// An entry in the command table.
 pub(super) struct Command {
     pub(super) name: &'static str,
-    /// How many words it has with its name; with so many or more if negative.
+    /// The number of arguments, including the command name. A negative value `-n` means at least
+    /// `n`.
     pub(super) arity: i32,
-    /// The places of the first and the last key among its words, and the steps between them. The last may count from the
-    /// end.
+    /// The positions of the first and the last key, and the step between keys. A negative last
+    /// position counts from the end.
     pub(super) keys: (i32, i32, i32),
     pub(super) run: Run,
-    /// It may make the store grow, so it is refused where no memory is left. These are the commands that Redis calls `denyoom`.
+    /// The command may grow the store, so it is rejected when memory is exhausted. Redis calls this
+    /// flag `denyoom`.
     pub(super) grows: bool,
-    /// It is done at once between `MULTI` and `EXEC`, where others are queued.
+    /// The command runs immediately inside `MULTI` instead of being queued.
     pub(super) in_multi: bool,
-    /// It is refused between `MULTI` and `EXEC`.
+    /// The command is not allowed inside `MULTI`.
     pub(super) no_multi: bool,
-    /// A client needs no password for it.
+    /// The command is allowed before authentication.
     pub(super) before_auth: bool,
-    /// A client of RESP2 may send it while it listens to channels.
+    /// The command is allowed while a RESP2 client has subscriptions.
     pub(super) while_subscribed: bool,
-    /// It is refused until the node has caught up, though it reads no keys: by it load balancers find out where to send clients.
+    /// The command is rejected until the node has caught up, even though it reads no keys. Load
+    /// balancers use it as a readiness check.
     pub(super) when_ready: bool,
-    /// It takes the lock of the replica, or lets the connection do so, though it writes nothing.
+    /// The command writes nothing, but it or its follow-up step takes the replica lock.
     pub(super) locks: bool,
-    /// It is a script that writes nothing.
+    /// The command runs a read-only script.
     pub(super) only_reads: bool,
 }
 
-/// A way to do a command.
+/// A command's handler. The variant determines what the handler can access.
 #[derive(Clone, Copy)]
 pub(super) enum Run {
-    /// Without the store.
+    /// Needs no access to the store.
     Plain(fn(Arguments<'_>, &mut Reply) -> Done),
-    /// On the table of all commands.
+    /// Inspects the command table.
     Table(RunTable),
-    /// The same where its first argument names no part of it. Such a part is a command of its own.
+    /// A command with subcommands, each of which has its own table entry. The handler runs only if
+    /// no subcommand is given.
     Parts(RunTable),
-    /// On a snapshot.
+    /// Reads from a snapshot.
     Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> Done),
-    /// In a transaction.
+    /// Runs in a write transaction.
     Write(RunWrite),
-    /// In a transaction, and for the subscribers of this node.
+    /// Runs in a write transaction, with access to this node's subscribers.
     Publish(fn(&Shared, &mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Done),
-    /// When a list has elements, or a stream new entries. In `MULTI` it does not wait.
+    /// Pops elements or reads stream entries, and may block until there are some. Never blocks
+    /// inside `MULTI`.
     Take(fn(Arguments<'_>) -> Result<Request, ErrorReply>),
-    /// On all keys: some at a time, so that others get their turn; in `MULTI` in its transaction.
+    /// Deletes all keys, in batches so that other clients can make progress. Inside `MULTI` it runs
+    /// as part of the transaction.
     Flush(RunWrite),
-    /// By a script, which does commands.
+    /// Runs a script, which can call other commands.
     Script(ScriptName),
-    /// On the connection, or on the server. In `MULTI` it comes behind the transaction.
+    /// Acts on the connection or the server. Inside `MULTI` it runs after the transaction.
     Session(fn(&mut Session, Arguments<'_>, &mut Reply) -> Result<Next, ErrorReply>),
-    /// It does the commands since `MULTI`.
+    /// Runs the commands queued since `MULTI`.
     Exec,
 }
 
 type RunTable = fn(&'static Table, Arguments<'_>, &mut Reply) -> Done;
 
-/// Does a command in a transaction.
+/// A handler that runs in a write transaction.
 pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Done;
 
-/// The next step of a connection after a command.
+/// The action that the connection takes after a handler returns.
 pub(super) enum Next {
     GoOn,
-    /// It ends.
+    /// Close the connection.
     Quit,
-    /// It answers how many other nodes have everything that was written, when these are so many or the time is over.
+    /// Wait until `nodes` other nodes have confirmed all writes or `millis` have passed, then reply
+    /// with the number that did.
     Wait {
         nodes: usize,
         millis: u64,
     },
-    /// It waits for an element of a list, or an entry of a stream.
+    /// Block until an element or a stream entry is available.
     Take(QueuePlace),
-    /// It waits until other nodes leave it units of a limit.
+    /// Wait for other nodes to release units of a rate limit.
     Throttle(Throttle),
-    /// It deletes all keys.
+    /// Delete all keys.
     Flush,
-    /// It answers when everything is on disk.
+    /// Reply once all writes are on disk.
     Save,
-    /// It does the command again, on a thread where that may take long.
+    /// Rerun the command on a thread that is allowed to block for a long time.
     RunLong,
 }
 
 impl Command {
-    /// Returns true if a command can have so many words.
+    /// Returns `true` if the arity allows `words` arguments, including the command name.
     pub(super) fn takes(&self, words: usize) -> bool {
         let least = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
@@ -110,7 +117,7 @@ impl Command {
         }
     }
 
-    /// Returns true if it may write.
+    /// Returns `true` if the command may write.
     pub(super) fn writes(&self) -> bool {
         match self.run {
             Run::Write(_) | Run::Publish(_) | Run::Take(_) | Run::Flush(_) => true,
@@ -119,7 +126,7 @@ impl Command {
         }
     }
 
-    /// How many keys are among so many words.
+    /// Returns the number of keys at fixed positions in a call with `words` arguments.
     pub(super) fn count_keys(&self, words: usize) -> usize {
         let (first, last, step) = self.keys;
         let words = i32::try_from(words).unwrap_or(i32::MAX);
@@ -130,12 +137,14 @@ impl Command {
         ((last - first) / step + 1) as usize
     }
 
-    /// How many words its name has: two for a part of a command, such as `CLIENT ID`.
+    /// Returns the number of words in the name: two for a subcommand such as `CLIENT ID`, otherwise
+    /// one.
     pub(super) fn names(&self) -> usize {
         1 + usize::from(self.name.bytes().any(|byte| byte == b'|'))
     }
 
-    /// The keys among the words of a command; `None` if it states more than there are.
+    /// Extracts the keys from a full command line. Returns `None` if the arguments are malformed,
+    /// for example if they declare more keys than they contain.
     pub(super) fn keys_of<'a>(&self, words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
         let count = self.count_keys(words.len());
         let first = usize::try_from(self.keys.0).unwrap_or(0);
@@ -154,14 +163,15 @@ impl Command {
         }
         if matches!(self.name, "xread" | "xreadgroup") {
             let streams = words.iter().position(|word| is(word, "STREAMS"))?;
-            // As many ids follow.
+            // `STREAMS` is followed by the keys, and then by one ID per key.
             let rest = &words[streams + 1..];
             keys.extend(&rest[..rest.len() / 2]);
         }
         Some(keys)
     }
 
-    /// The keys among the arguments behind its name.
+    /// Like `keys_of`, for arguments without the command name. Returns no keys if `args` is
+    /// malformed.
     pub(super) fn keys_among<'a>(&self, args: Arguments<'a>) -> Vec<&'a [u8]> {
         let names = [self.name.as_bytes(); 2];
         let words: Vec<&[u8]> = names[..self.names()].iter().chain(args).copied().collect();
@@ -169,7 +179,7 @@ impl Command {
     }
 }
 
-/// Commands that state the number of their keys, and the place of that number.
+/// Commands that have a `numkeys` argument, with its position.
 const COUNTED: [(&str, usize); 12] = [
     ("lmpop", 1),
     ("blmpop", 2),
@@ -185,7 +195,7 @@ const COUNTED: [(&str, usize); 12] = [
     ("zdiffstore", 2),
 ];
 
-/// All commands.
+/// A table of commands, indexed by name.
 pub(super) struct Table {
     pub(super) commands: &'static [Command],
     by_name: OnceLock<FxHashMap<&'static [u8], &'static Command>>,
@@ -199,9 +209,9 @@ impl Table {
         }
     }
 
-    /// The command of a name, in capitals or not.
+    /// Looks up a command by name, ignoring case.
     pub(super) fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        /// None has a longer name.
+        /// Upper bound on the length of a command name, in bytes.
         const LONGEST: usize = 32;
         let mut lower = [0; LONGEST];
         let lower = lower.get_mut(..name.len())?;
@@ -216,7 +226,7 @@ impl Table {
         by_name.get(&*lower).copied()
     }
 
-    /// The command that some words begin with.
+    /// Looks up the command or subcommand that `words` starts with.
     pub(super) fn of(&self, words: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
         let command = self.find(words[0]).ok_or_else(|| unknown(words))?;
         let has_parts = matches!(command.run, Run::Parts(_));
@@ -229,7 +239,7 @@ impl Table {
     }
 }
 
-/// Commands of Redis that are not there, with what serves instead.
+/// Unsupported Redis commands, each with a hint for the error message.
 const INSTEAD: [(&str, &str); 9] = [
     ("migrate", "each node has all keys"),
     ("swapdb", "there is one database"),
@@ -252,7 +262,7 @@ const INSTEAD: [(&str, &str); 9] = [
 ];
 
 fn unknown(words: &[&[u8]]) -> ErrorReply {
-    /// Bytes of a word that are shown.
+    /// Maximum number of bytes of each argument to quote in the error.
     const SHOWN: usize = 128;
     let shown = |word: &[u8]| {
         let word = &word[..word.len().min(SHOWN)];

@@ -1,4 +1,4 @@
-//! Settings of the server.
+//! Server configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use crate::certificate::{Encryption, TlsError};
 use crate::notifications::{EventKinds, NoNotifications};
 use crate::scripts::MAX_SCRIPT_TIME;
 
-/// Clients at one time, unless the settings say otherwise.
+/// Default maximum number of concurrent clients.
 pub const MAX_CLIENTS: usize = 10_000;
 
-/// Settings of a [`RedisServer`](super::RedisServer).
+/// Configuration for a [`RedisServer`](super::RedisServer).
 #[derive(Clone)]
 pub struct RedisConfig {
     pub(super) passwords: Vec<Vec<u8>>,
@@ -35,37 +35,45 @@ impl Default for RedisConfig {
 }
 
 impl RedisConfig {
-    /// Clients have to give this password, with `AUTH` or `HELLO`. By default they need none.
+    /// Requires clients to authenticate with `password`, using `AUTH` or `HELLO`. By default, no
+    /// password is required.
     #[must_use]
     pub fn password(self, password: impl Into<Vec<u8>>) -> Self {
         self.passwords([password])
     }
 
-    /// As [`password`](Self::password), where each of these is right. With two at a time a password is replaced without a
-    /// break: [`RedisServer::set_passwords`](super::RedisServer::set_passwords).
+    /// Like [`password`](Self::password), but accepts any of `passwords`.
+    ///
+    /// Accepting two passwords at once lets you rotate them without downtime. See
+    /// [`RedisServer::set_passwords`](super::RedisServer::set_passwords).
     #[must_use]
     pub fn passwords(mut self, passwords: impl IntoIterator<Item = impl Into<Vec<u8>>>) -> Self {
         self.passwords = passwords.into_iter().map(Into::into).collect();
         self
     }
 
-    /// Connections are encrypted, with this certificate (and those that lead to its authority behind it) and its key, both as
-    /// PEM. Clients need no certificate, and have TLS 1.2 or 1.3.
+    /// Enables TLS with a PEM-encoded certificate and private key.
+    ///
+    /// Any intermediate certificates must follow the server's own in `certificate`. TLS 1.2 and 1.3
+    /// are supported, and clients don't need a certificate.
     ///
     /// # Errors
     ///
-    /// [`TlsError`].
+    /// Returns a [`TlsError`] if the certificate or the key is invalid, or if they don't match.
     pub fn tls(mut self, certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
         self.tls = Some(Encryption::from_pem(certificate, key)?);
         Ok(self)
     }
 
-    /// As [`tls`](Self::tls), from files. New connections get what these have by then: the server looks at them every few
-    /// seconds, and when it is told to [`renew`](super::RedisServer::renew).
+    /// Like [`tls`](Self::tls), but loads the certificate and the key from files.
+    ///
+    /// The server reloads the files every few seconds, and when you call
+    /// [`renew`](super::RedisServer::renew). New connections use the latest certificate.
     ///
     /// # Errors
     ///
-    /// [`TlsError`].
+    /// Returns a [`TlsError`] if a file can't be read, if the certificate or the key is invalid, or
+    /// if they don't match.
     pub fn tls_files(
         mut self,
         certificate: impl Into<PathBuf>,
@@ -75,43 +83,55 @@ impl RedisConfig {
         Ok(self)
     }
 
-    /// Clients at one time, at most; by default [`MAX_CLIENTS`]. A further one is told so, and disconnected. So is one that
-    /// would take one of the last [files](super::RESERVED_FILES) that the process may open, whatever is said here.
+    /// Sets the maximum number of concurrent clients. The default is [`MAX_CLIENTS`].
+    ///
+    /// Further clients receive an error and are disconnected. Regardless of this setting, the same
+    /// happens to a client that would use one of the process's [reserved file
+    /// descriptors](super::RESERVED_FILES).
     #[must_use]
     pub fn clients(mut self, clients: usize) -> Self {
         self.clients = clients;
         self
     }
 
-    /// Clients that say nothing for so long are disconnected. By default they stay.
+    /// Disconnects clients that have been idle for the duration `idle`. By default, there is no
+    /// idle timeout.
     #[must_use]
     pub fn idle(mut self, idle: Duration) -> Self {
         self.idle = Some(idle);
         self
     }
 
-    /// A script runs for so long at most, by default [`MAX_SCRIPT_TIME`]. Then it is ended, and what it wrote undone. Clients
-    /// that write meanwhile wait, and are told that the server is busy after half of this time. So do all other writers of
-    /// the store, without being told.
+    /// Sets the time limit for a script. The default is [`MAX_SCRIPT_TIME`].
+    ///
+    /// A script that exceeds the limit is aborted, and its writes are rolled back. While a script
+    /// runs, clients that write have to wait, and receive a `BUSY` error after half of `time`. All
+    /// other writers to the store also wait, but get no error.
     #[must_use]
     pub fn script_time(mut self, time: Duration) -> Self {
         self.script_time = time;
         self
     }
 
-    /// Clients are notified of keys that change from the start, as after `CONFIG SET notify-keyspace-events`, whose letters these are:
-    /// `KEA` stands for all. By default they are not, since it costs each write something while somebody listens.
+    /// Enables keyspace notifications at startup.
+    ///
+    /// `letters` uses the syntax of `CONFIG SET notify-keyspace-events`, where `KEA` enables all
+    /// events. Notifications are off by default, because they add overhead to every write while a
+    /// client is subscribed.
     ///
     /// # Errors
     ///
-    /// [`NoNotifications`] if one of the letters is none of them.
+    /// Returns [`NoNotifications`] if `letters` contains an unknown character.
     pub fn notifications(mut self, letters: &str) -> Result<Self, NoNotifications> {
         self.notifications = EventKinds::parse(letters)?;
         Ok(self)
     }
 
-    /// Does nothing: `SET` with `NX` and an expiry, by which locks are taken, is always allowed. Such a lock holds on this node
-    /// alone: clients of another node may get it too.
+    /// Has no effect: `SET` with `NX` and an expiry, the usual way to take a lock, is always
+    /// allowed.
+    ///
+    /// Such a lock only excludes clients of this node. A client of another node may acquire it at
+    /// the same time.
     #[must_use]
     pub fn local_locks(self) -> Self {
         self

@@ -1,4 +1,5 @@
-//! A connection: commands come in, one after the other or many at once, and replies go out in their order.
+//! The connection loop: reads single or pipelined commands, runs them, and writes the replies in
+//! order.
 
 use std::io;
 use std::net::SocketAddr;
@@ -20,11 +21,11 @@ use crate::session::Session;
 use crate::shared::Shared;
 use dd_store::{BarrierError, MAX_DEADLINE};
 
-/// How long a client may take for one command, and to read replies.
+/// Timeout for a client to finish sending a command, or to read its replies.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
-/// How long a client's commands go on before others get their turn.
+/// How long one client's commands may run before the task yields to other clients.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// Keys that are deleted at one time.
+/// Number of keys that a flush deletes per transaction.
 const BATCH: usize = 1000;
 
 pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
@@ -35,7 +36,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let (mut requests, mut reply) = (Requests::default(), Reply::default());
     let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
     let mut buffered = shared.buffered.share();
-    // Since when a command is incomplete.
+    // When the partially received command started to arrive, if there is one.
     let mut begun = None;
     loop {
         pace(&session).await;
@@ -49,7 +50,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                     (commands, last) = (commands + done, Instant::now());
                 }
             }
-            // Where the reply to this command begins.
+            // Offset of this command's reply in the buffer.
             let mut start = reply.bytes().len();
             let words = match requests.next(session.is_authenticated) {
                 Ok(Some(words)) => words,
@@ -95,7 +96,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 write(&mut stream, &mut reply).await?;
             }
             if last - turn >= TIME_SLICE {
-                // Others see these writes, so the client may hear of them over another connection, and needs its replies by then.
+                // Flush before yielding. Other clients can see these writes, so this client may
+                // learn of them over another connection, and must have its replies by then.
                 write(&mut stream, &mut reply).await?;
                 tokio::task::yield_now().await;
                 pace(&session).await;
@@ -103,7 +105,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 (turn, last) = (Instant::now(), Instant::now());
             }
         }
-        // Before a client has its reply, so that it finds itself as it is.
+        // Update the statistics before replying, so that the client never sees stale data about
+        // itself.
         shared.clients.count(commands);
         session.note(&reply);
         write(&mut stream, &mut reply).await?;
@@ -124,14 +127,16 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// A client that has written will mostly write again. It lets the store pass on first what all have written.
+/// Applies backpressure. A client that just wrote will probably write again, so we first let the
+/// store replicate the pending writes.
 async fn pace(session: &Session) {
     if session.has_written {
         session.shared.store.by_bytes().pace_writes().await;
     }
 }
 
-/// Waits until more comes from a client, or messages for it, which become replies. Returns false at the end of the connection.
+/// Waits for more input, or for pub/sub messages, which are appended to `reply`. Returns `false` if
+/// the connection was closed or killed.
 async fn receive(
     stream: &mut (impl AsyncRead + Unpin),
     session: &mut Session,
@@ -158,8 +163,10 @@ async fn receive(
     }
 }
 
-/// Fails if a line is one of a request to a web server. Any page can have a browser send one here, with commands of Redis in its
-/// body. The first line of such a request begins with `POST`, or `Host:` is there before the body.
+/// Fails if `command` looks like part of an HTTP request.
+///
+/// Any web page can make a browser send a request to this port with Redis commands in the body.
+/// Such a request either starts with `POST` or has a `Host:` header before the body.
 fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Result<()> {
     if !command.eq_ignore_ascii_case(b"post") && !command.eq_ignore_ascii_case(b"host:") {
         return Ok(());
@@ -170,8 +177,10 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
     Err(io::Error::other("it speaks HTTP"))
 }
 
-/// Does a command when no script that takes long is under way, if the command would otherwise wait for its lock and stop a
-/// thread of the runtime. Nobody begins such a script meanwhile.
+/// Runs a command while holding a write permit, which keeps long scripts from starting.
+///
+/// If a long script is already running and the command needs the replica lock, this waits
+/// asynchronously for the script instead of blocking a runtime thread on the lock.
 async fn run(session: &mut Session, words: &[&[u8]], reply: &mut Reply) -> Next {
     let shared = Arc::clone(&session.shared);
     let store = shared.store.by_bytes();
@@ -187,14 +196,16 @@ async fn run(session: &mut Session, words: &[&[u8]], reply: &mut Reply) -> Next 
         },
     };
     let next = session.run(words, reply);
-    // Without a permit it has written nothing. Whoever writes right now serves them.
+    // Without a permit the command wrote nothing, and the current writer serves the blocked
+    // clients.
     if permit.is_some() {
         shared.serve_waiting();
     }
     next
 }
 
-/// Does a command whose script takes long, from its beginning, on a thread of its own. Everybody who writes waits for it.
+/// Reruns a command whose script was too slow, from the start and on its own thread. If the command
+/// may write, all other writers wait for it.
 async fn run_alone(
     mut session: Session,
     mut reply: Reply,
@@ -216,7 +227,7 @@ async fn run_alone(
     .await
 }
 
-/// Does what a command has left to do, and writes its reply.
+/// Performs the asynchronous part of a command, and writes its reply.
 async fn finish(
     next: Next,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -248,7 +259,7 @@ async fn finish(
                     }
                     break;
                 }
-                // A client of RESP3 listens on the same connection.
+                // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
                     show(&message.ok_or_else(unread)?, reply);
                     write(stream, reply).await?;
@@ -263,7 +274,7 @@ fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
     words.iter().map(Vec::as_slice).collect()
 }
 
-/// Writes all replies.
+/// Sends all buffered replies.
 async fn write(stream: &mut (impl AsyncWrite + Unpin), reply: &mut Reply) -> io::Result<()> {
     if !reply.bytes().is_empty() {
         timeout(CLIENT_TIMEOUT, async {
@@ -276,7 +287,7 @@ async fn write(stream: &mut (impl AsyncWrite + Unpin), reply: &mut Reply) -> io:
     Ok(())
 }
 
-/// The next message for a subscriber; never for a client that is none.
+/// Waits for the next pub/sub message. Never completes if the client is not a subscriber.
 async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
     match subscriber {
         Some(subscriber) => subscriber.next().await,
@@ -311,10 +322,11 @@ fn show(message: &Message, reply: &mut Reply) {
     reply.bytes_of(&message.text);
 }
 
-/// How many other nodes have everything that was written here, when these are so many or the time is over.
+/// Implements `WAIT`: waits until `nodes` other nodes have confirmed all local writes, or until
+/// `millis` have passed. Returns the number of nodes that confirmed.
 async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
     let store = &session.shared.store;
-    // Without a time it is the longest.
+    // A timeout of 0 means the longest supported timeout.
     let within = match millis {
         0 => MAX_DEADLINE,
         millis => Duration::from_millis(millis),
@@ -330,13 +342,14 @@ async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
     }
 }
 
-/// Deletes all keys that are there, some at a time, so that others get their turn.
+/// Deletes all keys in batches, yielding between batches so that other clients can make progress.
 async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
     session.shared.check_ready()?;
     let store = session.shared.store.by_bytes();
     let mut last: Option<Vec<u8>> = None;
     loop {
-        // No view is kept while keys are deleted: each part of the tree would be copied first.
+        // Drop the view before deleting, or copy-on-write would clone every tree node that we
+        // touch.
         let names: Vec<Vec<u8>> = {
             let view = store.view();
             let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);

@@ -1,7 +1,7 @@
-//! ScanPositions at which scans go on.
+//! Cursors for `SCAN` and related commands.
 //!
-//! A cursor is a number for clients, and the place behind it a name, so the server keeps both. Each client has room for places of
-//! its own: however many others scan, its scans go on.
+//! Clients expect a numeric cursor, but a scan resumes after a name, so the server maps one to the
+//! other. Each client has its own quota of cursors, so scans by other clients can't evict them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +10,24 @@ use parking_lot::Mutex;
 
 use crate::error_reply::ErrorReply;
 
-/// Scans that a client can go on with, at most; of more those that it began first are forgotten.
+/// Maximum number of open scans per client. Beyond it, the client's oldest cursors are evicted.
 pub const MAX_SCANS: usize = 1024;
 
-/// To whom a place belongs.
+/// The quota that a cursor counts against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
-    /// The connection that was given the cursor. Any other may use it, since clients share their connections.
+    /// The connection that received the cursor. Other connections may use it too, since clients
+    /// pool their connections.
     Client(u64),
-    /// A connection that has ended. Its client may come back on another one.
+    /// The connection has closed, but its client may continue the scan on another one.
     Gone,
-    /// A scan that has gone on from there. Only a client that missed the reply asks again.
+    /// The cursor has already been used. Only a client that missed the reply will send it again.
     Passed,
 }
 
 impl Owner {
-    /// ScanPositions that it can have, and bytes of their names. The newest place stays, however long its name is.
+    /// Returns the maximum number of cursors, and the maximum total size of their names in bytes.
+    /// The newest cursor is always kept, however long its name is.
     fn room(self) -> (usize, usize) {
         match self {
             Self::Client(_) => (MAX_SCANS, 64 * 1024),
@@ -35,13 +37,13 @@ impl Owner {
     }
 }
 
-/// The places at which all scans go on.
+/// The resume positions of all open cursors.
 #[derive(Debug, Default)]
 struct ScanPositions {
     last: u64,
     by_cursor: BTreeMap<u64, ScanPosition>,
     by_owner: BTreeMap<Owner, Owned>,
-    /// Counts whenever a place gets an owner.
+    /// A sequence number, incremented whenever a cursor is assigned to an owner.
     turn: u64,
 }
 
@@ -52,7 +54,7 @@ struct ScanPosition {
     name: Vec<u8>,
 }
 
-/// The cursors of one owner, the oldest first, and the bytes of their names.
+/// One owner's cursors, oldest first, and the total size of their names in bytes.
 #[derive(Debug, Default)]
 struct Owned {
     cursors: BTreeMap<u64, u64>,
@@ -96,13 +98,14 @@ impl ScanPositions {
     }
 }
 
-/// The scans of all clients of a server.
+/// The cursor table shared by all clients of a server.
 #[derive(Clone, Debug)]
 pub(super) struct Scans(Arc<Mutex<ScanPositions>>);
 
 impl Default for Scans {
-    /// Begins at a random number, so that no cursor of another node, or of a former process, is taken for one of this. The
-    /// largest are numbers in JavaScript too.
+    /// Starts at a random cursor number, so that a cursor from another node or an earlier process
+    /// is not mistaken for one of ours. The start is limited to 52 bits, so that JavaScript can
+    /// represent cursors exactly.
     fn default() -> Self {
         let last = getrandom::u64().unwrap_or_default() >> 12;
         let places = ScanPositions {
@@ -114,7 +117,7 @@ impl Default for Scans {
 }
 
 impl Scans {
-    /// Those of a client that connects.
+    /// Returns the cursor handle for the new client `id`.
     pub(super) fn of_client(&self, id: u64) -> Cursors {
         Cursors {
             owner: Owner::Client(id),
@@ -123,7 +126,7 @@ impl Scans {
     }
 }
 
-/// A cursor as clients write it: any number is one, as of Redis.
+/// Parses a cursor. Like Redis, this accepts any 64-bit integer, even a negative one.
 pub(super) fn number(cursor: &[u8]) -> Result<u64, ErrorReply> {
     let text = std::str::from_utf8(cursor).ok();
     let negative = |text: &str| text.parse().ok().map(i64::cast_unsigned);
@@ -131,7 +134,8 @@ pub(super) fn number(cursor: &[u8]) -> Result<u64, ErrorReply> {
     cursor.ok_or_else(|| ErrorReply::new("ERR invalid cursor"))
 }
 
-/// The cursors of one client. When it is dropped, they can still be used for a while.
+/// One client's handle to the cursor table. After it is dropped, its cursors remain valid until
+/// they are evicted.
 #[derive(Debug)]
 pub(super) struct Cursors {
     owner: Owner,
@@ -139,7 +143,7 @@ pub(super) struct Cursors {
 }
 
 impl Cursors {
-    /// A cursor for what comes behind a name.
+    /// Creates a cursor that resumes after `name`.
     pub(super) fn behind(&self, name: &[u8]) -> u64 {
         let mut places = self.scans.0.lock();
         places.last += 1;
@@ -148,7 +152,7 @@ impl Cursors {
         cursor
     }
 
-    /// The name behind which a scan goes on; none at its beginning, which is the cursor 0.
+    /// Returns the name after which `cursor` resumes, or `None` for cursor 0, which starts a scan.
     pub(super) fn place(&self, cursor: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
         let cursor = number(cursor)?;
         if cursor == 0 {
@@ -191,7 +195,8 @@ mod tests {
         assert!(slow.place(b"x").is_err());
         let first = slow.behind(b"a");
         let outer = busy.behind(b"outer");
-        // One client with a long scan, and with scans in it; and many that come for one step.
+        // One client nests many scans inside a long one, and many other clients connect for a
+        // single step.
         for _ in 0..100_000 {
             let inner = busy.behind(b"b");
             assert!(is_authenticated(&busy, inner));
@@ -200,7 +205,8 @@ mod tests {
             scans.of_client(id).behind(b"c");
         }
         assert!(is_authenticated(&busy, outer));
-        // Another connection of the same client may go on, and twice if the reply was lost.
+        // Another connection can continue the scan, and the cursor can be reused if the reply was
+        // lost.
         let place = |client: &Cursors| client.place(first.to_string().as_bytes());
         assert_eq!(place(&shared), Ok(Some(b"a".to_vec())));
         assert_eq!(place(&slow), Ok(Some(b"a".to_vec())));

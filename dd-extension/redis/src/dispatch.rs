@@ -1,4 +1,5 @@
-//! Dispatches the commands of a client: finds each in the [table](crate::table), and runs it alone, with others of a pipeline, or at `EXEC`.
+//! Command dispatch: looks up each command in the [table](crate::table), and either runs it or
+//! queues it for `EXEC`.
 
 use std::sync::Arc;
 
@@ -15,11 +16,11 @@ use crate::scripts::may_take_long;
 use crate::session::Session;
 use crate::table::COMMANDS;
 
-/// Replies are written when they are so long, also if more commands are there.
+/// Buffered replies are flushed once they reach this many bytes, even if more commands are pending.
 pub(super) const FLUSH_SIZE: usize = 64 * 1024;
 
 impl Session {
-    /// Returns true if a command may write.
+    /// Returns `true` if running `words` now may write. A command that is only queued does not.
     pub(super) fn writes(&self, words: &[&[u8]]) -> bool {
         COMMANDS.of(words).is_ok_and(|command| match command.run {
             Run::Exec => true,
@@ -27,12 +28,12 @@ impl Session {
         })
     }
 
-    /// Returns true if a command takes the lock of the replica, or lets the connection do so.
+    /// Returns `true` if the command or its follow-up step takes the replica lock.
     pub(super) fn takes_lock(&self, words: &[&[u8]]) -> bool {
         self.writes(words) || COMMANDS.of(words).is_ok_and(|command| command.locks)
     }
 
-    /// Does a command, and writes its reply.
+    /// Runs a command and writes its reply.
     pub(super) fn run(&mut self, words: &[&[u8]], reply: &mut Reply) -> Next {
         let start = reply.bytes().len();
         self.answer(words, reply).unwrap_or_else(|error| {
@@ -117,7 +118,7 @@ impl Session {
         }
     }
 
-    /// The command, if the client may use it in this way and at this time.
+    /// Looks up a command, and checks its arity, authentication, the memory limit and readiness.
     fn find(&self, words: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
         let command = COMMANDS.of(words)?;
         if !command.takes(words.len()) {
@@ -144,7 +145,8 @@ impl Session {
         shared.write(&self.cursors, is_seen_together, write)
     }
 
-    /// Writes in a transaction; a node that only reads does what needs no writing.
+    /// Calls `run` in a write transaction. On a read replica, calls it with read-only access
+    /// instead.
     fn write_if_allowed<R>(
         &self,
         is_seen_together: bool,
@@ -158,7 +160,7 @@ impl Session {
         }
     }
 
-    /// Deletes what has these names, as `FLUSHALL` does.
+    /// Deletes the keys `names` as one batch of a `FLUSHALL`.
     pub(super) fn flush(&self, names: &[&[u8]]) -> Result<(), ErrorReply> {
         self.write(false, |w| {
             w.flush(names);
@@ -166,8 +168,11 @@ impl Session {
         })
     }
 
-    /// Does the commands since `MULTI` as one. One that is refused takes nothing from the others. Those about the connection
-    /// and the server come last, as they take locks of their own; their replies stand in their places.
+    /// Implements `EXEC`: runs the queued commands atomically. A command that fails does not roll
+    /// back the others.
+    ///
+    /// Connection and server commands take their own locks, so they run after the transaction.
+    /// Their replies are still returned in queue order.
     pub(super) fn execute(&mut self, reply: &mut Reply) -> Result<Next, ErrorReply> {
         let Some(queue) = self.queue.take() else {
             return Err(ErrorReply::new("ERR EXEC without MULTI"));
@@ -184,7 +189,7 @@ impl Session {
         let commands = words.iter().map(|words| Ok((COMMANDS.of(words)?, words)));
         let commands = commands.collect::<Result<Vec<_>, ErrorReply>>()?;
         if commands.iter().any(|(command, _)| command.grows) {
-            // There was enough when they were queued.
+            // Memory may have run out since the commands were queued.
             self.shared.check_memory().map_err(|error| {
                 let text = "EXECABORT Transaction discarded because of";
                 ErrorReply::new(format!("{text}: {error}"))
@@ -216,7 +221,7 @@ impl Session {
             Ok(())
         });
         if matches!(&done, Err(error) if *error == ErrorReply::LATE) && !may_take_long() {
-            // It is begun again, where it may take longer.
+            // Restore the queue, so that `EXEC` can be retried on a thread that may run longer.
             (self.queue, self.watched) = (Some(queue), watched);
             return Err(ErrorReply::LATE);
         }
@@ -233,7 +238,7 @@ impl Session {
             written = place - first;
             let start = reply.bytes().len();
             match run(self, args, reply) {
-                // Nobody is waited for in a transaction.
+                // Inside a transaction, `WAIT` does not block.
                 Ok(Next::Wait { .. }) => reply.count(self.shared.store.by_bytes().confirmed_now()),
                 Ok(Next::Quit) => next = Next::Quit,
                 Ok(Next::GoOn) => {}

@@ -1,30 +1,31 @@
-//! The effects of a transaction on the clients of this node. They are told when it is done, before anybody else writes.
+//! The side effects of a transaction on this node's clients. They are delivered after the
+//! transaction commits and before the next write.
 
 use std::collections::{BTreeSet, VecDeque};
 
-/// An event of a key, with the letter of its kind.
+/// A keyspace event: its class letter and its name.
 pub(super) type Event = (u8, &'static str);
 
-/// The effects of a transaction.
+/// The side effects collected during a transaction.
 #[derive(Debug, Default)]
 pub(super) struct Effects {
-    /// Somebody is notified of events.
+    /// Whether keyspace notifications are active.
     pub(super) has_notifier: bool,
-    /// Somebody waits for elements.
+    /// Whether any client is blocked.
     pub(super) has_waiting: bool,
-    /// Events, with the names of their keys.
+    /// Keyspace events, as `(key, event)`.
     pub(super) events: Vec<(Vec<u8>, Event)>,
-    /// Keys whose changes these events tell, or that nobody is to be told of.
+    /// Keys whose changes are covered by `events`, or should not produce a notification.
     pub(super) written: Names,
-    /// Messages, with their channels.
+    /// Published messages, as `(channel, message)`.
     pub(super) messages: Vec<(Vec<u8>, Vec<u8>)>,
-    /// Keys that got elements.
+    /// Keys that received elements, which may unblock clients.
     pub(super) filled: Names,
-    /// A client took what may be a lock.
+    /// Whether a client sent a `SET` that looks like taking a lock.
     pub(super) may_be_lock: bool,
 }
 
-/// The effects up to a part of a transaction, which may fail by itself.
+/// A point to which the effects can be rolled back if part of a transaction fails.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Savepoint {
     events: usize,
@@ -54,7 +55,7 @@ impl Effects {
     }
 }
 
-/// Names in the order in which they came, each once.
+/// A set of key names that preserves insertion order.
 #[derive(Debug, Default)]
 pub(super) struct Names {
     all: BTreeSet<Vec<u8>>,
@@ -76,7 +77,7 @@ impl Names {
         self.order.len()
     }
 
-    /// Takes back those that came behind the first so many.
+    /// Removes all but the first `len` names.
     fn truncate(&mut self, len: usize) {
         for name in self.order.drain(len..) {
             self.all.remove(&name);

@@ -1,4 +1,4 @@
-//! Errors as clients know them: a code in capitals, and a sentence.
+//! Redis error replies, which consist of an uppercase code and a message.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -8,11 +8,11 @@ use dd_gossip::UpdateError;
 
 use dd_store::StoreError;
 
-/// Why a command was not done. Nothing of it was written.
+/// The error reply of a failed command. A failed command has written nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ErrorReply {
     text: Cow<'static, str>,
-    /// Nor was anything of the transaction that the command is part of.
+    /// Whether the error also aborts the enclosing transaction.
     is_of_all: bool,
 }
 
@@ -31,7 +31,7 @@ impl ErrorReply {
         }
     }
 
-    /// The same for the whole transaction.
+    /// Makes the error abort the enclosing transaction.
     pub(super) const fn of_all(mut self) -> Self {
         self.is_of_all = true;
         self
@@ -41,7 +41,8 @@ impl ErrorReply {
         self.is_of_all
     }
 
-    /// A script has not ended in its time. No client sees this if it may take longer elsewhere.
+    /// A script exceeded its time limit. Clients don't see this error if the script can be retried
+    /// with a longer limit.
     pub(super) const LATE: Self =
         Self::of("ERR the script took too long: it was ended, and nothing of it was written")
             .of_all();
@@ -63,7 +64,7 @@ impl ErrorReply {
     );
     pub(super) const LOADING: Self =
         Self::of("LOADING the node is catching up with the others: try again, or use another node");
-    /// A client reads these words, and Redis has them.
+    /// Clients match on this text, so it must be the same as in Redis.
     pub(super) const OUT_OF_MEMORY: Self =
         Self::of("OOM command not allowed when used memory > 'maxmemory'.");
     const STOPPING: Self = Self::of("LOADING the node is being stopped: use another node");
@@ -88,7 +89,7 @@ impl fmt::Display for ErrorReply {
 impl From<StoreError> for ErrorReply {
     fn from(error: StoreError) -> Self {
         match error {
-            // Clients take the code for a reason to try again, or elsewhere.
+            // The `LOADING` code makes clients retry, possibly on another node.
             StoreError::Stopped => Self::STOPPING,
             StoreError::Update(error) => error.into(),
             StoreError::OutOfMemory { node } => Self::new(format!(
@@ -103,7 +104,7 @@ impl From<StoreError> for ErrorReply {
 impl From<UpdateError> for ErrorReply {
     fn from(error: UpdateError) -> Self {
         let code = match error {
-            // Clients look for another node then.
+            // The `READONLY` code makes clients look for another node.
             UpdateError::ReadOnly => "READONLY",
             _ => "ERR",
         };

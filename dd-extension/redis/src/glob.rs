@@ -1,9 +1,11 @@
-//! Patterns of names: `*`, `?`, `[a-c]`, `[^a]`, and `\` before what is meant literally.
+//! Redis glob patterns: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character.
 
-/// Returns true if a name fits a pattern. Takes at most the product of their lengths.
+/// Returns `true` if `name` matches `pattern`. The worst-case time is proportional to the product
+/// of their lengths.
 pub(super) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     let (mut at, mut from) = (0, 0);
-    // Behind the last star, and the first byte that it does not take.
+    // The backtracking point: the pattern offset after the last `*`, and the offset of the first
+    // byte of `name` that it has not consumed.
     let mut star = None;
     while from < name.len() {
         match one(&pattern[at..], name[from]) {
@@ -29,12 +31,12 @@ pub(super) fn matches(pattern: &[u8], name: &[u8]) -> bool {
 
 enum One {
     Star,
-    /// The byte fits so many bytes of the pattern.
+    /// The byte matches a pattern token of this length.
     Fits(usize),
     Not,
 }
 
-/// Holds a byte against the first part of a pattern.
+/// Matches `byte` against the first token of `pattern`.
 fn one(pattern: &[u8], byte: u8) -> One {
     let (fits, len) = match pattern {
         [b'*', ..] => return One::Star,
@@ -50,13 +52,14 @@ fn one(pattern: &[u8], byte: u8) -> One {
     if fits { One::Fits(len) } else { One::Not }
 }
 
-/// Returns whether a byte is in a set, and the length of that with its end.
+/// Returns whether `byte` is in the character class at the start of `set`, and the length of the
+/// class including its closing bracket.
 fn in_set(set: &[u8], byte: u8) -> (bool, usize) {
     let is_negated = set.first() == Some(&b'^');
     let (mut at, mut found) = (usize::from(is_negated), false);
     loop {
         match &set[at..] {
-            // A set without an end goes to that of the pattern.
+            // An unterminated class extends to the end of the pattern.
             [] => break,
             [b']', ..] => {
                 at += 1;
@@ -79,7 +82,7 @@ fn in_set(set: &[u8], byte: u8) -> (bool, usize) {
     (found != is_negated, at)
 }
 
-/// The literal beginning of a pattern: whatever fits it begins so.
+/// Returns the literal prefix of `pattern`, which every match starts with.
 pub(super) fn prefix(pattern: &[u8]) -> &[u8] {
     let end = pattern.iter().position(|byte| b"*?[\\".contains(byte));
     &pattern[..end.unwrap_or(pattern.len())]

@@ -1,4 +1,4 @@
-//! A limit on messages in the log that anybody can cause.
+//! Rate limiting for log messages that any client can trigger.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use tokio::time::Instant;
 
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// Lets a message of one kind through once a minute.
+/// Allows one kind of message to be logged at most once per minute.
 #[derive(Debug, Default)]
 pub(super) struct LogThrottle(Mutex<Option<Instant>>);
 
 impl LogThrottle {
-    /// Returns true if the message is to be written now.
+    /// Returns `true` if the message should be logged now.
     pub(super) fn allows(&self) -> bool {
         let mut last = self.0.lock();
         let allows = last.is_none_or(|last| last.elapsed() >= PAUSE);

@@ -1,7 +1,8 @@
-//! Notifications of keys that changed, wherever that was.
+//! Keyspace notifications, for changes made on any node.
 //!
-//! A node knows each event of the commands of its own clients. It sees only the state after writes of others, so several
-//! changes that come together are one event, by the type of the value.
+//! Commands from local clients produce exact events. For remote writes, a node only sees the
+//! resulting state. It reports changes that arrive together as a single event, which it derives
+//! from the value's type.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -22,15 +23,16 @@ use crate::watched::state;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
 use dd_store::{MAX_DUE, Store};
 
-/// The names of channels with notifications begin so.
+/// The common prefix of all notification channels.
 pub(super) const CHANNELS: &[u8] = b"__key";
 
-/// The letters of kinds of events, in the order in which Redis shows them.
+/// The letters of `notify-keyspace-events`, in the order in which Redis prints them.
 const LETTERS: &[u8] = b"g$lshzxetdnKEm";
-/// As many of them as `A` stands for.
+/// Bit mask of the event classes that `A` stands for.
 const ALL: u32 = (1 << 10) - 1;
 
-/// The letters of the types; other values have events that are for all types only.
+/// The name, class letter and remote-write event of each type. Other types only have generic
+/// events.
 const TYPES: [(&str, u8, &str); 6] = [
     ("string", b'$', "set"),
     ("list", b'l', "rpush"),
@@ -40,17 +42,17 @@ const TYPES: [(&str, u8, &str); 6] = [
     ("stream", b't', "xadd"),
 ];
 
-/// For how long the store takes at most to tell of a change.
+/// Maximum time that the store is expected to take to report a change.
 const LATE: Duration = Duration::from_secs(1);
 
-/// A kind of notifications has no such letter.
+/// The error returned for an unknown character in a `notify-keyspace-events` string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} stands for no notifications: the letters are those of notify-keyspace-events, Ag$lshzxeKEtmdn"
 )]
 pub struct NoNotifications(pub char);
 
-/// The notifications that are wanted, as `notify-keyspace-events` says it.
+/// The parsed value of `notify-keyspace-events`, with one bit for each of `LETTERS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct EventKinds(u32);
 
@@ -72,7 +74,8 @@ impl EventKinds {
 
     pub(super) fn text(self) -> String {
         let has_all = self.0 & ALL == ALL;
-        // As Redis has it, `A` hides the event of new keys, which is not in it.
+        // As in Redis, `n` (new keys) is not printed next to `A`, even though `A` does not include
+        // it.
         let shown = if has_all {
             self.0 & !(2 * ALL + 1)
         } else {
@@ -96,20 +99,22 @@ impl EventKinds {
     }
 }
 
-/// The events of the commands of this node's clients.
+/// Publishes the events of local commands, and keeps the notifier from reporting them a second
+/// time.
 #[derive(Default)]
 pub(super) struct Events {
     is_on: AtomicBool,
-    /// Keys whose events were told, until the store says that they have changed: how often, and when the last time was.
+    /// Keys whose events were published but whose changes the store has not yet reported, each with
+    /// the number of those changes and the time of the latest.
     told: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
 }
 
-/// The state of a key, as far as events tell of it.
+/// The properties of a key from which events are derived.
 #[derive(Clone, PartialEq, Eq)]
 struct State {
     kind: Option<String>,
     deadline: Option<u64>,
-    /// Number of elements.
+    /// The number of elements.
     len: usize,
 }
 
@@ -131,7 +136,8 @@ fn letter_of(kind: Option<&str>) -> u8 {
     own.map_or(b'g', |(_, letter, _)| *letter)
 }
 
-/// The event by which Redis tells of a command, of the key in this place. Those of ends and deletes are told by the state.
+/// Returns the event that Redis emits for the key at index `place` among the keys of `command`.
+/// Expiry and deletion events are derived from the key's state instead.
 fn name_of_event(command: &'static str, place: usize, args: Arguments<'_>) -> Option<&'static str> {
     Some(match (command, place) {
         ("set" | "setnx" | "mset" | "msetnx" | "getset" | "setex" | "psetex", _) => "set",
@@ -165,12 +171,12 @@ fn name_of_event(command: &'static str, place: usize, args: Arguments<'_>) -> Op
         ("xgroup|delconsumer", _) => "xgroup-delconsumer",
         ("xack" | "xclaim" | "xautoclaim", _) => return None,
         (command, 0) => command,
-        // The others are only read.
+        // The remaining keys are only read.
         _ => return None,
     })
 }
 
-/// Does a command that writes, and notes its events if anybody wants them.
+/// Runs a write command, and records its events if notifications are active.
 pub(super) fn noting<'k>(
     w: &mut Writer<'_, '_>,
     command: &'static str,
@@ -201,7 +207,8 @@ pub(super) fn noting<'k>(
             note(b'n', "new");
         }
         if (was_there || after.kind.is_some())
-            // A member that is there already is added again, for other nodes that remove it at the same time.
+            // `SADD` re-adds an existing member so that it wins over a concurrent removal. That is
+            // not an event.
             && (command != "sadd" || before.len != after.len)
             && let Some(event) = event
         {
@@ -225,16 +232,16 @@ pub(super) fn noting<'k>(
     Ok(())
 }
 
-/// The events of a transaction, each with its key, and the keys that it has written.
+/// A transaction's `(key, event)` pairs, and the keys that it wrote.
 type Told = (Vec<(Vec<u8>, Event)>, Names);
 
 impl Events {
-    /// Returns true if somebody is notified.
+    /// Returns `true` if a notifier is running.
     pub(super) fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Relaxed)
     }
 
-    /// Tells the events of a transaction, and notes which keys it has written.
+    /// Publishes a transaction's events, and records the keys that it wrote.
     pub(super) fn tell(&self, (events, written): Told, wanted: EventKinds, channels: &Channels) {
         let (mut told, now) = (self.told.lock(), Instant::now());
         if told.len() >= MAX_DUE {
@@ -250,7 +257,8 @@ impl Events {
         }
     }
 
-    /// Takes so many changes of a key from those whose events were told. Returns whether others are left.
+    /// Subtracts `changes` from the published changes recorded for `name`. Returns `true` if some
+    /// of the changes have not been published, or if the record is stale.
     fn is_news(&self, name: &[u8], changes: u64) -> bool {
         let mut all = self.told.lock();
         let Some((told, at)) = all.get_mut(name) else {
@@ -281,16 +289,16 @@ fn tell(channels: &Channels, wanted: EventKinds, name: &[u8], (letter, event): E
     }
 }
 
-/// Tells the subscribers of this node of keys that ended, and of those that other nodes changed, until it is dropped.
+/// Notifies local subscribers of expired keys and remote changes, until it is dropped.
 pub(super) struct Notifier {
     store: ByteStore,
     channels: Arc<Channels>,
     events: Arc<Events>,
     changes: KeyChanges,
     wanted: EventKinds,
-    /// The state after what was told last.
+    /// The snapshot taken when changes were last processed.
     former: View,
-    /// Keys that were told to have ended, with when they did. The store deletes them later.
+    /// Keys already reported as expired, with their deadlines. The store deletes them later.
     ended: BTreeMap<Name, u64>,
 }
 
@@ -314,12 +322,12 @@ impl Notifier {
         }
     }
 
-    /// Runs until the store is stopped.
+    /// Publishes notifications until the store stops.
     pub(super) async fn run(mut self) {
         while self.changes.wait().await {
             let changed = self.changes.take();
             let now = self.store.view();
-            // If there were too many changes none is told: notifications are no log.
+            // If too many keys changed, skip them all. Notifications are best effort.
             let Changed::Keys(keys) = changed else {
                 self.former = now;
                 continue;
@@ -336,12 +344,13 @@ impl Notifier {
         }
     }
 
-    /// The event that led from the former state of a key to the present one, as far as that can be known.
+    /// Infers the event for `key`, as far as possible, by comparing the previous snapshot with
+    /// `now`.
     fn event(&mut self, key: &Name, now: &View) -> Option<Event> {
         let (wall, key_bytes) = (wall(), key.as_bytes());
         if let Some(kind) = now.values(wall).shapes(key_bytes).next().map(name_of) {
             self.ended.remove(key);
-            // The store may tell of a change late, when somebody has begun to listen since.
+            // The store may report a change that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
             if state(now) == state(&self.former) {
                 return None;
@@ -349,7 +358,7 @@ impl Notifier {
             let own = TYPES.iter().find(|(name, ..)| *name == kind);
             return own.map(|(_, letter, event)| (*letter, *event));
         }
-        // With those that are over and stand there still.
+        // Read at time 0 to include keys that have expired but are not yet deleted.
         let former = self.former.values(0).key(key_bytes)?;
         former.shapes().next()?;
         match former.deadline().filter(|at| *at <= wall) {

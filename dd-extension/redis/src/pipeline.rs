@@ -1,4 +1,4 @@
-//! Commands that came one behind the other, and are done at one turn.
+//! A fast path that runs pipelined commands in batches.
 
 use tokio::time::Instant;
 
@@ -14,9 +14,12 @@ use crate::session::{ReplyMode, Session};
 use crate::table::COMMANDS;
 
 impl Session {
-    /// Does commands that came one behind the other at one turn, until one of them is of another kind, or until a time: writes in
-    /// one transaction, as far as they [may](may_join), and reads on one view. Each has its own reply, and one that is refused
-    /// takes nothing from the others. Returns how many it did.
+    /// Runs a batch of pipelined commands, and returns how many it ran.
+    ///
+    /// A batch consists of either reads, which share one snapshot, or [eligible](may_join) writes,
+    /// which share one transaction. It ends at the first command of another kind, or at the
+    /// deadline `until`. Each command gets its own reply, and one that fails does not affect the
+    /// others.
     pub(super) fn run_pipeline(
         &mut self,
         requests: &mut Requests,
@@ -41,7 +44,7 @@ impl Session {
             done: 0,
             last: None,
         };
-        // Mostly what comes is as what was there before.
+        // Assume that the batch is of the same kind as the previous command, which it usually is.
         if commands.session.has_written {
             commands.write();
         } else {
@@ -53,19 +56,19 @@ impl Session {
     }
 }
 
-/// The commands of a client that are there, with what was done of them.
+/// A batch in progress.
 struct Pipeline<'p> {
     session: &'p Session,
     requests: &'p mut Requests,
     reply: &'p mut Reply,
     until: Instant,
     done: u64,
-    /// The last command that was done.
+    /// The most recently executed command.
     last: Option<&'static Command>,
 }
 
 impl Pipeline<'_> {
-    /// Does reads on one view.
+    /// Runs consecutive reads on one snapshot.
     fn read(&mut self) {
         let shared = &self.session.shared;
         let is_read = |command: &Command, _| matches!(command.run, Run::Read(_)) && !command.locks;
@@ -79,10 +82,10 @@ impl Pipeline<'_> {
         });
     }
 
-    /// Does writes in one transaction.
+    /// Runs consecutive writes in one transaction.
     fn write(&mut self) {
         let (session, shared) = (self.session, &self.session.shared);
-        // Each write of its own may have an element for a client that waits.
+        // Don't batch while clients are blocked, because each write may have to serve one of them.
         if shared.waiting.len() > 0 {
             return;
         }
@@ -107,18 +110,20 @@ impl Pipeline<'_> {
         });
         shared.serve_waiting();
         if written.is_err() {
-            // A node that only reads refuses the transaction before it begins.
+            // A read replica rejects the transaction before any command runs.
             self.done = 0;
         }
     }
 
-    /// The command of some words, if it takes so many and `fits` says yes to it and their number.
+    /// Looks up the command for `words`. Returns `None` unless the arity is valid and `fits`
+    /// accepts the command and its argument count.
     fn find(
         &self,
         words: &[&[u8]],
         fits: impl Fn(&Command, usize) -> bool,
     ) -> Option<&'static Command> {
-        // Mostly it is the one before. The names of parts of commands have a `|`, and are two words.
+        // Pipelines usually repeat one command, so try the previous one first. This doesn't work
+        // for subcommands, whose names span two words.
         let is_same = |last: &&Command| last.names() == 1 && is(words[0], last.name);
         let command = match self.last.filter(is_same) {
             Some(last) => last,
@@ -127,7 +132,7 @@ impl Pipeline<'_> {
         (command.takes(words.len()) && fits(command, words.len())).then_some(command)
     }
 
-    /// Does the next commands, as long as `fits` says yes.
+    /// Runs buffered commands for as long as `fits` accepts them.
     fn each(
         &mut self,
         fits: impl Fn(&Command, usize) -> bool,
@@ -146,7 +151,8 @@ impl Pipeline<'_> {
             if let Err(error) = run(command, &words[command.names()..], self.reply) {
                 self.reply.truncate(start);
                 if error == ErrorReply::LATE {
-                    // It is begun again, where it may take longer.
+                    // Leave the command in the buffer, to be retried on a thread that may run
+                    // longer.
                     break;
                 }
                 self.reply.error(&error);
@@ -163,8 +169,11 @@ impl Pipeline<'_> {
     }
 }
 
-/// Returns true if a command of so many words may be done in one transaction with others. Other nodes see what it writes together,
-/// and nothing else with that: so beside them it may write to one key alone.
+/// Returns `true` if `command`, called with `words` arguments, can share a transaction with other
+/// commands.
+///
+/// Other nodes must see a multi-key write atomically, without unrelated writes attached to it. So
+/// if there are other nodes, only single-key writes are batched.
 fn may_join(command: &Command, words: usize, has_memory: bool, is_alone: bool) -> bool {
     let may_join = match command.run {
         Run::Write(_) => is_alone || command.count_keys(words) == 1,

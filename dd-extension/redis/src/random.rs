@@ -1,8 +1,8 @@
-//! Random places.
+//! Random indexes.
 
-/// A number below `end`; 0 if there is none.
+/// Returns a random number in `0..end`, or 0 if `end` is 0.
 pub(super) fn below(end: usize) -> usize {
-    // Without randomness of the system the first is as good as any.
+    // If the system has no randomness, the first index will do.
     let random = getrandom::u64().unwrap_or(0);
     ((u128::from(random) * end as u128) >> 64) as usize
 }

@@ -1,7 +1,7 @@
-//! Sorted sets in the order of their scores: an index beside the store.
+//! Secondary indexes that order sorted sets by score.
 //!
-//! The store has members in the order of their names. An index is brought up to date when somebody asks for an order, by
-//! what changed since then, whoever changed it.
+//! The store orders members by name. When a command needs score order, the index is updated lazily
+//! from the difference to the version last indexed, which covers both local and remote writes.
 
 use std::collections::HashMap;
 use std::ops::{Bound, Range};
@@ -14,15 +14,15 @@ use parking_lot::Mutex;
 use crate::error_reply::ErrorReply;
 use crate::types::{RedisSortedSet, ScoreView, score};
 
-/// Indexes that are kept, at most; of more the one that was used last the longest ago goes.
+/// Maximum number of cached indexes. Beyond it, the least recently used one is evicted.
 const MAX_INDEXES: usize = 1024;
-/// Members of which an order is made anew each time, without an index that is kept.
+/// Sets with no more than this many members are sorted on every request instead of being cached.
 const FEW: usize = 64;
 
-/// A member with its score, in the order of a sorted set.
+/// A member and its score, ordered by score and then by member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ranked {
-    /// The bits of the score, turned so that they are ordered as scores are.
+    /// The bits of the score, transformed so that integer order matches numeric order.
     score: u64,
     pub(super) member: Name,
 }
@@ -46,7 +46,7 @@ impl Ranked {
 }
 
 fn ordered(score: f64) -> u64 {
-    // Adding makes 0 of -0, which is the same score.
+    // Adding 0.0 normalizes -0.0, which must compare equal to 0.0.
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 {
         bits ^ 1 << 63
@@ -55,7 +55,7 @@ fn ordered(score: f64) -> u64 {
     }
 }
 
-/// Number of members.
+/// The number of members in a subtree.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Count(usize);
 
@@ -75,18 +75,18 @@ impl Measure<Ranked, ()> for Count {
     }
 }
 
-/// The members of a sorted set by score. Cloning is O(1), and finding a place O(log n).
+/// The members of a sorted set in score order. Cloning is O(1), and rank lookups are O(log n).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ranks(CowMap<Ranked, (), Count>);
 
-/// The end of a range of scores or members.
+/// A bound of a score range or lexicographic range.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Limit<T> {
-    /// Before all.
+    /// Below every value.
     First,
     Included(T),
     Excluded(T),
-    /// Behind all.
+    /// Above every value.
     Last,
 }
 
@@ -95,7 +95,7 @@ impl Ranks {
         self.0.len()
     }
 
-    /// The place of a member with its score, counted from the least.
+    /// Returns the rank of `member`, which has the given `score`. The lowest member has rank 0.
     pub(super) fn rank(&self, score: f64, member: &[u8]) -> usize {
         self.below(&Ranked::new(score, member))
     }
@@ -104,7 +104,7 @@ impl Ranks {
         self.0.sum_below(ranked).0
     }
 
-    /// The places of the members with scores between two limits.
+    /// Returns the ranks of the members whose scores lie between `min` and `max`.
     pub(super) fn by_score(&self, min: Limit<f64>, max: Limit<f64>) -> Range<usize> {
         let behind = |score: f64, offset: u64| {
             let score = ordered(score).saturating_add(offset);
@@ -126,11 +126,12 @@ impl Ranks {
         start..end.max(start)
     }
 
-    /// The places of the members between two limits, where all have one score.
+    /// Returns the ranks of the members between `min` and `max`, assuming that all scores are
+    /// equal.
     pub(super) fn by_member(&self, min: Limit<&[u8]>, max: Limit<&[u8]>) -> Range<usize> {
         let score = self.0.iter().next().map_or(0, |(first, ())| first.score);
         let at = |member: &[u8], is_behind: bool| {
-            // The next name in order has a zero more.
+            // Appending a zero byte gives the next name in lexicographic order.
             let next: &[u8] = if is_behind { &[0] } else { &[] };
             let member = Name::from([member, next].concat());
             self.below(&Ranked { score, member })
@@ -150,7 +151,7 @@ impl Ranks {
         start..end.max(start)
     }
 
-    /// The members at some places, in order.
+    /// Returns the members with the ranks `places`, in order.
     pub(super) fn at(&self, places: Range<usize>) -> Vec<Ranked> {
         let first = self.0.first_where(|sum| sum.0 > places.start);
         let Some((first, (), _)) = first.filter(|_| !places.is_empty()) else {
@@ -163,7 +164,7 @@ impl Ranks {
     }
 }
 
-/// An index, and the value that it is of.
+/// An index, and the version of the sorted set that it reflects.
 #[derive(Default)]
 struct Index {
     of: Option<Node>,
@@ -174,7 +175,7 @@ impl Index {
     fn update(&mut self, place: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
         let former = self.of.take();
         let now = place.map(NodeRef::to_node);
-        // If a score can't be read, it begins anew the next time.
+        // If a score fails to decode, the index is left empty and is rebuilt on the next call.
         let mut ranks = std::mem::take(&mut self.ranks);
         let ranked = |member: &[u8], view: &ScoreView<'_>| {
             Ok::<_, ErrorReply>(Ranked::new(score(view)?, member))
@@ -194,7 +195,7 @@ impl Index {
     }
 }
 
-/// The indexes of sorted sets that were asked for an order.
+/// A cache of indexes for the sorted sets that were recently queried in score order.
 #[derive(Default)]
 pub(super) struct Indexes(Mutex<Kept>);
 
@@ -205,7 +206,8 @@ struct Kept {
 }
 
 impl Indexes {
-    /// The members of the sorted set that has a name, and stands at this place, by score.
+    /// Returns the members of the sorted set `name`, whose current value is `place`, in score
+    /// order.
     pub(super) fn ranks(
         &self,
         name: &[u8],
@@ -226,7 +228,7 @@ impl Indexes {
         Ok(index.ranks.clone())
     }
 
-    /// Frees those that were not used since this was called last.
+    /// Evicts the indexes that have not been used since the previous sweep.
     pub(super) fn sweep(&self) {
         let mut kept = self.0.lock();
         kept.by_name.retain(|_, (used, _)| std::mem::take(used) > 0);

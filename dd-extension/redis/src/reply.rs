@@ -1,12 +1,13 @@
-//! Replies, in the form that a client asked for: RESP2 or RESP3.
+//! Encodes replies in RESP2 or RESP3, whichever the client selected.
 
 use crate::error_reply::ErrorReply;
 use crate::number::float_text;
 
-/// Bytes of the replies that wait to be written, at most. Beyond it the client is disconnected.
+/// Maximum number of bytes of replies buffered for one client. A client that exceeds it is
+/// disconnected.
 pub const MAX_REPLY: usize = 512 * 1024 * 1024;
 
-/// A form of replies.
+/// The version of the Redis protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Protocol {
     #[default]
@@ -14,7 +15,7 @@ pub(super) enum Protocol {
     Resp3,
 }
 
-/// The replies that wait to be written.
+/// A buffer of encoded replies that have not been sent yet.
 #[derive(Debug, Default)]
 pub(super) struct Reply {
     bytes: Vec<u8>,
@@ -30,7 +31,7 @@ impl Reply {
         }
     }
 
-    /// Appends replies that were written elsewhere.
+    /// Appends the replies buffered in `other`.
     pub(super) fn append_all(&mut self, other: &Self) {
         self.append(&[&other.bytes]);
     }
@@ -39,29 +40,30 @@ impl Reply {
         &self.bytes
     }
 
-    /// Forgets what was written, and the room for it if that was a lot.
+    /// Empties the buffer and releases any excess capacity.
     pub(super) fn clear(&mut self) {
         const KEPT: usize = 64 * 1024;
         self.bytes.clear();
         self.bytes.shrink_to(KEPT);
     }
 
-    /// Takes back everything behind a place.
+    /// Discards everything after the first `len` bytes.
     pub(super) fn truncate(&mut self, len: usize) {
         self.bytes.truncate(len);
     }
 
-    /// Takes away everything behind a place, to go on elsewhere.
+    /// Removes and returns everything from the offset `place` on, so that a reply can be inserted
+    /// there.
     pub(super) fn take_behind(&mut self, place: usize) -> Vec<u8> {
         self.bytes.split_off(place)
     }
 
-    /// Appends replies that were written before.
+    /// Appends already encoded replies.
     pub(super) fn append_raw(&mut self, bytes: &[u8]) {
         self.append(&[bytes]);
     }
 
-    /// Returns true if something was left out, as it was beyond [`MAX_REPLY`].
+    /// Returns `true` if output was dropped because it would have exceeded [`MAX_REPLY`].
     pub(super) fn is_too_large(&self) -> bool {
         self.is_too_large
     }
@@ -82,12 +84,12 @@ impl Reply {
         self.append(&[&[kind], itoa::Buffer::new().format(n).as_bytes(), b"\r\n"]);
     }
 
-    /// A word of the protocol, such as `OK`.
+    /// Writes a simple string, such as `OK`.
     pub(super) fn word(&mut self, word: &str) {
         self.append(&[b"+", word.as_bytes(), b"\r\n"]);
     }
 
-    /// A word of any bytes, which is one line.
+    /// Writes arbitrary bytes as a simple string, replacing line breaks with spaces.
     pub(super) fn word_of(&mut self, bytes: &[u8]) {
         let line = |byte: &u8| {
             if matches!(byte, b'\r' | b'\n') {
@@ -105,7 +107,7 @@ impl Reply {
     }
 
     pub(super) fn error(&mut self, error: &ErrorReply) {
-        // An error is one line, whatever its text has from elsewhere.
+        // An error must be a single line, but its text may include external input.
         let text = error.to_string().replace(['\r', '\n'], " ");
         self.append(&[b"-", text.as_bytes(), b"\r\n"]);
     }
@@ -131,12 +133,12 @@ impl Reply {
         self.bytes_of(text.as_bytes());
     }
 
-    /// Text for people.
+    /// Writes human-readable text as a verbatim string.
     pub(super) fn report(&mut self, text: &str) {
         self.verbatim(b"txt", text.as_bytes());
     }
 
-    /// Text in a format, which has three letters.
+    /// Writes a verbatim string with the three-letter `format`, or a bulk string in RESP2.
     pub(super) fn verbatim(&mut self, format: &[u8], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bytes_of(text),
@@ -160,7 +162,7 @@ impl Reply {
         }
     }
 
-    /// True or false, which RESP2 has as a number.
+    /// Writes a boolean, or an integer in RESP2.
     pub(super) fn truth(&mut self, is_so: bool) {
         match (self.protocol, is_so) {
             (Protocol::Resp2, is_so) => self.flag(is_so),
@@ -169,7 +171,7 @@ impl Reply {
         }
     }
 
-    /// A number of any length, as text.
+    /// Writes a big number, or a bulk string in RESP2.
     pub(super) fn big_number(&mut self, digits: &str) {
         match self.protocol {
             Protocol::Resp2 => self.text(digits),
@@ -184,7 +186,7 @@ impl Reply {
         }
     }
 
-    /// Nothing where a list would stand.
+    /// Writes a null array.
     pub(super) fn no_list(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.append(&[b"*-1\r\n"]),
@@ -199,12 +201,12 @@ impl Reply {
         }
     }
 
-    /// So many replies follow, in order.
+    /// Writes the header of an array with `len` elements.
     pub(super) fn list(&mut self, len: usize) {
         self.counted(b'*', len);
     }
 
-    /// So many replies follow, in no order.
+    /// Writes the header of a set with `len` elements.
     pub(super) fn set(&mut self, len: usize) {
         let kind = match self.protocol {
             Protocol::Resp2 => b'*',
@@ -213,7 +215,7 @@ impl Reply {
         self.counted(kind, len);
     }
 
-    /// So many pairs of replies follow.
+    /// Writes the header of a map with `len` key-value pairs.
     pub(super) fn map(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.counted(b'*', len * 2),
@@ -221,7 +223,7 @@ impl Reply {
         }
     }
 
-    /// So many replies follow that nobody asked for: a message of a channel.
+    /// Writes the header of an out-of-band push with `len` elements, such as a pub/sub message.
     pub(super) fn push(&mut self, len: usize) {
         let kind = match self.protocol {
             Protocol::Resp2 => b'*',

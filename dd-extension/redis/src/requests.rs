@@ -1,8 +1,9 @@
-//! Commands as they come in: lists of strings, or lines that somebody types.
+//! An incremental parser for commands, in both RESP array and inline form.
 //!
-//! `redis-protocol` reads any reply, and for that begins anew whenever bytes come in, and calls itself for each list in a
-//! list without a limit. Commands are flat, so this goes on where it was, and takes memory for what has come and not for
-//! what was announced.
+//! We don't use `redis-protocol`, because it parses arbitrary replies: it starts over whenever more
+//! bytes arrive, and recurses into nested arrays without a depth limit. Commands are flat, so this
+//! parser can resume where it stopped. It allocates memory only for data that has arrived, never
+//! for an announced length.
 
 use std::ops::Range;
 
@@ -10,16 +11,16 @@ use smallvec::SmallVec;
 
 use super::MAX_STRING;
 
-/// Arguments of one command, at most.
+/// Maximum number of arguments in one command.
 pub const MAX_ARGUMENTS: usize = 1024 * 1024;
-/// Bytes of one command, at most.
+/// Maximum size of one command, in bytes.
 pub const MAX_REQUEST: usize = 2 * MAX_STRING;
-/// Arguments for which room is kept.
+/// Capacity of the argument list to retain between commands.
 const FEW: usize = 16;
-/// Bytes of a line that is typed, or that announces a length.
+/// Maximum size in bytes of an inline command or a length header.
 const MAX_LINE: usize = 64 * 1024;
 
-/// The limits of a client that has not said who it is.
+/// The stricter limits that apply before a client has authenticated.
 const STRANGER: Limits = Limits {
     arguments: 10,
     argument: 16 * 1024,
@@ -35,32 +36,32 @@ struct Limits {
     argument: usize,
 }
 
-/// Why what comes in is no command. The connection ends with it.
+/// A protocol error, after which the connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("ERR Protocol error: {0}")]
 pub(super) struct Malformed(&'static str);
 
-/// The name and the arguments of a command.
+/// A command's name followed by its arguments.
 pub(super) type Words<'a> = SmallVec<[&'a [u8]; 8]>;
 
-/// Input that was not answered yet.
+/// A connection's input buffer and parser state.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     bytes: Vec<u8>,
-    /// Where the command begins that is being read.
+    /// Offset at which the current command starts.
     start: usize,
-    /// Up to where it was read.
+    /// Offset up to which the input has been parsed.
     at: usize,
     arguments: Vec<Range<usize>>,
-    /// Arguments that are still to come, and the length of the next one.
+    /// The number of arguments still expected, and the length of the next one.
     expected: Option<usize>,
     len: Option<usize>,
-    /// Whether the next command was read to its end, or is none.
+    /// The result of parsing the current command, or `None` while it is incomplete.
     next: Option<Result<(), Malformed>>,
 }
 
 impl Requests {
-    /// Where what comes in is put.
+    /// Returns the buffer to append input to, after making room in it.
     pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
         const ROOM: usize = 16 * 1024;
         if self.start == self.bytes.len() {
@@ -68,7 +69,7 @@ impl Requests {
             self.bytes.shrink_to(ROOM);
             (self.start, self.at) = (0, 0);
         } else if self.start >= self.bytes.len() / 2 {
-            // Answered commands make room for what follows.
+            // Reclaim the space of commands that have been consumed.
             self.bytes.drain(..self.start);
             self.at -= self.start;
             let start = std::mem::take(&mut self.start);
@@ -79,28 +80,28 @@ impl Requests {
         &mut self.bytes
     }
 
-    /// Bytes that it keeps.
+    /// Returns the number of buffered bytes.
     pub(super) fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Returns true if a command has come in part.
+    /// Returns `true` if there is unconsumed input, such as a partial command.
     pub(super) fn is_incomplete(&self) -> bool {
         self.start < self.bytes.len()
     }
 
-    /// Returns true if more has come behind the next command.
+    /// Returns `true` if more input follows the current command.
     pub(super) fn is_followed(&self) -> bool {
         self.at < self.bytes.len()
     }
 
-    /// Reads the next command. Returns whether it is here whole.
+    /// Parses the next command without consuming it. Returns `true` if it is complete.
     pub(super) fn has_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
         let limits = if is_authenticated { KNOWN } else { STRANGER };
         while self.next.is_none() {
             match self.read(limits) {
                 Ok(false) => return Ok(false),
-                // An empty line or list is none.
+                // Skip empty lines and empty arrays.
                 Ok(true) if self.arguments.is_empty() => self.pass(),
                 read => self.next = Some(read.map(drop)),
             }
@@ -108,7 +109,8 @@ impl Requests {
         self.next.unwrap_or(Ok(())).map(|()| true)
     }
 
-    /// The name and the arguments of the next command, which stays the next one until it is [passed](Self::pass).
+    /// Returns the current command's name and arguments. It remains current until it is
+    /// [consumed](Self::pass).
     pub(super) fn words(&self) -> Words<'_> {
         let mut words = Words::with_capacity(self.arguments.len());
         for place in &self.arguments {
@@ -117,7 +119,7 @@ impl Requests {
         words
     }
 
-    /// Goes on behind the next command.
+    /// Consumes the current command.
     pub(super) fn pass(&mut self) {
         self.start = self.at;
         (self.expected, self.next) = (None, None);
@@ -125,7 +127,7 @@ impl Requests {
         self.arguments.shrink_to(FEW);
     }
 
-    /// The next command, if it is here whole: its name and its arguments. It is passed.
+    /// Consumes and returns the next command, or returns `None` if it is incomplete.
     pub(super) fn next(&mut self, is_authenticated: bool) -> Result<Option<Words<'_>>, Malformed> {
         if !self.has_next(is_authenticated)? {
             return Ok(None);
@@ -141,7 +143,7 @@ impl Requests {
         Ok(Some(words))
     }
 
-    /// Reads on. Returns whether the command is whole.
+    /// Continues parsing the current command. Returns `true` if it is complete.
     fn read(&mut self, limits: Limits) -> Result<bool, Malformed> {
         let mut expected = match self.expected {
             Some(expected) => expected,
@@ -187,12 +189,12 @@ impl Requests {
         Ok(true)
     }
 
-    /// The number behind the first byte of a line, which is passed over. `None` if the line has not come, `Some(None)` if it has
-    /// no number.
+    /// Consumes a length header, and returns the number after its type byte. Returns `None` if the
+    /// line is incomplete, and `Some(None)` if it does not contain a number.
     #[inline]
     fn number(&mut self, too_long: &'static str) -> Result<Option<Option<i64>>, Malformed> {
         let digit = |digit: u8| i64::from(digit - b'0');
-        // Nearly all are short, and each word has one before it.
+        // Fast path for one or two digits. Every argument has a header, and nearly all are short.
         let (number, len) = match self.bytes[self.at..] {
             [b'$' | b'*', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(ones), 4),
             [
@@ -213,7 +215,7 @@ impl Requests {
         Ok(Some(Some(number)))
     }
 
-    /// A line, which is passed over, without its end; `None` if that has not come.
+    /// Consumes a line and returns its range without the terminator, or `None` if it is incomplete.
     fn line(&mut self, too_long: &'static str) -> Result<Option<Range<usize>>, Malformed> {
         let rest = &self.bytes[self.at..];
         let rest = &rest[..rest.len().min(MAX_LINE)];
@@ -229,8 +231,8 @@ impl Requests {
         Ok(Some(start..start + end - usize::from(is_return)))
     }
 
-    /// Reads words between spaces, as people type them into a terminal. In quotes a word may have spaces, and in double ones
-    /// `\n` and `\x00` too.
+    /// Parses an inline command: space-separated words, as typed into a terminal. Quoted words may
+    /// contain spaces, and double quotes also allow escapes such as `\n` and `\x00`.
     fn read_typed(&mut self) -> Result<bool, Malformed> {
         const UNBALANCED: Malformed = Malformed("unbalanced quotes in request");
         let Some(line) = self.line("too big inline request")? else {
@@ -243,7 +245,7 @@ impl Requests {
                 at += 1;
                 continue;
             }
-            // A word is never longer than what it is typed as, so it is put in the place of that.
+            // Unescape in place, since the result is never longer than the input.
             let (start, mut end, mut quote) = (at, at, None);
             while at < bytes.len() {
                 let (byte, rest) = (bytes[at], &bytes[at + 1..]);
@@ -284,7 +286,8 @@ impl Requests {
     }
 }
 
-/// The byte that is meant behind a backslash, and the length of what is typed for it.
+/// Decodes the escape sequence after a backslash. Returns the byte and the number of input bytes
+/// used.
 fn escaped(rest: &[u8]) -> (u8, usize) {
     if let [b'x', digits @ ..] = rest
         && let Some(digits) = digits.get(..2)
@@ -307,7 +310,7 @@ fn escaped(rest: &[u8]) -> (u8, usize) {
 mod tests {
     use super::*;
 
-    /// The commands in some bytes that come in pieces of a length.
+    /// Parses all commands in `bytes`, feeding the parser `piece` bytes at a time.
     fn read(bytes: &[u8], piece: usize) -> Result<Vec<Vec<Vec<u8>>>, Malformed> {
         let (mut requests, mut all) = (Requests::default(), Vec::new());
         for piece in bytes.chunks(piece) {

@@ -1,4 +1,5 @@
-//! Commands on keys: one by one, in a transaction, or by a script.
+//! Runs commands against the keyspace, whether they come directly from a client, from `EXEC` or
+//! from a script.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -17,7 +18,7 @@ use crate::table::COMMANDS;
 const NOT_IN_SCRIPT: ErrorReply =
     ErrorReply::of("ERR This Redis command is not allowed from script");
 
-/// Does a command, without waiting. Those about the connection are not done so.
+/// Runs `command` without blocking. Session commands and `EXEC` are rejected.
 pub(super) fn run_on(
     command: &'static Command,
     shared: &Shared,
@@ -39,7 +40,8 @@ pub(super) fn run_on(
         (Run::Script(by), keys) if command.only_reads => {
             eval(shared, Keys::Read(keys.read()), by, args, reply)
         }
-        // Most scripts only read, whatever they are called by.
+        // Run the script even with read-only access, since most scripts only read, even if called
+        // with `EVAL`.
         (Run::Script(by), keys) => eval(shared, keys.borrow(), by, args, reply),
         (Run::Write(_) | Run::Flush(_) | Run::Publish(_), Keys::Read(_)) => {
             Err(UpdateError::ReadOnly.into())
@@ -48,7 +50,7 @@ pub(super) fn run_on(
     }
 }
 
-/// Runs a script.
+/// Implements `EVAL` and its variants.
 fn eval(
     shared: &Shared,
     mut keys: Keys<'_, '_, '_>,
@@ -86,15 +88,15 @@ fn eval(
     shared.scripts.run(&script, names, &mut call, reply)
 }
 
-/// The commands of one run of a script.
+/// The context for the commands that one script invocation calls.
 struct Calls<'r, 't, 'a> {
     shared: &'r Shared,
     keys: Keys<'r, 't, 'a>,
     reads_only: bool,
-    /// The error of commands that make the store grow, if no memory was left when the script began. Once it has written it
-    /// is not stopped half-way.
+    /// The error for commands that grow the store, if memory was exhausted when the script started.
+    /// It is cleared by the first write, so that the script is not stopped halfway.
     no_memory: Option<ErrorReply>,
-    /// The time of the first `TIME`, which is that of all others.
+    /// The result of the first `TIME` call, which all later calls return too.
     time: Option<Duration>,
 }
 

@@ -1,4 +1,4 @@
-//! The server: accepts TCP connections of clients.
+//! The server's public handle and its TCP accept loop.
 
 use std::io;
 use std::net::SocketAddr;
@@ -23,20 +23,24 @@ use crate::shared::Shared;
 use dd_store::Store;
 use dd_store::by_bytes::{Contribution, is_reserved};
 
-/// Between attempts to accept when the system has nothing left for a connection.
+/// Delay after a failed `accept`, such as when the system is out of resources.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often what nobody used since is freed.
+/// Interval at which unused resources, such as sorted set indexes, are freed.
 const SWEEP: Duration = Duration::from_secs(30);
-/// How often it is looked whether the certificate was replaced.
+/// Interval at which the certificate files are checked for changes.
 const LOOK: Duration = Duration::from_secs(5);
-/// How long a client may take to begin an encrypted connection.
+/// Timeout for the TLS handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// A server for clients of Redis. It ends when this is dropped or its store is stopped, and its connections with it.
+/// A Redis-compatible server.
 ///
-/// Each client takes an open file. Those that the process needs for itself ([`RESERVED_FILES`](super::RESERVED_FILES)) are left to
-/// it: where the system allows few, as 1024 in many shells, further clients are refused. A service that is to have more
-/// of them raises that limit.
+/// The server shuts down and closes all its connections when this handle is dropped or the store
+/// stops.
+///
+/// Each client uses a file descriptor, and the server leaves
+/// [`RESERVED_FILES`](super::RESERVED_FILES) of them for the rest of the process. If the open file
+/// limit is low, such as the 1024 that many shells default to, further clients are rejected. Raise
+/// the limit to serve more clients.
 #[derive(Debug)]
 pub struct RedisServer {
     local: SocketAddr,
@@ -46,21 +50,23 @@ pub struct RedisServer {
 }
 
 impl RedisServer {
-    /// Serves the store at this TCP address; port 0 takes a free one. Must be called inside of a tokio runtime.
+    /// Starts serving `store` on the TCP address `listen`. Port 0 selects a free port.
+    ///
+    /// Must be called from within a tokio runtime.
     ///
     /// # Errors
     ///
-    /// The address can't be bound.
+    /// Fails if the address can't be bound.
     pub async fn serve(store: Store, listen: SocketAddr, config: RedisConfig) -> io::Result<Self> {
         Self::serve_on(store, dd_store::by_bytes::listen(listen)?, config)
     }
 
-    /// As [`serve`](Self::serve), on a socket that listens already: a program that opens its ports first knows that they are
-    /// free before it joins a cluster.
+    /// Like [`serve`](Self::serve), but uses an existing listener. This lets an application make
+    /// sure that its ports are free before it joins a cluster.
     ///
     /// # Errors
     ///
-    /// The socket has no address.
+    /// Fails if the listener's local address can't be determined.
     pub fn serve_on(store: Store, listener: TcpListener, config: RedisConfig) -> io::Result<Self> {
         let local = listener.local_addr()?;
         if !local.ip().is_loopback() && config.passwords.is_empty() {
@@ -86,26 +92,30 @@ impl RedisServer {
         })
     }
 
-    /// The address that it is served at, with the actual port.
+    /// Returns the address that the server is listening on, including the actual port.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
 
-    /// Takes the certificate that its [files](RedisConfig::tls_files) have by now, if they are where it came from. New
-    /// connections get that one.
+    /// Reloads the certificate from its [files](RedisConfig::tls_files), for use by new
+    /// connections. Does nothing if the certificate was not loaded from files.
     ///
     /// # Errors
     ///
-    /// [`TlsError`]: it goes on with the one that it has.
+    /// Returns a [`TlsError`] if the files can't be loaded. The server then keeps its current
+    /// certificate.
     pub fn renew(&self) -> Result<(), TlsError> {
         self.tls.as_ref().map_or(Ok(false), Encryption::renew)?;
         Ok(())
     }
 
-    /// Clients have to give one of these passwords from now on; without any they need none. Clients that gave another one are
-    /// disconnected.
+    /// Replaces the accepted passwords, and disconnects clients that authenticated with a password
+    /// that is no longer accepted.
+    ///
+    /// An empty list disables authentication. If authentication was disabled before, enabling it
+    /// disconnects the existing clients.
     pub fn set_passwords(&self, passwords: impl IntoIterator<Item = impl Into<Vec<u8>>>) {
-        // Without it nobody is connected.
+        // The server has shut down, so there are no clients.
         let Some(shared) = self.shared.upgrade() else {
             return;
         };
@@ -116,7 +126,7 @@ impl RedisServer {
             return;
         }
         for client in shared.clients.all() {
-            // Without a pass it has given no password yet, unless it needed none.
+            // A client that has not sent a password may stay only if it still has to authenticate.
             if !client.has_valid_password().unwrap_or(!needed_none) {
                 client.end();
             }
@@ -130,7 +140,7 @@ impl Drop for RedisServer {
     }
 }
 
-/// A client that is counted.
+/// A guard that decrements the client count when dropped.
 struct Client(Arc<Shared>);
 
 impl Drop for Client {
@@ -143,7 +153,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
     let stopped = shared.store.by_bytes().stopped();
     let serving = Arc::clone(&shared).serve_changed();
     tokio::pin!(stopped, serving);
-    // Connections end with the listener, because they are tasks of this set.
+    // Dropping the set aborts its tasks, so all connections close together with the listener.
     let mut connections = JoinSet::new();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
     let (full, failing) = (LogThrottle::default(), LogThrottle::default());
@@ -204,7 +214,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
                     drop(place);
                 });
             } else if tls.is_none() {
-                // There is no time to see whether it gets that.
+                // Best effort: we can't wait to see whether the client receives the error.
                 let _ = stream.try_write(FULL);
             }
             continue;
@@ -216,14 +226,14 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
     }
 }
 
-/// Takes a certificate into use that is there by now.
+/// Reloads the certificate if its files have changed, and logs the outcome.
 fn look_at(tls: &Encryption, failing: &LogThrottle) {
     match tls.renew() {
         Ok(true) => {
             log!(info, "clients of Redis get another certificate from now on")
         }
         Ok(false) => {}
-        // One of two files may have been written so far.
+        // This may be temporary, if only one of the two files has been replaced so far.
         Err(error) if failing.allows() => {
             log!(warn, %error, "the certificate for clients of Redis can't be read again: it stays as it was");
         }
@@ -231,7 +241,7 @@ fn look_at(tls: &Encryption, failing: &LogThrottle) {
     }
 }
 
-/// When a silent client is asked whether it is still there, how often, and how many times.
+/// Returns the TCP keepalive settings, which detect a dead client after ten minutes.
 fn keepalive() -> TcpKeepalive {
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(300));
     let keepalive = keepalive.with_interval(Duration::from_secs(100));

@@ -1,4 +1,4 @@
-//! A client: what it said about itself, and what it has asked for.
+//! Per-connection state: authentication, the `MULTI` queue, watched keys and subscriptions.
 
 use std::sync::Arc;
 
@@ -16,14 +16,14 @@ use crate::requests::MAX_REQUEST;
 use crate::shared::Shared;
 use crate::watched::Watched;
 
-/// Commands between `MULTI` and `EXEC`, at most.
+/// Maximum number of commands queued between `MULTI` and `EXEC`.
 pub const MAX_QUEUED: usize = 100_000;
 
-/// A client of the server.
+/// The state of one client connection.
 pub(super) struct Session {
     pub(super) shared: Arc<Shared>,
     pub(super) client: Arc<Client>,
-    /// It has given the password, or needs none.
+    /// Whether the client has authenticated, or does not need to.
     pub(super) is_authenticated: bool,
     pub(super) queue: Option<Queue>,
     pub(super) watched: Watched,
@@ -31,29 +31,29 @@ pub(super) struct Session {
     pub(super) cursors: Cursors,
     pub(super) places: Arc<StreamPositions>,
     pub(super) reply_mode: ReplyMode,
-    /// The name of the last command; empty if there was none of that name.
+    /// The name of the last command, or empty if that command was unknown or rejected.
     pub(super) command: &'static str,
-    /// The last command was one that writes.
+    /// Whether the last command was a write.
     pub(super) has_written: bool,
 }
 
-/// The replies that a client gets, as `CLIENT REPLY` has set it.
+/// The mode set by `CLIENT REPLY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyMode {
     On,
     Off,
-    /// Not to this command, and not to the next one.
+    /// Suppress the replies to the current command and the next one.
     SkipNext,
-    /// Not to this command.
+    /// Suppress the reply to the current command.
     SkipThis,
 }
 
-/// The commands since `MULTI`, with their names.
+/// The commands queued since `MULTI`, each as its name and arguments.
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) commands: Vec<Vec<Vec<u8>>>,
     bytes: usize,
-    /// One of them was refused, so none is done.
+    /// Whether a command was rejected while queueing, which makes `EXEC` abort.
     pub(super) is_refused: bool,
 }
 
@@ -74,7 +74,7 @@ impl Session {
         }
     }
 
-    /// Notes how the client stands, for those who ask.
+    /// Copies the session's state to the client registry, for `CLIENT LIST` and `CLIENT INFO`.
     pub(super) fn note(&mut self, reply: &Reply) {
         let mut about = self.client.about();
         let of = |by| self.subscriber.as_ref().map_or(0, |own| own.count_of(by));
@@ -92,8 +92,8 @@ impl Session {
         about.last = Instant::now();
     }
 
-    /// Returns true if the client wants the reply to the command that was just done. What it listens to it is told in any case, as
-    /// it gets the messages.
+    /// Returns `true` if the reply to the last command should be sent, and advances the reply mode.
+    /// Like pub/sub messages, subscribe and unsubscribe confirmations are always sent.
     pub(super) fn wants_reply(&mut self) -> bool {
         match self.reply_mode {
             ReplyMode::On => return true,
@@ -108,7 +108,8 @@ impl Session {
         self.shared.reader(view, &self.cursors)
     }
 
-    /// Returns true if the connection is only for messages, as one of RESP2 is that listens to channels.
+    /// Returns `true` if the connection is in subscriber mode, meaning that it uses RESP2 and has
+    /// subscriptions.
     pub(super) fn only_listens(&self, reply: &Reply) -> bool {
         let listens = self
             .subscriber

@@ -1,4 +1,4 @@
-//! The commands that took long, for `SLOWLOG`.
+//! The log of slow commands, for `SLOWLOG`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use crate::clients::Client;
 use dd_store::by_bytes::wall;
 
-/// A command that takes longer is kept.
+/// Commands that take at least this long are logged.
 pub(super) const SLOW: Duration = Duration::from_millis(10);
-/// Commands that are kept, at most; of more the oldest are forgotten.
+/// Maximum number of entries. Beyond it, the oldest are dropped.
 pub(super) const KEPT: usize = 128;
-/// Words of a command that are kept, and bytes of each.
+/// Maximum number of arguments stored per entry, and of bytes stored per argument.
 const WORDS: usize = 32;
 const BYTES: usize = 128;
 
-/// The last slow commands, the newest first.
+/// The most recent slow commands, newest first.
 #[derive(Debug, Default)]
 pub(super) struct SlowLog(Mutex<Entries>);
 
@@ -26,11 +26,11 @@ struct Entries {
     all: VecDeque<Entry>,
 }
 
-/// A command that took long.
+/// A logged command.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {
     pub(super) id: u64,
-    /// In seconds since 1970.
+    /// When the command was logged, in Unix seconds.
     pub(super) at: u64,
     pub(super) took: Duration,
     pub(super) words: Vec<Vec<u8>>,
@@ -39,7 +39,7 @@ pub(super) struct Entry {
 }
 
 impl SlowLog {
-    /// Keeps a command if it was slow.
+    /// Logs the command `words` if `took` reaches the threshold.
     pub(super) fn note(&self, took: Duration, words: &[&[u8]], client: &Client) {
         if took < SLOW {
             return;
@@ -68,7 +68,7 @@ impl SlowLog {
         entries.all.truncate(KEPT);
     }
 
-    /// So many of them, the newest first.
+    /// Returns up to `count` entries, newest first.
     pub(super) fn newest(&self, count: usize) -> Vec<Entry> {
         self.0.lock().all.iter().take(count).cloned().collect()
     }

@@ -28,7 +28,8 @@ const SUSPECT_MS: u64 = 2000;
 /// socket buffers of Linux.
 const MAX_READ_AHEAD: usize = 16 * 1024 * 1024;
 
-/// How long to wait for more input. The runtime must poll a new socket once to see that it is closed.
+/// How long to wait for more input. The runtime must poll a new socket once to see that it is
+/// closed.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 /// The server's heartbeat. Times are milliseconds since `started`.
@@ -54,7 +55,8 @@ impl Stalls {
 
 impl Shared {
     /// Disconnects blocked clients if the process has just stalled, and returns whether a stall
-    /// ended recently. Any task may be the first to wake, so each checks before acting for a client.
+    /// ended recently. Any task may be the first to wake, so each checks before acting for a
+    /// client.
     pub(super) fn check_stall(&self) -> bool {
         let stalls = &self.stalls;
         let now = stalls.now();
@@ -77,7 +79,7 @@ impl Shared {
         let mut had_majority = false;
         loop {
             self.check_stall();
-            // Without a permit, a long script holds the replica's lock.
+            // If no permit is available, a long script holds the replica lock, so skip this check.
             if let Ok(_permit) = store.try_write_permit() {
                 let has_majority = store.is_fed().is_some()
                     || 2 * (store.followers() + 1) > store.other_nodes() + 1;

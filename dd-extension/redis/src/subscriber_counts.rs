@@ -1,4 +1,5 @@
-//! How many clients listen to a channel on other nodes: each node writes that into keys of its own, which go with it.
+//! Cluster-wide subscriber counts. Each node publishes its counts under ephemeral keys that it
+//! owns, so they disappear with the node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +12,18 @@ use crate::keyspace::Reader;
 use dd_store::Store;
 use dd_store::{Keys, OwnedKeys, StoreError};
 
-/// Clients that listen, by the name of a channel or a pattern.
+/// The number of subscribers to each channel or pattern.
 type Counts = LwwMap<Vec<u8>, u64>;
 
-/// Keys with counts; no client can name one.
+/// The key prefix for the counts. Redis clients can't access these keys.
 static FAMILY: OwnedKeys<Counts> = Keys::owned("\u{1}\u{2}listeners/");
 const CHANNELS: &str = "channels";
 const PATTERNS: &str = "patterns";
 
-/// How often the others are told, at most.
+/// Minimum interval between two updates of this node's counts.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Tells the other nodes who listens here, for ever.
+/// Publishes this node's subscriber counts whenever they change. Never returns.
 pub(super) async fn tell(store: Store, channels: Arc<Channels>) {
     loop {
         channels.news().await;
@@ -58,7 +59,7 @@ fn write(store: &Store, channels: &Channels) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// The counts of the nodes other than this one.
+/// Returns the channel or pattern counts of every node except `node`.
 fn others<'a>(
     r: Reader<'a>,
     node: &str,
@@ -78,7 +79,7 @@ fn others<'a>(
     keys.map(move |key| r.values.view::<Counts>(key))
 }
 
-/// How many clients of other nodes would get a message.
+/// Returns the number of subscriptions on other nodes that match `channel`, including patterns.
 pub(super) fn elsewhere(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
     let patterns = others(r, node, By::Pattern).flat_map(|counts| counts.iter());
     let fitting = patterns.filter(|(pattern, _)| fits(pattern, channel));
@@ -86,14 +87,14 @@ pub(super) fn elsewhere(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
     named_elsewhere(r, node, channel) + fitting.map(|count| count as usize).sum::<usize>()
 }
 
-/// How many clients of other nodes listen to this channel by its name.
+/// Returns the number of subscribers to `channel` on other nodes, excluding patterns.
 pub(super) fn named_elsewhere(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
     let counts =
         others(r, node, By::Channel).filter_map(|counts| counts.get(channel).ok().flatten());
     counts.map(|count| count as usize).sum()
 }
 
-/// The channels, or the patterns, that clients of other nodes listen to.
+/// Returns the channels or patterns that have subscribers on other nodes.
 pub(super) fn names_elsewhere(r: Reader<'_>, node: &str, by: By) -> Vec<Vec<u8>> {
     others(r, node, by)
         .flat_map(|counts| counts.keys())

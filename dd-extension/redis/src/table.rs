@@ -1,4 +1,4 @@
-//! The table of commands, by their names.
+//! The table of all supported commands.
 
 use crate::command::{Command, Run, Table};
 use crate::commands::{
@@ -11,7 +11,7 @@ use crate::control::{
 };
 use crate::scripts::ScriptName;
 
-/// A command without flags, from which those of the table are made.
+/// The defaults for table entries, with all flags off.
 const PLAIN: Command = Command {
     name: "",
     arity: 0,
@@ -27,7 +27,7 @@ const PLAIN: Command = Command {
     only_reads: false,
 };
 
-/// Each line has a name, the number of words, the places of keys, the way to do it, and the flags that are set.
+/// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
 macro_rules! commands {
     ($($name:literal $arity:literal ($($keys:literal),+) $run:ident $($function:path)? $(, $flag:ident)*;)+) => {
         pub(super) static COMMANDS: Table = Table::new(&[$(Command {

@@ -1,8 +1,9 @@
-//! Clients that wait for an element of a list, a member of a sorted set, or an entry of a stream.
+//! The queue of clients blocked on a list, sorted set or stream.
 //!
-//! Those who wait for one list are served in the order in which they came, whoever filled it: after each command of a client
-//! of this node that pushed, and when the store tells of a change. What a client gets is taken in its name only then, so one
-//! that has gone takes nothing.
+//! Clients blocked on the same list are served in arrival order, regardless of which node pushed to
+//! it. The queue is served after each local command that pushes, and whenever the store reports a
+//! change. An element is only popped at the moment a client is served, so a client that has
+//! disconnected consumes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -24,35 +25,36 @@ use crate::requests::Requests;
 use dd_store::Store;
 use dd_store::by_bytes::KeyChanges;
 
-/// Lists that clients wait for at one time, at most, each counted for each client.
+/// Maximum total number of keys that clients can be blocked on. A key counts once for each client
+/// that waits for it.
 pub const MAX_WAITED: usize = 100_000;
 
-/// The clients that wait.
+/// The blocked clients of a server.
 pub(super) struct Waiting {
-    /// Locked before the replica, if both are.
+    /// Lock order: this lock comes before the replica lock.
     queue: Mutex<Queue>,
-    /// How many clients are in the queue.
+    /// The number of clients in `queue`.
     clients: AtomicUsize,
-    /// Lists that may have elements for somebody. Nothing else is locked while this is.
+    /// Keys that may have data for a blocked client. No other lock is taken while this one is held.
     ready: Mutex<Names>,
     /// Streams to check again shortly, because their readers may be waiting for a gap to close.
     retry: Mutex<Names>,
     has_retry: Notify,
-    /// Changes of the lists that somebody waits for.
+    /// A subscription to changes of the keys that clients are blocked on.
     changes: KeyChanges,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// By the order in which they came.
+    /// The blocked clients in arrival order.
     clients: BTreeMap<u64, Client>,
     by_name: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
     last: u64,
-    /// Names of all clients together.
+    /// The total number of keys in all requests.
     names: usize,
 }
 
-/// A client that waits.
+/// A blocked client.
 pub(super) struct Client {
     id: u64,
     pub(super) request: Request,
@@ -60,7 +62,7 @@ pub(super) struct Client {
     reply: oneshot::Sender<Reply>,
 }
 
-/// The place of a client that waits. It is forgotten when this is dropped.
+/// A blocked client's place in the queue. Dropping it removes the client from the queue.
 pub(super) struct QueuePlace {
     waiting: Arc<Waiting>,
     number: u64,
@@ -80,12 +82,12 @@ impl Waiting {
         }
     }
 
-    /// How many clients wait.
+    /// Returns the number of blocked clients.
     pub(super) fn len(&self) -> usize {
         self.clients.load(Ordering::Relaxed)
     }
 
-    /// Keys got elements, in a transaction that was just done.
+    /// Marks the keys that a committed transaction added elements to as ready.
     pub(super) fn note(&self, filled: &Names) {
         if !filled.is_empty() {
             let mut ready = self.ready.lock();
@@ -109,7 +111,7 @@ impl Waiting {
         self.note(&names);
     }
 
-    /// Takes note of the changes that the store has told of.
+    /// Marks the keys that the store has reported as changed as ready.
     fn note_news(&self, queue: &Queue) {
         let changed = self.changes.take();
         let mut ready = self.ready.lock();
@@ -122,17 +124,19 @@ impl Waiting {
         }
     }
 
-    /// Waits until the store tells of changes. Returns false if it is stopped.
+    /// Waits until the store reports changes. Returns `false` if the store has stopped.
     pub(super) async fn changed(&self) -> bool {
         self.changes.wait().await
     }
 
-    /// Serves those who wait for keys that got elements. `take` takes from a key what a client wants, if there is anything.
+    /// Serves the clients that are blocked on ready keys. `take` runs a client's request on a key,
+    /// and returns the reply if there was data.
     pub(super) fn serve(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.serve_queue(&mut self.queue.lock(), &take);
     }
 
-    /// The same, if this node knows of any.
+    /// Like `serve`, but returns early unless a client is blocked and a key is already marked as
+    /// ready.
     pub(super) fn serve_filled(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
         if self.len() > 0 && !self.ready.lock().is_empty() {
             self.serve(take);
@@ -141,7 +145,7 @@ impl Waiting {
 
     fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
         self.note_news(queue);
-        // An element that was moved may have filled another list.
+        // Serving a move can make its destination ready, so loop until no ready keys are left.
         while let Some(name) = { self.ready.lock().pop_first() } {
             for source in [Source::List, Source::SortedSet] {
                 loop {
@@ -151,7 +155,8 @@ impl Waiting {
                     }
                 }
             }
-            // Each may wait for other entries, and leaves them to the others.
+            // Try every stream reader, since each may want different entries and reading does not
+            // remove them.
             let readers: Vec<u64> = queue.of(&name, Source::Stream).collect();
             for number in readers {
                 self.serve_one(queue, number, &name, take);
@@ -159,7 +164,8 @@ impl Waiting {
         }
     }
 
-    /// Returns false if there is nothing for a client.
+    /// Tries to serve the client `number` from the key `name`. Returns `false` if there is no data
+    /// for it.
     fn serve_one(
         &self,
         queue: &mut Queue,
@@ -174,12 +180,13 @@ impl Waiting {
         else {
             return false;
         };
-        // If it has gone in this moment, it is as if it had gone behind the reply.
+        // If the client has just disconnected, treat it as having disconnected after the reply.
         let _ = client.reply.send(reply);
         true
     }
 
-    /// Has a client wait no longer, as if its time were over. Returns false if it does not wait.
+    /// Unblocks the client `id` as if it had timed out, or with an error if `with_error` is set.
+    /// Returns `false` if the client is not blocked.
     pub(super) fn unblock(&self, id: u64, with_error: bool) -> bool {
         let mut queue = self.queue.lock();
         let waits = queue.clients.iter().find(|(_, client)| client.id == id);
@@ -199,7 +206,7 @@ impl Waiting {
         true
     }
 
-    /// Has nobody wait any longer. Their connections end with this.
+    /// Removes all clients from the queue, which closes their connections.
     pub(super) fn end(&self) {
         let mut queue = self.queue.lock();
         while let Some((&number, _)) = queue.clients.first_key_value() {
@@ -224,8 +231,11 @@ impl Waiting {
         Some(client)
     }
 
-    /// Has a client wait, behind those who wait already. `take_now` takes what is there when they are served, and returns
-    /// false if there is nothing. Otherwise this returns no place.
+    /// Serves `request` immediately or adds it to the back of the queue.
+    ///
+    /// Clients that are already blocked are served first, and then `take_now` is called. If it
+    /// finds data and returns `true`, this returns `None`. Otherwise this returns the client's
+    /// place in the queue.
     pub(super) fn begin(
         self: &Arc<Self>,
         id: u64,
@@ -268,7 +278,8 @@ impl Waiting {
         };
         queue.clients.insert(number, client);
         self.clients.fetch_add(1, Ordering::Relaxed);
-        // From now on each change is noted. What came since it looked is found here.
+        // Changes are tracked from here on. Serve again to catch data that arrived since
+        // `take_now`.
         self.serve_queue(&mut queue, &take);
         Ok(Some(QueuePlace {
             waiting: Arc::clone(self),
@@ -280,7 +291,7 @@ impl Waiting {
 }
 
 impl Queue {
-    /// Those who wait for a value of a type, in the order in which they came.
+    /// Returns the clients blocked on the key `name` with type `source`, in arrival order.
     fn of(&self, name: &[u8], source: Source) -> impl Iterator<Item = u64> {
         let clients = self.by_name.get(name).into_iter();
         let of_source = clients.flat_map(move |all| all.range((source, 0)..=(source, u64::MAX)));
@@ -289,14 +300,15 @@ impl Queue {
 }
 
 impl QueuePlace {
-    /// Waits for the reply; `None` if the time is over. An error if the client has gone, or the store was stopped. Nothing is
-    /// lost if this is dropped and called again.
+    /// Waits for the reply, or returns `None` on timeout. Fails if the client disconnects, or if
+    /// the queue drops it, as when the store stops. Cancel-safe.
     pub(super) async fn wait(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),
         requests: &mut Requests,
     ) -> io::Result<Option<Reply>> {
-        /// Bytes of later commands that are read meanwhile. Whoever sent more is not seen to go.
+        /// Maximum number of bytes to read ahead while blocked. If a client sends more, we can't
+        /// detect that it has disconnected.
         const AHEAD: usize = 64 * 1024;
         let until = self.until;
         loop {
@@ -307,7 +319,7 @@ impl QueuePlace {
                 }
                 () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
                     self.leave();
-                    // It may have come in this moment.
+                    // The reply may have arrived just before we left the queue.
                     return Ok(self.reply.try_recv().ok());
                 }
                 read = stream.read_buf(requests.buffer()), if requests.len() < AHEAD => {

@@ -1,4 +1,5 @@
-//! Keys that a client watches, as they were. `EXEC` does nothing if one of them has changed on this node since then.
+//! `WATCH`: keeps snapshots of watched keys, so that `EXEC` can abort if one has changed on this
+//! node.
 
 use crdt_core::Crdt;
 use crdt_core::kernel::Node;
@@ -10,17 +11,19 @@ use crate::types::bits::RedisBits;
 use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::{Kind, RedisScore, RedisSet, RedisSortedSet, score};
 
-/// Keys that a client watches at one time, at most. Memory that the store has replaced since is kept for them.
+/// Maximum number of keys that one client can watch. Each watched key keeps its old value in
+/// memory, even after the store has replaced it.
 pub const MAX_WATCHED: usize = 10_000;
 
-/// Values with their shapes, and their deadline; `None` if there were none.
+/// A snapshot of a key: its `(shape, value)` pairs and its deadline, or `None` if it does not
+/// exist.
 type State = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
 
-/// The watched keys of a client.
+/// The keys that one client is watching.
 #[derive(Default)]
 pub(super) struct Watched(Vec<(Vec<u8>, State)>);
 
-/// Everything that stands under a key.
+/// Takes a snapshot of everything stored under `key`.
 pub(super) fn state(values: Values<'_>, key: &[u8]) -> State {
     let values = values.key(key)?;
     let place = |shape: &[u8]| Some((shape.to_vec(), values.place(shape)?.to_node()));
@@ -28,8 +31,10 @@ pub(super) fn state(values: Values<'_>, key: &[u8]) -> State {
     Some((places.collect(), values.deadline()))
 }
 
-/// Returns true if a write changed nothing for clients of Redis. A member that is in a set already is added again, for other nodes
-/// that remove it at the same time.
+/// Returns `true` if the key `name` looks the same to a Redis client as the snapshot `before`.
+///
+/// Some writes only change metadata. For example, `SADD` re-adds an existing member so that it wins
+/// over a concurrent removal on another node.
 fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
     let now = state(r.values, &key_of(name));
     if now == *before {
@@ -62,7 +67,7 @@ fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
 }
 
 impl Watched {
-    /// Watches more keys, as they are now.
+    /// Starts watching the keys `names` in their current state.
     pub(super) fn add(&mut self, r: Reader<'_>, names: &[&[u8]]) -> Result<(), ErrorReply> {
         if self.0.len() + names.len() > MAX_WATCHED {
             return Err(ErrorReply::new(format!(
@@ -75,7 +80,7 @@ impl Watched {
         Ok(())
     }
 
-    /// Returns true if one of the keys is another one than it was.
+    /// Returns `true` if any watched key has changed.
     pub(super) fn has_changed(&self, r: Reader<'_>) -> bool {
         let mut all = self.0.iter();
         all.any(|(name, before)| !is_same(r, name, before))

@@ -1,4 +1,5 @@
-//! Sorted sets made of several: unions, intersections, differences. A set counts as a sorted set whose scores are all 1.
+//! Unions, intersections and differences of sorted sets. A plain set is treated as a sorted set in
+//! which every score is 1.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,7 @@ enum Combine {
     Difference,
 }
 
-/// A way to make one score of several.
+/// The `AGGREGATE` option: how to combine the scores of a member.
 #[derive(Clone, Copy, Default)]
 enum Aggregate {
     #[default]
@@ -41,12 +42,12 @@ impl Aggregate {
     }
 }
 
-/// As Redis has it, infinities that cancel each other out make 0.
+/// Maps NaN to 0. As in Redis, infinities that cancel out give a score of 0.
 fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// A collection that is put together with others.
+/// An input set or sorted set, with its weight.
 #[derive(Clone, Copy)]
 struct Input<'a> {
     members: ChildrenRef<'a>,
@@ -79,7 +80,7 @@ impl<'a> Input<'a> {
     }
 }
 
-/// The collections that a command names behind their number, and the words that follow.
+/// Parses `numkeys key [key ...]`. Returns the inputs and the remaining arguments.
 fn inputs<'a, 'b>(
     r: Reader<'a>,
     args: Arguments<'b>,
@@ -97,7 +98,8 @@ fn inputs<'a, 'b>(
     Ok((inputs.collect::<Result<_, _>>()?, rest))
 }
 
-/// Puts the collections together that some arguments name. Returns whether scores are wanted, too.
+/// Combines the inputs named in `args`. Returns the members in score order, and whether
+/// `WITHSCORES` was given.
 fn combined(
     r: Reader<'_>,
     args: Arguments<'_>,
@@ -139,7 +141,7 @@ fn combined(
             }
         }
         Combine::Intersection => {
-            // Whatever is in all is in the smallest.
+            // The intersection is a subset of the smallest input, so iterate over that one.
             let least = inputs.iter().min_by_key(|input| input.members.len());
             for (member, _) in least.into_iter().flat_map(|input| input.members) {
                 let mut sum = None;

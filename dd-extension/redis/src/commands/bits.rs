@@ -1,4 +1,4 @@
-//! Strings as bits, and HyperLogLog.
+//! Bitmap, bitfield and HyperLogLog commands.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -19,7 +19,8 @@ type Done = Result<(), ErrorReply>;
 
 const BAD_OFFSET: ErrorReply = ErrorReply::of("ERR bit offset is not an integer or out of range");
 
-/// Reads the place of a bit, before which a number of so many has room.
+/// Parses a bit offset, and checks that a field of `width` bits at that offset fits within the
+/// maximum string size.
 fn offset(word: &[u8], width: u32) -> Result<u32, ErrorReply> {
     let place = integer(word).and_then(|place| u32::try_from(place).ok());
     let has_room = |place: &u32| u64::from(*place) + u64::from(width) <= MAX_STRING as u64 * 8;
@@ -48,7 +49,8 @@ pub(crate) fn setbit(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     };
     let former = bits(w.read(), args[0])?;
     let was = former.number(field);
-    // A 1 is written again, so that it wins over a concurrent clear on another node.
+    // Rewrite a 1 even if it is already set, so that it wins over a concurrent clear on another
+    // node.
     let repeats = bit == 1 && !w.is_alone;
     if repeats || was != bit || former.len() * 8 <= field.first as usize {
         let set = Change::set(&former, field, bit);
@@ -64,7 +66,7 @@ pub(crate) fn getbit(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     Ok(())
 }
 
-/// The bits between two places, of which each counts bytes or bits.
+/// Parses `[start [end [BYTE | BIT]]]` into a range of bits within a string of `len` bytes.
 fn range(args: Arguments<'_>, len: usize) -> Result<Option<Range<usize>>, ErrorReply> {
     let (start, end, by_bit) = match *args {
         [] => return Ok(Some(0..len * 8)),
@@ -77,13 +79,14 @@ fn range(args: Arguments<'_>, len: usize) -> Result<Option<Range<usize>>, ErrorR
     let (start, end) = (to_integer(start)?, to_integer(end)?);
     let unit = if by_bit { 1 } else { 8 };
     let len = len * 8 / unit;
-    // An end before the beginning means the first one.
+    // An end index before the start of the string is clamped to 0.
     let is_before = end < 0 && end.saturating_add(len as i64) < 0;
     let range = places(start, if is_before { 0 } else { end }, len);
     Ok(range.map(|range| range.start * unit..range.end * unit))
 }
 
-/// Parts of bytes, each with the bits of it that are in a range.
+/// Yields `(index, byte, mask)` for each byte that overlaps the bit range `range`. The mask selects
+/// the bits that are inside the range.
 fn bytes_of(bytes: &[u8], range: Range<usize>) -> impl Iterator<Item = (usize, u8, u8)> {
     let touched = range.start / 8..range.end.div_ceil(8);
     touched.map(move |at| {
@@ -132,7 +135,7 @@ pub(crate) fn bitpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     });
     match found {
         Some(at) => reply.count(at),
-        // Behind a string all bits are 0, if it has no end that was asked for.
+        // Without an explicit end index, the string is treated as padded with zeros.
         None if !wants_one && is_within && args.len() < 4 => reply.count(bytes.len() * 8),
         None => reply.number(-1),
     }
@@ -192,7 +195,7 @@ pub(crate) fn bitop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
     Ok(())
 }
 
-/// The fate of a number that has no room.
+/// The `OVERFLOW` option: how to handle a value that does not fit its field.
 #[derive(Clone, Copy)]
 enum Overflow {
     Wrap,
@@ -207,7 +210,7 @@ enum Operation {
     Add(i64),
 }
 
-/// A part of `BITFIELD`.
+/// One operation of a `BITFIELD` command.
 struct Part {
     operation: Operation,
     field: Field,
@@ -296,7 +299,7 @@ impl Part {
         }
     }
 
-    /// The number as it has room. None if it has none, and is not to be written.
+    /// Applies the overflow policy to `number`. Returns `None` if it overflows under `FAIL`.
     fn fit(&self, number: i128) -> Option<i128> {
         let all = 1i128 << self.field.width;
         let least = if self.is_signed { -all / 2 } else { 0 };
@@ -336,7 +339,7 @@ pub(crate) fn bitfield(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut 
             }
         };
         if let Some(written) = written {
-            // A string has room for a number also if that is not written.
+            // The string is extended to cover the field even if the write failed on overflow.
             let written = written.unwrap_or_else(|| Change::reach(&former, part.field));
             change(w, args[0], &written)?;
         }
@@ -369,7 +372,7 @@ fn look<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, Erro
         })
 }
 
-/// The elements of several.
+/// Collects the register entries of all the HyperLogLogs in `names`.
 fn elements(r: Reader<'_>, names: Arguments<'_>) -> Result<Vec<u32>, ErrorReply> {
     let mut all = Vec::new();
     for name in names {

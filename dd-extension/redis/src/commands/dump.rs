@@ -1,4 +1,5 @@
-//! `DUMP` and `RESTORE`: values as bytes. With them `MIGRATE` of Redis moves keys to a node.
+//! `DUMP` and `RESTORE`, which serialize and deserialize values. They also let a Redis server move
+//! keys to a node with `MIGRATE`.
 
 use super::rdb;
 use super::value::Value;
@@ -20,7 +21,7 @@ pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
 pub(crate) fn restore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let (name, payload) = (args[0], args[2]);
     let (mut replaces, mut is_absolute) = (false, false);
-    // The use of keys is not counted here.
+    // We don't track key access, so these options are validated and then ignored.
     let (mut idle, mut frequency) = (None, None);
     let mut rest = args[3..].iter();
     while let Some(option) = rest.next() {

@@ -1,4 +1,4 @@
-//! Hashes. Each field is a string, and counts as one.
+//! Hash commands. Each field is stored like a string, so it can also act as a counter.
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Crdt, OrMapView};
@@ -26,7 +26,7 @@ fn fields<'a>(r: Reader<'a>, name: &[u8]) -> Result<ChildrenRef<'a>, ErrorReply>
     Ok(place.map_or(ChildrenRef::none(), NodeRef::children))
 }
 
-/// The value of a field at its place.
+/// Returns the value of the field stored at `place`.
 fn value(place: NodeRef<'_>) -> Result<Vec<u8>, ErrorReply> {
     Ok(text(&Text::view(Some(place)))?)
 }
@@ -143,7 +143,7 @@ pub(crate) fn hincrby(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut R
 }
 
 pub(crate) fn hincrbyfloat(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    // One with more bits than a float has is finite too.
+    // Try extended precision first, because a number that overflows an `f64` can still be finite.
     if Extended::parse(args[2]).is_none() && to_float(args[2])?.is_infinite() {
         return Err(ErrorReply::new("ERR value is NaN or Infinity"));
     }
@@ -190,7 +190,7 @@ pub(crate) fn hrandfield(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) 
         _ => return Err(ErrorReply::SYNTAX),
     };
     let chosen = random(all, random_count(count, has_values)?)?;
-    // Pairs are lists of their own in RESP3, and stand one after the other in RESP2.
+    // RESP3 nests each pair in its own array. RESP2 uses one flat array.
     let are_pairs = has_values && reply.protocol == Protocol::Resp3;
     let replies = if has_values && !are_pairs {
         chosen.len() * 2

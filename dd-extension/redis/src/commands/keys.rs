@@ -1,4 +1,4 @@
-//! Keys of any type: delete, expire, list, copy.
+//! Commands that apply to keys of any type: deletion, expiry, listing and copying.
 
 use std::ops::Bound;
 
@@ -33,7 +33,8 @@ pub(crate) fn kind(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
     Ok(())
 }
 
-/// Sets a deadline, unless a condition among the arguments is against it.
+/// Implements the `EXPIRE` family: sets a deadline, subject to the `NX`, `XX`, `GT` and `LT`
+/// options.
 fn expire(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
@@ -87,7 +88,8 @@ pub(crate) fn persist(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut R
     Ok(())
 }
 
-/// Writes a deadline as `shown` gives it; -1 without one, and -2 without a value.
+/// Replies with the key's deadline, converted by `shown`. Replies -1 if the key has no deadline,
+/// and -2 if it does not exist.
 fn show_deadline(
     r: Reader<'_>,
     name: &[u8],
@@ -134,7 +136,7 @@ pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
 pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let mut args = args.to_vec();
     if r.names(Bound::Unbounded).next().is_none() {
-        // Wherever it goes on, nothing is there.
+        // There are no keys, so accept any well-formed cursor.
         number(args[0])?;
         args[0] = b"0";
     }
@@ -156,7 +158,7 @@ pub(crate) fn dbsize(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> Done
 }
 
 pub(crate) fn randomkey(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> Done {
-    /// Those that are over are not taken, and may be many.
+    /// Maximum number of random picks. Expired keys are skipped, and there may be many of them.
     const ATTEMPTS: usize = 100;
     let random = || r.name_at(below(r.len()));
     let found = (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name)));
@@ -205,7 +207,8 @@ pub(crate) fn copy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// Puts the value of one name under another, in the place of what is there.
+/// Copies the value and deadline of `from` to `to`, replacing any existing value. Deletes `from` if
+/// `moves` is set.
 fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Done {
     let deadline = w.read().deadline(from);
     let value = Value::of(w.read(), from)?.ok_or(ErrorReply::NO_KEY)?;
@@ -231,7 +234,7 @@ fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Done
     Ok(())
 }
 
-/// Writes something about a value, or nothing if there is none.
+/// Calls `write` with the key's type name, or replies with null if the key does not exist.
 fn about(
     r: Reader<'_>,
     name: &[u8],
@@ -247,12 +250,13 @@ fn about(
     }
 }
 
-/// The encoding that Redis 7.0 would have chosen, with its usual limits: it packs what is small.
+/// `OBJECT ENCODING`: reports the encoding that Redis 7.0 would choose with its default limits,
+/// under which small values are packed.
 pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    /// Elements of a packed hash or sorted set, and of a set of integers, at most.
+    /// Maximum number of elements in a listpack-encoded hash or sorted set, and in an intset.
     const PACKED: usize = 128;
     const INTEGERS: usize = 512;
-    /// Bytes of a packed element, and of a string beside its key, at most.
+    /// Maximum size in bytes of a listpack element, and of an embedded string.
     const SHORT: usize = 64;
     const EMBEDDED: usize = 44;
     let name = args[0];
@@ -262,7 +266,7 @@ pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
             Text::NAME => match r.string(name) {
                 Ok(Some(text)) if integer(&text).is_some() => "int",
                 Ok(Some(text)) if text.len() <= EMBEDDED => "embstr",
-                // A HyperLogLog is no string here.
+                // This includes HyperLogLogs, which can't be read as strings.
                 _ => "raw",
             },
             <RedisSet as Kind>::NAME => {
@@ -317,7 +321,7 @@ pub(crate) fn freq(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
     idletime(r, args, reply)
 }
 
-/// There is one database, so a value has nowhere to go.
+/// `MOVE`: never moves a key, because there is only one database.
 pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     if to_integer(args[1])? == 0 {
         return Err(ErrorReply::new(
@@ -331,7 +335,7 @@ pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> 
     Ok(())
 }
 
-/// Reads the options of a command that deletes all keys.
+/// Validates the options of `FLUSHDB` and `FLUSHALL`.
 pub(crate) fn check_flush(args: Arguments<'_>) -> Done {
     match args {
         [] => Ok(()),
@@ -340,7 +344,7 @@ pub(crate) fn check_flush(args: Arguments<'_>) -> Done {
     }
 }
 
-/// Deletes all keys at one time, as a transaction does.
+/// Deletes all keys in a single step, for use inside a transaction.
 pub(crate) fn flush(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     check_flush(args)?;
     let names: Vec<Vec<u8>> = w

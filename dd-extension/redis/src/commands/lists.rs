@@ -1,4 +1,4 @@
-//! Lists.
+//! List commands.
 
 use crate::arguments::{Arguments, is, places, to_count, to_integer, value_of};
 use crate::error_reply::ErrorReply;
@@ -8,14 +8,15 @@ use crate::types::{Blob, Items, ItemsView};
 
 type Done = Result<(), ErrorReply>;
 
-/// An end of a list.
+/// The head or the tail of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Left,
     Right,
 }
 
-/// Inserts values at an end, and tells those who wait for them.
+/// Pushes `values` onto `end`, and marks the list as ready for blocked clients. Returns the new
+/// length.
 pub(super) fn push(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -49,7 +50,7 @@ fn push_if_there(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply,
     Ok(())
 }
 
-/// Takes up to so many elements from an end, in the order in which they are taken.
+/// Pops up to `count` elements from `end`, and returns them in pop order.
 pub(super) fn take(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -120,7 +121,7 @@ pub(crate) fn lrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     Ok(())
 }
 
-/// The index that an argument means, which counts from the end if it is negative.
+/// Parses an index, which counts from the tail if negative. Returns `None` if it is out of range.
 fn index(word: &[u8], list: &ItemsView<'_>) -> Result<Option<usize>, ErrorReply> {
     let index = to_integer(word)?;
     let index = if index < 0 {
@@ -164,7 +165,8 @@ pub(crate) fn ltrim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
     Ok(())
 }
 
-/// The indexes of the elements that are alike, in order, or from the end on.
+/// Yields the indexes of the elements equal to `value`, starting at the tail if `is_from_end` is
+/// set.
 fn alike(
     list: &ItemsView<'_>,
     value: &[u8],

@@ -1,4 +1,4 @@
-//! Commands on keys.
+//! Handlers for the commands that operate on keys.
 
 pub(crate) mod aggregates;
 pub(crate) mod bits;

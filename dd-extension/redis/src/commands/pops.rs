@@ -1,4 +1,5 @@
-//! Commands that take from the first of some keys that has elements, and may wait for them.
+//! Commands that pop from the first non-empty key among several, and optionally block until there
+//! is one.
 
 use std::time::Duration;
 
@@ -17,29 +18,29 @@ use crate::types::{Items, RedisSortedSet, RedisStream};
 
 type Done = Result<(), ErrorReply>;
 
-/// The time of a request that does not wait.
+/// The timeout of a non-blocking request.
 pub(crate) const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
 
-/// A way to take from a list, or from a sorted set.
+/// The operation to perform on a list, sorted set or stream.
 #[derive(Clone, Debug)]
 pub(crate) enum Take {
     One(End),
     Several(End, usize),
-    /// One, which is put into another list.
+    /// Pop one element and push it onto the list `to`.
     Move {
         from: End,
         to: Vec<u8>,
         at: End,
     },
-    /// The member with the least score, which stands left, or with the greatest.
+    /// Pop the member with the lowest score (`Left`) or the highest score (`Right`).
     Member(End),
-    /// So many of them, for `ZMPOP`.
+    /// Pop several members, for `ZMPOP`.
     Members(End, usize),
-    /// New entries of streams, of all that have any. They stay there.
+    /// Read new entries from every stream that has some, without removing them.
     Entries(Reading),
 }
 
-/// A type of keys for which clients wait.
+/// The types of keys that a client can block on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Source {
     List,
@@ -47,17 +48,17 @@ pub(crate) enum Source {
     Stream,
 }
 
-/// A wish to take from the first of some lists that has elements.
+/// A request to pop from the first non-empty key in `names`.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
     pub(crate) names: Vec<Vec<u8>>,
     pub(crate) taking: Take,
-    /// How long it waits; for ever if `None`.
+    /// How long to block. `None` blocks indefinitely.
     pub(crate) within: Option<Duration>,
 }
 
 impl Take {
-    /// Returns true if a value of the type is there from which it takes.
+    /// Returns whether the key `name` exists. Fails if it has the wrong type for this operation.
     pub(crate) fn finds(&self, r: Reader<'_>, name: &[u8]) -> Result<bool, ErrorReply> {
         let place = match self.source() {
             Source::List => r.place::<Items>(name)?,
@@ -86,18 +87,18 @@ impl Request {
         }
     }
 
-    /// The type of the keys from which it takes.
+    /// Returns the key type that the request reads from.
     pub(crate) fn source(&self) -> Source {
         self.taking.source()
     }
 
-    /// Returns true if it writes two keys.
+    /// Returns `true` if the request writes two keys, which must then change atomically.
     pub(crate) fn is_seen_together(&self) -> bool {
         matches!(self.taking, Take::Move { .. })
     }
 }
 
-/// The words for both ends of a list, and of a sorted set.
+/// The option names for the two ends of a list, and of a sorted set.
 const OF_LIST: [&str; 2] = ["LEFT", "RIGHT"];
 const OF_SORTED_SET: [&str; 2] = ["MIN", "MAX"];
 
@@ -117,7 +118,8 @@ impl End {
 }
 
 impl Take {
-    /// Takes from a list, and writes the reply. Returns false, and writes nothing, if there is nothing to take.
+    /// Pops from the key `name` and writes the reply. Returns `false` without replying if there is
+    /// nothing to pop.
     pub(crate) fn run(
         &self,
         w: &mut Writer<'_, '_>,
@@ -125,7 +127,7 @@ impl Take {
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
         let is_there = self.finds(w.read(), name)?;
-        // Redis tells of the command that does the same at once.
+        // As in Redis, keyspace notifications name the equivalent non-blocking command.
         let (command, args): (_, Vec<&[u8]>) = match self {
             Self::One(End::Left) | Self::Several(End::Left, _) => ("lpop", vec![name]),
             Self::One(End::Right) | Self::Several(End::Right, _) => ("rpop", vec![name]),
@@ -157,7 +159,7 @@ impl Take {
                 lists::show(&taken, reply);
             }
             Self::Move { from, to, at } => {
-                // Before anything is taken.
+                // Check the destination's type before popping anything.
                 w.read().get::<Items>(to)?;
                 let taken = lists::take(w, name, *from, 1)?;
                 for item in &taken {
@@ -175,7 +177,8 @@ impl Take {
 }
 
 impl Request {
-    /// Takes from the first list that has elements, and writes the reply. Returns false, and writes nothing, if none has.
+    /// Pops from the first non-empty key and writes the reply. Returns `false` without replying if
+    /// all keys are empty.
     pub(crate) fn take(
         &self,
         w: &mut Writer<'_, '_>,
@@ -192,7 +195,8 @@ impl Request {
         Ok(false)
     }
 
-    /// The same, for a client that does not wait, as none does between `MULTI` and `EXEC`.
+    /// Like `take`, but replies with null if all keys are empty. Used when the client does not
+    /// block, as inside `MULTI`.
     pub(crate) fn take_now(&self, w: &mut Writer<'_, '_>, reply: &mut Reply) -> Done {
         if !self.take(w, reply)? {
             self.show_nothing(reply);
@@ -200,7 +204,7 @@ impl Request {
         Ok(())
     }
 
-    /// The same on a node that only reads.
+    /// Like `take_now`, for a read replica. Only read-only stream requests succeed.
     pub(crate) fn read_now(&self, r: Reader<'_>, reply: &mut Reply) -> Done {
         match &self.taking {
             Take::Entries(reading) if reading.only_reads() => {
@@ -213,7 +217,7 @@ impl Request {
         }
     }
 
-    /// Says that there is nothing to take.
+    /// Writes the null reply which means that nothing was available.
     pub(crate) fn show_nothing(&self, reply: &mut Reply) {
         match self.taking {
             Take::Move { .. } => reply.nothing(),
@@ -222,11 +226,11 @@ impl Request {
     }
 }
 
-/// How long a client waits: for ever if that is 0 seconds.
+/// Parses a timeout in seconds. Returns `None` for 0, which blocks indefinitely.
 fn timeout(word: &[u8]) -> Result<Option<Duration>, ErrorReply> {
     let no_time = ErrorReply::new("ERR timeout is not a float or out of range");
     let seconds = float(word).ok_or(no_time)?;
-    // To Redis an infinite one is negative.
+    // Redis reports an infinite timeout as negative.
     if seconds < 0.0 || seconds.is_infinite() {
         return Err(ErrorReply::new("ERR timeout is negative"));
     }
@@ -259,7 +263,7 @@ pub(crate) fn bzpopmax(args: Arguments<'_>) -> Result<Request, ErrorReply> {
     wait_for_one(args, Take::Member(End::Right))
 }
 
-/// The arguments of `LMOVE` and `RPOPLPUSH`.
+/// Parses the arguments of `LMOVE` and `RPOPLPUSH`.
 pub(crate) fn lmove(args: Arguments<'_>) -> Result<Request, ErrorReply> {
     let (from, at) = match args[2..] {
         [from, at] => (End::parse(from, OF_LIST)?, End::parse(at, OF_LIST)?),
@@ -282,7 +286,7 @@ pub(crate) fn blmove(args: Arguments<'_>) -> Result<Request, ErrorReply> {
     })
 }
 
-/// The arguments of `LMPOP` and `ZMPOP`: a number, so many names, an end and an option.
+/// Parses the arguments of `LMPOP` and `ZMPOP`: `numkeys key [key ...] end [COUNT count]`.
 fn several(
     args: Arguments<'_>,
     ends: [&str; 2],

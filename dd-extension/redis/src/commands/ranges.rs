@@ -1,4 +1,4 @@
-//! Ranges of sorted sets: by place, by score, by name.
+//! Parsing and evaluation of sorted set ranges: by rank, by score and lexicographic.
 
 use std::ops::Range;
 
@@ -8,7 +8,7 @@ use crate::ranks::{Limit, Ranked, Ranks};
 
 type Done = Result<(), ErrorReply>;
 
-/// A limit of scores: a number, behind `(` if it is not in the range itself.
+/// Parses a score bound. A leading `(` makes it exclusive.
 fn score_limit(word: &[u8]) -> Result<Limit<f64>, ErrorReply> {
     let not_float = || ErrorReply::new("ERR min or max is not a float");
     let number = |word| to_float(word).map_err(|_| not_float());
@@ -18,7 +18,8 @@ fn score_limit(word: &[u8]) -> Result<Limit<f64>, ErrorReply> {
     }
 }
 
-/// A limit of members: behind `[` or `(`, or `-` and `+` for no limit.
+/// Parses a lexicographic bound: `[member` is inclusive, `(member` is exclusive, and `-` and `+`
+/// are unbounded.
 fn member_limit(word: &[u8]) -> Result<Limit<&[u8]>, ErrorReply> {
     match word {
         b"-" => Ok(Limit::First),
@@ -31,7 +32,7 @@ fn member_limit(word: &[u8]) -> Result<Limit<&[u8]>, ErrorReply> {
     }
 }
 
-/// A way to say which members are meant.
+/// The criterion by which a range selects members.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum By {
     Rank,
@@ -39,7 +40,8 @@ pub(super) enum By {
     Member,
 }
 
-/// The limits of a range, the lesser one first, but for places.
+/// The bounds of a range. Score and member bounds are stored as `(min, max)`, and ranks in argument
+/// order.
 pub(super) enum Limits<'a> {
     Ranks(i64, i64),
     Scores(Limit<f64>, Limit<f64>),
@@ -65,7 +67,7 @@ impl<'a> Limits<'a> {
         })
     }
 
-    /// The places that are meant, counted from the least member.
+    /// Returns the selected ranks, counted from the lowest member.
     pub(super) fn places(&self, ranks: &Ranks, is_reversed: bool) -> Range<usize> {
         match *self {
             Self::Ranks(first, last) => {
@@ -83,12 +85,12 @@ impl<'a> Limits<'a> {
     }
 }
 
-/// The part of a range that is to be shown.
+/// The output options of a range query.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Show {
     pub(super) is_reversed: bool,
     pub(super) has_scores: bool,
-    /// How many are passed over, and how many follow at most; all if negative.
+    /// `LIMIT offset count`. A negative count means no limit.
     pub(super) limit: Option<(i64, i64)>,
 }
 
@@ -128,7 +130,7 @@ impl Show {
     }
 }
 
-/// Reads the options behind a range.
+/// Parses the options that follow the bounds in `ZRANGE` and `ZRANGESTORE`.
 pub(super) fn range_options(args: Arguments<'_>) -> Result<(By, Show), ErrorReply> {
     let (mut by, mut shown) = (None, Show::default());
     let mut rest = args.iter();

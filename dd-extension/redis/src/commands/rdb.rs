@@ -1,6 +1,7 @@
-//! Values as bytes, in the format of Redis (RDB).
+//! Serializes values in the Redis RDB format, for `DUMP` and `RESTORE`.
 //!
-//! Each Redis since 7.0 reads what is written here, and what any writes since 5.0 is read, but for streams and HyperLogLogs.
+//! Redis 7.0 and later can read our output. We can read the output of Redis 5.0 and later, up to
+//! RDB version 12, for the type tags listed in `kind`. Streams and HyperLogLogs are not supported.
 
 use super::value::Value;
 use crate::MAX_STRING;
@@ -8,10 +9,10 @@ use crate::error_reply::ErrorReply;
 use crate::number::{float, integer};
 use crate::types::Blob;
 
-/// The version of the format that is written, and the last one that is read.
+/// The RDB version that we write, and the newest version that we accept.
 const VERSION: u16 = 10;
 const LAST_VERSION: u16 = 12;
-/// Bytes behind a value: the version, and a checksum.
+/// Size in bytes of the payload footer, which holds the version and a checksum.
 const FOOTER: usize = 10;
 
 const DAMAGED: ErrorReply = ErrorReply::of("ERR Bad data format");
@@ -22,7 +23,7 @@ const HYPER_LOG_LOG: ErrorReply = ErrorReply::of(
     "ERR what PFADD wrote is not read or written as bytes here: add the elements anew",
 );
 
-/// The types of values, by the first byte.
+/// The type tags that appear in the first byte of a payload.
 mod kind {
     pub(super) const STRING: u8 = 0;
     pub(super) const LIST: u8 = 1;
@@ -42,7 +43,7 @@ mod kind {
     pub(super) const STREAMS: [u8; 3] = [15, 19, 21];
 }
 
-/// The CRC-64 of Jones, with which each value ends.
+/// Computes the CRC-64/Jones checksum that ends every payload.
 fn checksum(bytes: &[u8]) -> u64 {
     const TABLE: [u64; 256] = {
         let (mut table, mut at) = ([0; 256], 0);
@@ -126,7 +127,7 @@ fn write_len(len: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// Writes a text, or the integer that it is.
+/// Writes a string, using the integer encoding if it is a 32-bit integer in canonical form.
 fn write_text(text: &[u8], out: &mut Vec<u8>) {
     let number = integer(text).and_then(|number| i32::try_from(number).ok());
     let Some(number) = number else {
@@ -189,7 +190,7 @@ fn take_u16(from: &mut &[u8]) -> Option<u16> {
     take(from, 2)?.try_into().ok().map(u16::from_le_bytes)
 }
 
-/// A number of so many bytes, the least one first.
+/// Reads a signed little-endian integer of `len` bytes.
 fn take_integer(from: &mut &[u8], len: usize) -> Option<i64> {
     let taken = take(from, len)?;
     let number = taken
@@ -204,10 +205,10 @@ fn text_of(number: i64) -> Vec<u8> {
     number.to_string().into_bytes()
 }
 
-/// A value that is read.
+/// A decoder for one serialized value.
 struct Source<'a> {
     rest: &'a [u8],
-    /// Bytes that may still be unpacked: a few can stand for many.
+    /// Remaining budget for decompressed bytes, since a small input can expand to a huge output.
     room: usize,
 }
 
@@ -268,7 +269,7 @@ impl Source<'_> {
                 let len = self.len()?;
                 let mut items = Vec::new();
                 for _ in 0..len {
-                    // A large element stands by itself.
+                    // A large element is stored as a plain node instead of in a listpack.
                     match self.len()? {
                         1 => items.push(self.text()?),
                         2 => items.extend(listpack(&self.text()?)?),
@@ -285,7 +286,8 @@ impl Source<'_> {
         self.len_or_form()?.ok()
     }
 
-    /// A length; or as an error the form in which a text stands there.
+    /// Reads a length prefix. Returns `Ok` with a length, or `Err` with the ID of a special string
+    /// encoding.
     fn len_or_form(&mut self) -> Option<Result<usize, u8>> {
         let first = take_byte(&mut self.rest)?;
         let low = usize::from(first & 0x3f);
@@ -316,7 +318,7 @@ impl Source<'_> {
         }
     }
 
-    /// So many texts for each element.
+    /// Reads an element count, followed by `each` strings per element.
     fn texts(&mut self, each: usize) -> Option<Vec<Vec<u8>>> {
         let len = self.len()?.checked_mul(each)?;
         let mut texts = Vec::new();
@@ -336,7 +338,7 @@ impl Source<'_> {
     }
 }
 
-/// Unpacks what LZF has packed.
+/// Decompresses LZF data, which must expand to exactly `len` bytes.
 fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Some(first) = take_byte(&mut packed) {
@@ -349,7 +351,7 @@ fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
             }
             let back = usize::from(first & 0x1f) << 8 | usize::from(take_byte(&mut packed)?);
             let start = out.len().checked_sub(back + 1)?;
-            // It may repeat what it has just written.
+            // Copy byte by byte, because a back reference may overlap its own output.
             for at in start..start + count {
                 out.push(out[at]);
             }
@@ -361,7 +363,7 @@ fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
     (out.len() == len).then_some(out)
 }
 
-/// The elements of a list as Redis 7 packs it.
+/// Decodes a listpack, the packed encoding of Redis 7.
 fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
     const HEAD: usize = 6;
     let (mut rest, mut all) = (packed.get(HEAD..)?, Vec::new());
@@ -393,7 +395,7 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
             _ => return None,
         };
         all.push(element);
-        // Behind it is its length, for readers that come from the end.
+        // Skip the trailing length field, which exists for backward traversal.
         let len = before - rest.len();
         let limits = [0x7f, 0x3ffe, 0x1f_fffe, 0x0fff_fffe];
         take(
@@ -403,12 +405,12 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// The elements of a list as Redis packed it before version 7.
+/// Decodes a ziplist, the packed encoding used before Redis 7.
 fn ziplist(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
     const HEAD: usize = 10;
     let (mut rest, mut all) = (packed.get(HEAD..)?, Vec::new());
     loop {
-        // The length of the one before.
+        // Skip the length of the previous entry.
         match take_byte(&mut rest)? {
             0xff => return rest.is_empty().then_some(all),
             0xfe => _ = take(&mut rest, 4)?,
@@ -481,7 +483,8 @@ mod tests {
         payload
     }
 
-    /// Values as Redis 7 writes them: a hash, a sorted set, a list, a set of integers and a string, each packed.
+    /// Payloads written by Redis 7, all in packed encodings: a hash, a sorted set, a list, an
+    /// intset and a string.
     const WRITTEN: [&[u8]; 5] = [
         b"\x10\x3e\x3e\0\0\0\x0e\0\x81f\x02\x81v\x02\x81n\x02\xdf\xfb\x02\x81m\x02\xcf\xa0\x02\x81o\x02\xf1\x30u\x03\x81p\x02\xf2\0\x12z\x04\x81q\x02\xf3\0\x945w\x05\x81r\x02\xf4\0\0\x84\xe2Pl\xe6|\x09\xff",
         b"\x11\x14\x14\0\0\0\x04\0\x81a\x02\x831.5\x04\x81b\x02\x02\x01\xff",
@@ -503,7 +506,7 @@ mod tests {
         let expected = [&b"1"[..], b"2", b"70000"];
         assert!(matches!(integers, Value::Set(members) if members == expected));
         assert!(matches!(text, Value::Text(text) if text == b"ab".repeat(50)));
-        // A list as Redis 6 packs it.
+        // A ziplist, as written by Redis 6.
         let former = b"\x0a\x13\0\0\0\0\0\0\0\0\0\0\0\x01a\x03\xf2\x02\xfe\xfb\xff";
         let Value::List(items) = read(&sealed(former)).unwrap() else {
             panic!()
@@ -520,7 +523,7 @@ mod tests {
                 for byte in [0, 0x7f, 0x80, 0xff] {
                     let mut other = body.to_vec();
                     other[len] = byte;
-                    // It may be another value, or none.
+                    // The result may be a different value or an error, but decoding must not panic.
                     let _ = read(&sealed(&other));
                 }
             }

@@ -1,4 +1,4 @@
-//! Scans: a part of a collection at a time.
+//! Option parsing and pagination shared by `SCAN`, `SSCAN`, `HSCAN` and `ZSCAN`.
 
 use std::ops::Bound;
 
@@ -8,12 +8,12 @@ use crate::error_reply::ErrorReply;
 use crate::glob;
 use crate::reply::Reply;
 
-/// Names that a scan looks at, if the client does not say how many.
+/// Number of elements to examine per call if the client gives no `COUNT`.
 const USUAL: usize = 10;
-/// Names that it looks at, at most, whatever the client says.
+/// Maximum number of elements to examine per call, regardless of `COUNT`.
 const MAX_COUNT: usize = 100_000;
 
-/// Ends a scan where there is nothing, whatever its options are.
+/// Replies with a finished, empty scan. Validates the cursor but not the options.
 pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
     number(cursor)?;
     reply.list(2);
@@ -22,7 +22,7 @@ pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
     Ok(())
 }
 
-/// The options of a scan.
+/// The position and options of one scan call.
 pub(super) struct Scan<'a> {
     after: Option<Vec<u8>>,
     pattern: Option<&'a [u8]>,
@@ -31,12 +31,12 @@ pub(super) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    /// Reads a cursor and the options behind it.
+    /// Parses a cursor and the options that follow it.
     pub(super) fn parse(cursors: &Cursors, args: Arguments<'a>) -> Result<Self, ErrorReply> {
         Self::read(cursors, args, false)
     }
 
-    /// The same for a scan of all keys, which may be for one type.
+    /// Like `parse`, but also accepts the `TYPE` option of `SCAN`.
     pub(super) fn of_keys(cursors: &Cursors, args: Arguments<'a>) -> Result<Self, ErrorReply> {
         Self::read(cursors, args, true)
     }
@@ -70,15 +70,15 @@ impl<'a> Scan<'a> {
         Ok(scan)
     }
 
-    /// Where it goes on.
+    /// Returns the bound at which the scan resumes.
     pub(super) fn from(&self) -> Bound<&[u8]> {
         self.after
             .as_deref()
             .map_or(Bound::Unbounded, Bound::Excluded)
     }
 
-    /// Takes a part of a collection, which begins where the scan [goes on](Self::from), and writes the cursor of the next
-    /// one. A list has to follow.
+    /// Takes the next page from `all`, which must start at the [resume position](Self::from), and
+    /// writes the next cursor. The caller must then write the page as an array.
     pub(super) fn part<T>(
         &self,
         cursors: &Cursors,

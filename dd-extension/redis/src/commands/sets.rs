@@ -1,4 +1,4 @@
-//! Sets.
+//! Set commands.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::types::RedisSet;
 
 type Done = Result<(), ErrorReply>;
 
-/// The members of a set: their names are their bytes.
+/// Returns the members of a set. Each member is a child node whose name is the member's bytes.
 fn members<'a>(r: Reader<'a>, name: &[u8]) -> Result<ChildrenRef<'a>, ErrorReply> {
     let place = r.place::<RedisSet>(name)?;
     Ok(place.map_or(ChildrenRef::none(), NodeRef::children))
@@ -84,11 +84,11 @@ pub(crate) fn sscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Do
     Ok(())
 }
 
-/// Up to `count` different places among `len`, all as likely.
+/// Picks up to `count` distinct indexes below `len`, uniformly at random.
 pub(super) fn sample(len: usize, count: usize) -> BTreeSet<usize> {
     let count = count.min(len);
     let mut sample = BTreeSet::new();
-    // After Floyd: as many draws as places, however many are wanted.
+    // Floyd's algorithm: exactly `count` draws, however close `count` is to `len`.
     for end in len - count..len {
         let drawn = below(end + 1);
         if !sample.insert(drawn) {
@@ -98,12 +98,12 @@ pub(super) fn sample(len: usize, count: usize) -> BTreeSet<usize> {
     sample
 }
 
-/// The names at some places, in order.
+/// Returns the children at the indexes `places`, in order.
 pub(super) fn at_places<'a>(
     all: ChildrenRef<'a>,
     places: &BTreeSet<usize>,
 ) -> Vec<(&'a [u8], NodeRef<'a>)> {
-    /// With so many, going through all is quicker than finding each.
+    /// From this many indexes on, a full iteration is faster than individual lookups.
     const MANY: usize = 64;
     if places.len() < MANY {
         return places.iter().filter_map(|place| all.nth(*place)).collect();
@@ -140,7 +140,8 @@ pub(crate) fn spop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// The number of random elements that a command wants, perhaps as pairs.
+/// Parses the count of a random-element command. `are_pairs` halves the allowed range, because each
+/// element then produces two replies.
 pub(super) fn random_count(word: &[u8], are_pairs: bool) -> Result<i64, ErrorReply> {
     let count = to_integer(word)?;
     if count == i64::MIN {
@@ -154,12 +155,14 @@ pub(super) fn random_count(word: &[u8], are_pairs: bool) -> Result<i64, ErrorRep
     Ok(count)
 }
 
-/// Random places as commands count them: so many different ones, or for a negative number so many of any.
+/// Picks up to `count` distinct random children. If `count` is negative, picks `-count` children
+/// and allows repeats.
 pub(super) fn random<'a>(
     all: ChildrenRef<'a>,
     count: i64,
 ) -> Result<Vec<(&'a [u8], NodeRef<'a>)>, ErrorReply> {
-    /// More than anybody needs: each may be the same large one.
+    /// Generous limit on picks with repeats. Without it, the reply could repeat one large member
+    /// any number of times.
     const MAX_REPEATED: u64 = 1_000_000;
     if count >= 0 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
@@ -207,7 +210,7 @@ pub(crate) fn smove(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
     Ok(())
 }
 
-/// A way to make one set of several.
+/// A set operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Combine {
     Intersection,
@@ -291,7 +294,7 @@ pub(crate) fn sintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) 
     Ok(())
 }
 
-/// Names that stand behind their number, and what follows them.
+/// Parses `numkeys key [key ...]`. Returns the keys and the remaining arguments.
 fn names_after_count<'a>(
     args: Arguments<'a>,
 ) -> Result<(Arguments<'a>, Arguments<'a>), ErrorReply> {

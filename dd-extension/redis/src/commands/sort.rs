@@ -1,4 +1,5 @@
-//! `SORT`: the elements of a list, a set or a sorted set in an order, and values that their names lead to.
+//! `SORT` and `SORT_RO`: sort a list, set or sorted set, optionally looking up weights and results
+//! in other keys.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -13,11 +14,11 @@ use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};
 
 type Done = Result<(), ErrorReply>;
 
-/// The options of a sort.
+/// The options of a `SORT` command.
 #[derive(Default)]
 struct Sort<'a> {
     by: Option<&'a [u8]>,
-    /// How many are passed over, and how many follow at most; all if negative.
+    /// `LIMIT offset count`. A negative count means no limit.
     limit: Option<(i64, i64)>,
     gets: Vec<&'a [u8]>,
     is_reversed: bool,
@@ -52,12 +53,12 @@ impl<'a> Sort<'a> {
         Ok(sort)
     }
 
-    /// Returns false if the order is to stay: a pattern without a star leads nowhere.
+    /// Returns `false` if sorting is disabled, which a `BY` pattern without `*` does.
     fn is_sorted(&self) -> bool {
         self.by.is_none_or(|by| by.contains(&b'*'))
     }
 
-    /// The elements in their order, as far as they are wanted.
+    /// Returns the elements of the key `name`, sorted and with `LIMIT` applied.
     fn elements(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
         let mut all = elements(r, name)?;
         if self.is_sorted() {
@@ -85,7 +86,7 @@ impl<'a> Sort<'a> {
         Ok(all)
     }
 
-    /// The key that an element is sorted by.
+    /// Returns the sort key of `element`.
     fn weight(&self, r: Reader<'_>, element: &[u8]) -> Result<Weight, ErrorReply> {
         let value = match self.by {
             Some(by) => look_up(r, by, element)?,
@@ -99,7 +100,7 @@ impl<'a> Sort<'a> {
         number.map(Weight::Number).ok_or_else(error)
     }
 
-    /// The values to return for each element: itself, or those that its name leads to.
+    /// Returns the sorted elements or, if there are `GET` patterns, the values that they look up.
     fn results(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<Option<Vec<u8>>>, ErrorReply> {
         let elements = self.elements(r, name)?;
         if self.gets.is_empty() {
@@ -119,7 +120,8 @@ enum Weight {
 }
 
 impl Weight {
-    /// The order of two elements; those of the same number have that of their names.
+    /// Compares two weights. Ties between numbers are broken by `names`, which compares the
+    /// elements.
     fn compare(&self, other: &Self, names: impl Fn() -> Ordering) -> Ordering {
         match (self, other) {
             (Self::Number(a), Self::Number(b)) => a.total_cmp(b).then_with(names),
@@ -149,7 +151,8 @@ fn elements(r: Reader<'_>, name: &[u8]) -> Result<Vec<Vec<u8>>, ErrorReply> {
     }
 }
 
-/// The string at the name that a pattern makes with an element in the place of its star; behind `->` stands a field of a hash.
+/// Substitutes `element` for the first `*` in `pattern`, and reads the string at the resulting key.
+/// A `->field` suffix reads a hash field instead, and the pattern `#` returns `element` itself.
 fn look_up(r: Reader<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
     if pattern == b"#" {
         return Ok(Some(element.to_vec()));
@@ -166,7 +169,7 @@ fn look_up(r: Reader<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u
     };
     let name = [before, element, behind].concat();
     let value = match field {
-        // A value of another type is as good as none.
+        // A key of the wrong type is treated as missing.
         None => return Ok(r.string(&name).ok().flatten().map(Cow::into_owned)),
         Some(field) => {
             let hash = r.get::<Hash>(&name).ok().flatten();

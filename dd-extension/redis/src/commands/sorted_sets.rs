@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! Sorted set commands.
 
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{CountedRegisterEdit, Crdt};
@@ -35,7 +35,8 @@ pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
     r.indexes.ranks(name, place)
 }
 
-/// Adds to a score. What a counter can't count is written as the sum, which is set.
+/// Adds `by` to a score and returns the result. If the counter can't represent `by`, the score is
+/// overwritten with the sum instead.
 fn add(mut edit: CountedRegisterEdit<'_, f64>, by: f64) -> Result<f64, ErrorReply> {
     let sum = score(&edit.view())? + by;
     if sum.is_nan() {
@@ -59,7 +60,7 @@ struct AddOptions {
 }
 
 impl AddOptions {
-    /// Reads the options before the scores. Returns how many there are.
+    /// Parses the options that precede the scores. Also returns the number of arguments consumed.
     fn parse(args: Arguments<'_>) -> Result<(Self, usize), ErrorReply> {
         let mut options = Self::default();
         let mut count = 0;
@@ -191,7 +192,7 @@ pub(crate) fn zcard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Do
     Ok(())
 }
 
-/// Writes members, with their scores or without: pairs are lists of their own in RESP3.
+/// Writes `members`, optionally with their scores. RESP3 nests each pair in its own array.
 pub(super) fn show(members: &[Ranked], has_scores: bool, reply: &mut Reply) {
     let are_pairs = has_scores && reply.protocol == Protocol::Resp3;
     let replies = if has_scores && !are_pairs {
@@ -211,7 +212,7 @@ pub(super) fn show(members: &[Ranked], has_scores: bool, reply: &mut Reply) {
     }
 }
 
-/// Writes a sorted set in the place of what has the name.
+/// Stores `members` as the sorted set `name`, replacing any existing value.
 pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> Done {
     w.delete(name);
     if !members.is_empty() {
@@ -240,14 +241,14 @@ pub(crate) fn zrangestore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &m
     Ok(())
 }
 
-/// The members in a range of a sorted set: its name is the first argument, and its limits are the next ones.
+/// Returns the members in a range. `args` starts with the key and the two bounds.
 fn found(
     r: Reader<'_>,
     args: Arguments<'_>,
     by: By,
     shown: Show,
 ) -> Result<Vec<Ranked>, ErrorReply> {
-    // Limits are checked before the type is.
+    // Invalid bounds take precedence over a wrong key type.
     let limits = Limits::parse(by, args[1], args[2], shown.is_reversed)?;
     let ranks = ranks(r, args[0])?;
     let places = limits.places(&ranks, shown.is_reversed);
@@ -259,7 +260,7 @@ fn list(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By, shown: Sh
     Ok(())
 }
 
-/// As [`zrange`], for the commands that were there before its options.
+/// Like [`zrange`], for the older commands that imply the range type and direction.
 fn list_as(
     r: Reader<'_>,
     args: Arguments<'_>,
@@ -339,7 +340,7 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> Done {
     Ok(())
 }
 
-/// Takes so many members away, those with the least scores or the greatest.
+/// Pops up to `count` members with the lowest scores, or the highest if `is_reversed` is set.
 fn take(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -357,7 +358,7 @@ fn take(
     Ok(members)
 }
 
-/// Takes the member with the least score away, or with the greatest, for a client that waits.
+/// Pops one member and writes the reply of `BZPOPMIN` or `BZPOPMAX`.
 pub(super) fn take_one(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -384,7 +385,7 @@ fn pop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, is_revers
         .first()
         .filter(|_| count.is_none() && reply.protocol == Protocol::Resp3)
     {
-        // One that was not counted is a pair and no list of pairs.
+        // Without a count, the RESP3 reply is a single pair instead of an array of pairs.
         Some(only) => {
             reply.list(2);
             reply.bytes_of(&only.member);
@@ -413,7 +414,7 @@ fn remove_range(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, 
     Ok(())
 }
 
-/// Takes so many of the first or last members, for `ZMPOP`.
+/// Pops up to `count` members and writes the reply of `ZMPOP`.
 pub(super) fn take_some(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -471,7 +472,7 @@ pub(crate) fn zscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Do
     reply.list(part.len() * 2);
     for (name, place) in part {
         reply.bytes_of(name);
-        // As text in both protocols.
+        // The score is a bulk string even in RESP3.
         reply.text(&crate::number::float_text(score_at(place)?));
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Strings: set, read, counted.
+//! String commands, including increments.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ use crdt_core::{CountedRegisterEdit, Crdt};
 
 type Done = Result<(), ErrorReply>;
 
-/// The string that has a name.
+/// Returns a copy of the string at the key `name`.
 fn read(reader: Reader<'_>, name: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
     Ok(reader.string(name)?.map(Cow::into_owned))
 }
@@ -42,7 +42,7 @@ pub(crate) fn get(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done
     Ok(())
 }
 
-/// An end as the options of `SET` state it.
+/// The expiry option of a `SET` command, before its number is parsed.
 enum Stated<'a> {
     Kept,
     At(&'a [u8], (Unit, Since)),
@@ -67,7 +67,7 @@ pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply
             return Err(ErrorReply::SYNTAX);
         }
     }
-    // Numbers are looked at when all options are known.
+    // Parse the expiry time last, so that syntax errors take precedence.
     let ends = match ends {
         None => Ends::At(None),
         Some(Stated::Kept) => Ends::Kept,
@@ -76,7 +76,8 @@ pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply
         }
     };
     if only_new && matches!(ends, Ends::At(Some(_))) {
-        // Without another node it holds for all.
+        // `SET NX` with a TTL is the usual way to take a lock, which only excludes all clients if
+        // there are no other nodes.
         w.effects.may_be_lock |= !w.is_alone;
     }
     let former = if gets { read(w.read(), name)? } else { None };
@@ -167,7 +168,7 @@ pub(crate) fn getex(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
 pub(crate) fn mget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     reply.list(args.len());
     for name in args {
-        // One of another type is as good as none.
+        // A key of the wrong type is treated as missing.
         match r.string(name) {
             Err(error) if error != ErrorReply::WRONG_TYPE => return Err(error),
             value => reply.maybe(value.unwrap_or_default().as_deref()),
@@ -176,7 +177,7 @@ pub(crate) fn mget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
     Ok(())
 }
 
-/// Names and values by turns.
+/// Splits `args` into key-value pairs.
 fn pairs<'a>(
     args: Arguments<'a>,
     command: &str,
@@ -216,7 +217,7 @@ pub(crate) fn strlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
 
 pub(crate) fn append(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     w.read_whole(args[0], |_| Ok(()))?;
-    // A copy of the place is O(1), and lasts while the string is written anew.
+    // Cloning the node is O(1), and keeps the old bytes alive while the string is rewritten.
     let place = w.read().place::<Text>(args[0])?.map(NodeRef::to_node);
     let former = place.as_ref().map(|place| Text::view(Some(place.as_ref())));
     let former = former
@@ -234,7 +235,8 @@ pub(crate) fn append(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
 pub(crate) fn getrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let (start, end) = (to_integer(args[1])?, to_integer(args[2])?);
     let value = r.string(args[0])?.unwrap_or_default();
-    // An end before the beginning means the first byte, unless both are counted from the end.
+    // An end index before the start of the string is clamped to 0, unless both indexes are negative
+    // and in reverse order.
     let is_backwards = start < 0 && end < 0 && start > end;
     let is_before = end < 0 && end.saturating_add(value.len() as i64) < 0;
     let end = if is_before { 0 } else { end };
@@ -261,11 +263,11 @@ pub(crate) fn setrange(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut 
     Ok(())
 }
 
-/// The number that a string holds, none as 0, with what is to be added to it.
+/// Returns the string's integer value plus `by`. A missing string counts as 0.
 pub(crate) fn sum(view: &TextView<'_>, by: i64, no_integer: ErrorReply) -> Result<i64, ErrorReply> {
     let added = view.added();
     let number = if view.register().is_empty() && added % ONE == 0 {
-        // Nothing was set, and whole numbers were added, as mostly: that needs no text.
+        // Fast path for the common case of only integer increments, which needs no parsing.
         i64::try_from(added / ONE).ok()
     } else {
         integer(&bytes_of(view)?)
@@ -278,7 +280,8 @@ fn current(view: &TextView<'_>) -> Result<Option<Vec<u8>>, ErrorReply> {
     Ok((!view.is_empty()).then(|| text(view)).transpose()?)
 }
 
-/// Adds to the number that a string holds, none as 0. Returns the sum. Where a counter can't count the decimals, the sum is set.
+/// Adds the decimal `by` to a string and returns the sum. A missing string counts as 0. If the
+/// counter can't represent the numbers, the string is overwritten with the sum instead.
 pub(crate) fn increment_float(
     edit: &mut CountedRegisterEdit<'_, crate::types::Blob>,
     by: &[u8],
@@ -286,7 +289,8 @@ pub(crate) fn increment_float(
 ) -> Result<String, ErrorReply> {
     let number = current(&edit.view())?.unwrap_or_else(|| b"0".to_vec());
     if let (Some(former), Some(by)) = (billionths(&number), billionths(by)) {
-        // Another way to write the number would come back when everything that was added makes 0.
+        // Normalize the stored number. Otherwise its original spelling would reappear whenever the
+        // increments add up to 0.
         let plain = decimal_text(former);
         if plain.as_bytes() != number {
             edit.set(plain.as_bytes());
@@ -301,7 +305,7 @@ pub(crate) fn increment_float(
     if added.is_none() && float(by).is_none() {
         return Err(ErrorReply::NO_FLOAT);
     }
-    // A number that reads as a float, but not as a finite one, is infinite.
+    // An operand that parses as a float but not as an `Extended` is infinite.
     let infinite = || ErrorReply::new("ERR increment would produce NaN or Infinity");
     let sum = former
         .ok_or_else(infinite)?

@@ -1,4 +1,4 @@
-//! `CL.THROTTLE`, the command of the module redis-cell: a limit that holds for the clients of all nodes together.
+//! `CL.THROTTLE` from the redis-cell module, implemented as a rate limit shared by all nodes.
 
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
@@ -8,10 +8,10 @@ use crate::error_reply::ErrorReply;
 use crate::keyspace::key_of;
 use crate::reply::Reply;
 
-/// The least window, in milliseconds: nodes ask each other in each of them.
+/// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const LEAST_WINDOW: u128 = 1000;
 
-/// Units that a client wants of a limit.
+/// A client's request for units of a rate limit.
 pub(crate) struct Throttle {
     budget: Budget,
     limit: u64,
@@ -19,8 +19,12 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// In redis-cell a bucket holds `burst + 1` units, and gets `count` of them in so many seconds. Here it is a window of time
-    /// with as many units, which is as long as the bucket takes to fill.
+    /// Parses `key burst count period [quantity]`.
+    ///
+    /// In redis-cell, a bucket holds `burst + 1` units and refills at `count` units per `period`
+    /// seconds. We approximate it with a fixed window that has the same capacity and lasts as long
+    /// as the bucket takes to fill. A window shorter than `LEAST_WINDOW` is scaled up at the same
+    /// rate.
     pub(crate) fn parse(args: Arguments<'_>) -> Result<Self, ErrorReply> {
         let at_least = |least: i64, word: &[u8]| match to_integer(word)? {
             number if number >= least => Ok(u128::from(number.unsigned_abs())),
@@ -51,7 +55,8 @@ impl Throttle {
         })
     }
 
-    /// Spends units that this node has in hand, and replies. Gives itself back if there are too few.
+    /// Spends units from this node's lease and writes the reply. If the lease is too small, returns
+    /// `self` without replying.
     pub(crate) fn spend(self, store: &ByteStore, reply: &mut Reply) -> Option<Self> {
         let is_too_much = self.units > self.limit;
         let is_done = is_too_much || self.units == 0 || store.try_spend(&self.budget, self.units);
@@ -62,7 +67,8 @@ impl Throttle {
         None
     }
 
-    /// Waits until other nodes leave it units.
+    /// Spends the units, waiting for other nodes to release them if necessary, and writes the
+    /// reply.
     pub(crate) async fn wait(self, store: &ByteStore, reply: &mut Reply) {
         match store.spend(&self.budget, self.units).await {
             Ok(()) => self.show(store, false, reply),
@@ -72,12 +78,12 @@ impl Throttle {
         }
     }
 
-    /// Replies whether the client is limited, the limit, what is left of it, and in how many seconds to try again and all is
-    /// there again.
+    /// Writes the five-element reply: whether the request was limited, the limit, the remaining
+    /// units, the seconds until a retry, and the seconds until the limit resets.
     fn show(&self, store: &ByteStore, is_limited: bool, reply: &mut Reply) {
         let (left, ends) = store.left(&self.budget).unwrap_or_default();
         let left = left.min(self.limit);
-        // A client that came back in the last second of a window would be too early.
+        // Round up, or the client would retry before the window has ended.
         let ends = ends.as_millis().div_ceil(1000) as i64;
         reply.list(5);
         reply.flag(is_limited);
@@ -109,7 +115,7 @@ mod tests {
         assert_eq!(window("k 15 30 60"), Ok((16, 32_000)));
         assert_eq!(window("k 0 30 60"), Ok((1, 2_000)));
         assert_eq!(window("k 999 1000 60 5"), Ok((1000, 60_000)));
-        // A window of a millisecond would be over before nodes agree on it.
+        // A 1 ms window would end before the nodes could agree on it.
         assert_eq!(window("k 0 1000 1"), Ok((1000, 1000)));
         assert_eq!(window("k 0 7 2"), Ok((4, 1143)));
         let most = i64::MAX;

@@ -1,4 +1,4 @@
-//! Whole values: to copy them from key to key, and to read and write them as bytes.
+//! Owned copies of entire values, for `RENAME`, `COPY`, `DUMP` and `RESTORE`.
 
 use crdt_core::CountedRegisterView;
 use ring::digest::{Context, SHA256};
@@ -29,7 +29,7 @@ pub(super) fn fill_list<'a>(
     Ok(())
 }
 
-/// A value, apart from the store.
+/// A value copied out of the store.
 pub(super) enum Value {
     Text(Vec<u8>),
     Set(Vec<Vec<u8>>),
@@ -37,12 +37,12 @@ pub(super) enum Value {
     Scores(Vec<(Vec<u8>, f64)>),
     List(Vec<Blob>),
     Stream(Copied),
-    /// Those of a HyperLogLog.
+    /// The registers of a HyperLogLog.
     Registers(Vec<u32>),
 }
 
 impl Value {
-    /// The value that has a name; `None` if nothing has it.
+    /// Copies the value at the key `name`. Returns `None` if the key does not exist.
     pub(super) fn of(r: Reader<'_>, name: &[u8]) -> Result<Option<Self>, ErrorReply> {
         let each =
             |(field, value): (Vec<u8>, CountedRegisterView<'_, Blob>)| Ok((field, text(&value)?));
@@ -76,7 +76,7 @@ impl Value {
         }))
     }
 
-    /// Puts it where nothing has the name.
+    /// Stores the value at the key `name`, which must not exist.
     pub(super) fn put(
         self,
         w: &mut Writer<'_, '_>,

@@ -1,4 +1,4 @@
-//! Commands about commands.
+//! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
 
 use crate::arguments::{Arguments, is};
 use crate::command::{Command, Done, Run, Table};
@@ -6,12 +6,12 @@ use crate::error_reply::ErrorReply;
 use crate::glob;
 use crate::reply::Reply;
 
-/// Stands for a command that needs the name of a part.
+/// The handler for a command that was sent without its required subcommand.
 pub(crate) fn no_part(_: &'static Table, _: Arguments<'_>, _: &mut Reply) -> Done {
     Err(ErrorReply::SYNTAX)
 }
 
-/// Writes what a client may want to know of a command.
+/// Writes the `COMMAND INFO` entry for `command`.
 fn describe(command: &Command, reply: &mut Reply) {
     reply.list(6);
     reply.text(command.name);
@@ -32,7 +32,7 @@ fn describe(command: &Command, reply: &mut Reply) {
         .for_each(|place| reply.number((*place).into()));
 }
 
-/// Commands that are no parts of others.
+/// Returns the top-level commands, without subcommands.
 fn whole(all: &'static Table) -> impl Iterator<Item = &'static Command> + Clone {
     all.commands.iter().filter(|command| command.names() == 1)
 }
@@ -125,7 +125,7 @@ pub(crate) fn categories(all: &'static Table, args: Arguments<'_>, reply: &mut R
     Ok(())
 }
 
-/// Lists the parts of a command, each with the number of words that it takes.
+/// Lists the subcommands of `whole`, with a placeholder for each required argument.
 fn list(all: &'static Table, whole: &str, reply: &mut Reply) {
     let parts = all.commands.iter().filter_map(|command| {
         let (of, part) = command.name.split_once('|')?;
@@ -143,7 +143,7 @@ fn list(all: &'static Table, whole: &str, reply: &mut Reply) {
     parts.iter().for_each(|part| reply.word(part));
 }
 
-/// `HELP` of each command with parts.
+/// The `HELP` handlers of all commands that have subcommands.
 pub(crate) mod help {
     use super::{Arguments, Done, Reply, Table, list};
 

@@ -1,4 +1,5 @@
-//! `ACL`: there is one user, whose passwords are options of the node.
+//! `ACL` commands. There is only the `default` user, whose passwords are set in the node's
+//! configuration.
 
 use std::fmt::Write as _;
 
@@ -47,7 +48,7 @@ pub(crate) fn getuser(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
     if needs_none {
         reply.text("nopass");
     }
-    // No client is told what they are.
+    // Passwords are never revealed to clients.
     reply.text("passwords");
     reply.list(0);
     for (name, rule) in [("commands", "+@all"), ("keys", "~*"), ("channels", "&*")] {
@@ -73,7 +74,7 @@ pub(crate) fn deluser(args: Arguments<'_>, reply: &mut Reply) -> Done {
     Ok(())
 }
 
-/// A user who may do everything is never refused, so nothing is in the log.
+/// `ACL LOG`: always empty, because the only user has all permissions.
 pub(crate) fn log(args: Arguments<'_>, reply: &mut Reply) -> Done {
     match *args {
         [] => reply.list(0),
@@ -106,7 +107,7 @@ pub(crate) fn genpass(args: Arguments<'_>, reply: &mut Reply) -> Done {
         .map_err(|error| ErrorReply::new(format!("ERR the system has no randomness: {error}")))?;
     let mut password = String::new();
     for byte in random {
-        // Writing to a string can't fail.
+        // Writing to a `String` can't fail.
         let _ = write!(password, "{byte:02x}");
     }
     reply.text(&password[..bits.div_ceil(4)]);

@@ -1,4 +1,4 @@
-//! Commands with which tools look after a server.
+//! Administration and monitoring commands.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -15,14 +15,14 @@ type Answered = Result<Next, ErrorReply>;
 
 pub(crate) fn role(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
     match s.shared.is_fed() {
-        // It takes writes, and nobody follows a log of it.
+        // A writable node reports itself as a master with no replication log or replicas.
         None => {
             reply.list(3);
             reply.text("master");
             reply.number(0);
             reply.list(0);
         }
-        // Nobody needs to know which node feeds a reader.
+        // A read replica does not report which node it replicates from.
         Some(is_fed) => {
             reply.list(5);
             reply.text("slave");
@@ -40,7 +40,7 @@ pub(crate) fn modules(_: Arguments<'_>, reply: &mut Reply) -> Done {
     Ok(())
 }
 
-/// Latencies are measured where a threshold is set, which is so by default on no Redis either.
+/// Replies with no latency events, like a Redis server with its default of no latency threshold.
 pub(crate) fn no_latencies(_: Arguments<'_>, reply: &mut Reply) -> Done {
     reply.list(0);
     Ok(())
@@ -52,7 +52,7 @@ pub(crate) fn latency_reset(_: Arguments<'_>, reply: &mut Reply) -> Done {
 }
 
 pub(crate) fn slow_get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    /// So many, if the client does not say.
+    /// Default number of entries to return.
     const USUAL: usize = 10;
     let count = match *args {
         [] => USUAL,
@@ -87,9 +87,10 @@ pub(crate) fn slow_reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -
     Ok(Next::GoOn)
 }
 
-/// About what the entries of a place take in memory, of which so many are looked at.
+/// Estimates the memory used by the subtree at `place`, by sampling up to `samples` children of
+/// each node.
 fn size(place: NodeRef<'_>, samples: usize) -> usize {
-    /// A dot with its value, and its place in the index: see the page about memory.
+    /// Bytes per entry: a dot, its value and its index slot. See the documentation on memory use.
     const ENTRY: usize = 48;
     let own = place.entries().map(|entry| match entry.value {
         crdt_core::kernel::ValueRef::Bytes(bytes) => ENTRY + bytes.len(),
@@ -106,7 +107,7 @@ fn size(place: NodeRef<'_>, samples: usize) -> usize {
 }
 
 pub(crate) fn memory_usage(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    /// Members that are looked at, if the client does not say.
+    /// Default number of members to sample.
     const USUAL: usize = 5;
     let samples = match args[1..] {
         [] => USUAL,
@@ -143,7 +144,7 @@ pub(crate) fn wait(_: &mut Session, args: Arguments<'_>, _: &mut Reply) -> Answe
     Ok(Next::Wait { nodes, millis })
 }
 
-/// Everything is on its way to the disk at any time, if the node has one.
+/// Fails if the node has no data directory. A node that has one persists its data continuously.
 fn check_disk(s: &Session) -> Done {
     let text = "ERR this node has no folder: its data is on the other nodes";
     let disk = s.shared.store.by_bytes().disk()?;

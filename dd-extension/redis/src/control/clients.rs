@@ -1,4 +1,4 @@
-//! `CLIENT`: who is connected, and what a client says about itself.
+//! `CLIENT` commands, which list and manage connections and set client metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,8 @@ pub(crate) fn info(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answ
     Ok(Next::GoOn)
 }
 
-/// A type of clients as `TYPE` names it: whether they listen to channels. `None` for one that there never is here.
+/// Parses a `TYPE` filter into whether it selects subscribers. Returns `None` for the replication
+/// client types, which never occur on this server.
 fn listens(word: &[u8]) -> Result<Option<bool>, ErrorReply> {
     if is(word, "NORMAL") {
         Ok(Some(false))
@@ -152,7 +153,8 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> A
 }
 
 pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    /// A client that was paused for longer would take the node to be lost.
+    /// Maximum pause in milliseconds (one year). A client paused any longer would consider the node
+    /// lost.
     const LONGEST: u64 = 365 * 24 * 60 * 60 * 1000;
     let only_writes = match args[1..] {
         [] => false,
@@ -171,7 +173,7 @@ pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     ok(reply)
 }
 
-/// Has a client wait no longer.
+/// `CLIENT UNBLOCK`: wakes a blocked client with a timeout reply or an error.
 pub(crate) fn unblock(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
     let id = to_integer(args[0])?;
     let with_error = match args[1..] {
@@ -207,7 +209,7 @@ pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
     ok(reply)
 }
 
-/// Options of caches that evict, and of key use that is counted: there is nothing to do.
+/// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`: no-ops, because we neither evict nor track key access.
 pub(crate) fn switch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
     if !is(args[0], "ON") && !is(args[0], "OFF") {
         return Err(ErrorReply::SYNTAX);
@@ -226,7 +228,7 @@ pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) 
 }
 
 pub(crate) fn getredir(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
-    // Tracking is always off.
+    // -1 means that tracking is off, which it always is.
     reply.number(-1);
     Ok(Next::GoOn)
 }

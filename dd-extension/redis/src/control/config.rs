@@ -1,4 +1,4 @@
-//! `CONFIG`: the settings of the server, as far as clients may see and change them.
+//! `CONFIG` commands, which expose the server settings that clients may read or change.
 
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::{Done, Next};
@@ -72,7 +72,8 @@ pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> An
     Ok(Next::GoOn)
 }
 
-/// All settings are options of the program, so there is no file.
+/// `CONFIG REWRITE`: always fails, because settings come from the node's options and not from a
+/// config file.
 pub(crate) fn rewrite(_: Arguments<'_>, _: &mut Reply) -> Done {
     Err(ErrorReply::of(
         "ERR The server is running without a config file",

@@ -1,4 +1,4 @@
-//! Commands about the connection: who it is, how it wants its replies, and transactions.
+//! Connection commands: authentication, protocol negotiation and transaction state.
 
 use crate::VERSION;
 use crate::arguments::{Arguments, is, to_integer, value_of};
@@ -49,11 +49,11 @@ pub(crate) fn unwatch(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> A
     ok(reply)
 }
 
-/// Checks a password.
+/// Authenticates the session with `password` and an optional user name.
 fn log_in(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> Done {
     if s.shared.passwords.is_empty() {
         return match user {
-            // As Redis has it: the default user has no password, so any is right.
+            // As in Redis, a default user without a password accepts any password.
             Some(b"default") => Ok(()),
             Some(_) => Err(ErrorReply::WRONG_PASSWORD),
             None => Err(ErrorReply::new(
@@ -64,7 +64,7 @@ fn log_in(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> Done {
     let pass = s.shared.passwords.accept(password);
     let pass = pass.filter(|_| user.is_none_or(|user| user == b"default"));
     s.client.let_in(pass.ok_or(ErrorReply::WRONG_PASSWORD)?);
-    // It may have been replaced before this client was noted as one that gave it.
+    // Check again, because the password may have been replaced before we recorded it on the client.
     if s.client.has_valid_password() != Some(true) {
         return Err(ErrorReply::WRONG_PASSWORD);
     }
@@ -137,7 +137,7 @@ pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     Ok(Next::GoOn)
 }
 
-/// A name that can stand in a list of clients.
+/// Validates a name for display in `CLIENT LIST`. `of` names the attribute in the error message.
 pub(super) fn client_name(name: &[u8], of: &str) -> Result<String, ErrorReply> {
     const LONGEST: usize = 1024;
     let is_plain = name.len() <= LONGEST && name.iter().all(u8::is_ascii_graphic);

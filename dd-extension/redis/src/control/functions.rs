@@ -1,4 +1,5 @@
-//! `FUNCTION` and `FCALL`: no node keeps functions, and clients that ask for them are told so.
+//! Stubs for `FUNCTION` and `FCALL`. Functions are not supported, so the server reports having
+//! none.
 
 use crate::arguments::{Arguments, is, value_of};
 use crate::command::Done;

@@ -1,4 +1,4 @@
-//! Channels: messages to whoever listens, on any node.
+//! Pub/sub commands. Published messages reach subscribers on all nodes.
 
 use std::collections::BTreeSet;
 
@@ -111,7 +111,7 @@ variants! {
     sunsubscribe = remove(By::Shard, "sunsubscribe");
 }
 
-/// The channels to which clients of any node listen, of one kind.
+/// Lists the channels of kind `by` that have subscribers on any node.
 fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By) -> Answered {
     if args.len() > 1 {
         return Err(ErrorReply::SYNTAX);
@@ -135,7 +135,7 @@ fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By) -> Answ
     Ok(Next::GoOn)
 }
 
-/// How many clients of all nodes listen to each of some channels, but for those that do so by a pattern.
+/// Replies with the cluster-wide subscriber count of each channel, excluding pattern subscriptions.
 fn count(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By) -> Answered {
     let view = s.shared.view();
     let here = s.shared.channels.channels();

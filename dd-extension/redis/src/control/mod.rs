@@ -1,4 +1,4 @@
-//! Commands on the connection and the server.
+//! Handlers for the commands that operate on the connection or the server.
 
 pub(crate) mod about;
 pub(crate) mod acl;

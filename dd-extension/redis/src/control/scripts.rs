@@ -1,4 +1,4 @@
-//! `SCRIPT`: the scripts that this node knows.
+//! `SCRIPT` commands, which manage this node's script cache and running scripts.
 
 use crate::arguments::{Arguments, is};
 use crate::command::{Done, Next};
@@ -44,7 +44,7 @@ pub(crate) fn kill(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answ
     Ok(Next::GoOn)
 }
 
-/// There is no debugger, so it can be switched off alone.
+/// `SCRIPT DEBUG`: accepts only `NO`, because there is no debugger.
 pub(crate) fn debug(args: Arguments<'_>, reply: &mut Reply) -> Done {
     if !is(args[0], "NO") {
         return Err(ErrorReply::new(

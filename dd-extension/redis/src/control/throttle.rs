@@ -1,4 +1,4 @@
-//! A limit on clients, for which some have to wait.
+//! The `CL.THROTTLE` handler. It is a session command because it may have to wait for other nodes.
 
 use crate::arguments::Arguments;
 use crate::command::Next;

@@ -1,36 +1,38 @@
-//! Strings as bits: each bit that is set by itself is a value of its own, and so is each counter among them.
+//! Bitmaps and bitfields. Each individually written bit and each bitfield counter is a separate
+//! CRDT value.
 //!
-//! They stand beside the string that was set as a whole, and are read over it.
+//! These values form an overlay. They are stored next to the base string, which was set as a whole,
+//! and are applied on top of it when reading.
 
 use std::borrow::Cow;
 
 use crdt_core::{MaxRegister, OrMap, OrSet, PnCounter, record};
 
 record! {
-    /// The bits of a string that were written one by one.
+    /// The overlay of individual bit writes on a string.
     pub struct RedisBits: "redis_bits", RedisBitsView, RedisBitsEdit {
-        /// Those that are 1.
+        /// Offsets of the bits that were set to 1.
         ones: OrSet<u32>,
-        /// Those that are 0 and not so in the string below.
+        /// Offsets of the bits that were cleared but are 1 in the base string.
         zeros: OrSet<u32>,
-        /// The bytes that they reach.
+        /// The length in bytes to which bit writes have extended the string.
         len: MaxRegister<u32>,
-        /// The sum that was added to a number, by its first bit and its width.
+        /// The sum of the increments to each field, keyed by offset and width.
         added: OrMap<(u32, u8), PnCounter>,
     }
 }
 
-/// A number among the bits: where it begins, and its width of 1 to 64.
+/// An integer field within a bitmap.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
-    /// Its first bit, which is the greatest.
+    /// The offset of the first, most significant bit.
     pub first: u32,
-    /// How many bits it has.
+    /// The width in bits, from 1 to 64.
     pub width: u8,
 }
 
 impl Field {
-    /// The bit behind it.
+    /// Returns the offset just past the field's last bit.
     pub fn end(self) -> u32 {
         self.first + u32::from(self.width)
     }
@@ -40,7 +42,7 @@ impl Field {
     }
 }
 
-/// A string as bits.
+/// A read-only bitmap view that combines a base string with its overlay.
 #[derive(Clone, Debug)]
 pub struct Bits<'a> {
     below: Cow<'a, [u8]>,
@@ -48,12 +50,12 @@ pub struct Bits<'a> {
 }
 
 impl<'a> Bits<'a> {
-    /// Bits over a string that was set as a whole.
+    /// Creates a view of the overlay `own` on top of the base string `below`.
     pub fn new(below: Cow<'a, [u8]>, own: RedisBitsView<'a>) -> Self {
         Self { below, own }
     }
 
-    /// Bytes that it has.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         // Bits that survive a concurrent delete can lie beyond the recorded length.
         let ones = self.own.ones().last().map(|at| at as usize + 1);
@@ -69,12 +71,12 @@ impl<'a> Bits<'a> {
         self.below.len().max(own as usize)
     }
 
-    /// Whether it has none.
+    /// Returns `true` if the length is zero.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Numbers to which something was added and that have one of these bits.
+    /// Returns the incremented fields that overlap the bits `first..end`.
     fn fields(&self, first: u32, end: u32) -> impl Iterator<Item = Field> + use<'a> {
         let added = self.own.added();
         let before = (first.saturating_sub(63), 0)..(end, 0);
@@ -84,14 +86,14 @@ impl<'a> Bits<'a> {
         fields.filter(move |field| field.end() > first)
     }
 
-    /// A bit, without what was added to numbers.
+    /// Returns the bit at offset `at`, ignoring field increments.
     fn plain(&self, at: u32) -> bool {
         let below = self.below.get(at as usize / 8);
         let is_below = below.is_some_and(|byte| byte >> (7 - at % 8) & 1 == 1);
         is_below && !self.own.zeros().contains(&at) || self.own.ones().contains(&at)
     }
 
-    /// A bit; 0 behind the end.
+    /// Returns the bit at offset `at`. Bits past the end are 0.
     pub fn bit(&self, at: u32) -> bool {
         match self.fields(at, at + 1).last() {
             Some(field) => self.number(field) >> (field.end() - 1 - at) & 1 == 1,
@@ -99,7 +101,7 @@ impl<'a> Bits<'a> {
         }
     }
 
-    /// A number, without a sign.
+    /// Returns the value of `field` as an unsigned integer.
     pub fn number(&self, field: Field) -> u64 {
         let bits = field.first..field.end();
         let added = self.own.added().get(&(field.first, field.width));
@@ -116,11 +118,11 @@ impl<'a> Bits<'a> {
         };
         let number = bits.fold(0, |number, at| number << 1 | u64::from(bit(at)));
         let added = added.map_or(0, |added| added.value());
-        // It goes on from the least behind the greatest.
+        // Wrap around on overflow.
         (i128::from(number) + added) as u64 & field.mask()
     }
 
-    /// The whole string. Copied only if bits were written one by one.
+    /// Returns the string with the overlay applied. It is copied only if the overlay is not empty.
     pub fn into_bytes(self) -> Cow<'a, [u8]> {
         let (len, fields) = (self.len(), self.fields(0, u32::MAX));
         let own = self.own;
@@ -151,21 +153,21 @@ impl<'a> Bits<'a> {
     }
 }
 
-/// A change of bits. It is made from what is there, and then written.
+/// A pending change to a bitmap. It is computed from a view first, and then written.
 #[derive(Debug, Default)]
 pub struct Change {
     ones: Vec<u32>,
-    /// Bits to clear, and whether the string below has them.
+    /// The bits to clear, each with whether it is set in the base string.
     zeros: Vec<(u32, bool)>,
-    /// Numbers that become plain bits.
+    /// Fields whose counters are folded into plain bits and removed.
     settled: Vec<Field>,
     added: Option<(Field, i64)>,
-    /// The bytes that the string has then, if these are more.
+    /// The new length in bytes, if the string grows.
     reaches: Option<u32>,
 }
 
 impl Change {
-    /// Has the string reach the end of a number.
+    /// Creates a change that extends the string to cover `field`.
     pub fn reach(bits: &Bits<'_>, field: Field) -> Self {
         let len = field.end().div_ceil(8);
         Self {
@@ -174,21 +176,21 @@ impl Change {
         }
     }
 
-    /// Sets a number.
+    /// Creates a change that sets `field` to `number`.
     pub fn set(bits: &Bits<'_>, field: Field, number: u64) -> Self {
         let mut change = Self::settle(bits, field, None);
         change.put(bits, field, number);
         change
     }
 
-    /// Adds to a number, beside what others add.
+    /// Creates a change that increments `field` by `by`. Concurrent increments add up.
     pub fn add(bits: &Bits<'_>, field: Field, by: i64) -> Self {
         let mut change = Self::settle(bits, field, Some(field));
         change.added = Some((field, by));
         change
     }
 
-    /// Makes plain bits of all numbers that share bits with one, but for `kept`.
+    /// Folds the counters of all fields that overlap `field`, except `kept`, into plain bits.
     fn settle(bits: &Bits<'_>, field: Field, kept: Option<Field>) -> Self {
         let mut change = Self::reach(bits, field);
         for other in bits.fields(field.first, field.end()) {
@@ -202,7 +204,7 @@ impl Change {
 
     fn put(&mut self, bits: &Bits<'_>, field: Field, number: u64) {
         for at in field.first..field.end() {
-            // Later ones count.
+            // A later write to a bit replaces an earlier one.
             self.ones.retain(|other| *other != at);
             self.zeros.retain(|(other, _)| *other != at);
             if number >> (field.end() - 1 - at) & 1 == 1 {
@@ -215,7 +217,7 @@ impl Change {
         }
     }
 
-    /// Writes it.
+    /// Applies the change to `edit`.
     pub fn write(&self, edit: &mut RedisBitsEdit<'_>) {
         for field in &self.settled {
             edit.added().remove(&(field.first, field.width));

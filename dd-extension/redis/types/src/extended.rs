@@ -1,4 +1,5 @@
-//! Sums that a counter can't count: with the 64 bits of precision that Redis has in its long doubles.
+//! Extended-precision addition, for numbers that a counter can't represent. It matches the 64-bit
+//! significand of the `long double` that Redis uses.
 
 use std::cmp::Ordering;
 
@@ -6,16 +7,16 @@ use num_bigint::BigUint;
 
 use super::number::float;
 
-/// Bits of precision.
+/// Size of the significand, in bits.
 const PRECISION: u64 = 64;
-/// Digits behind the point that are written, at most.
+/// Maximum number of decimal places in the output.
 const DECIMALS: u32 = 17;
-/// Powers of ten beyond which there is no such number.
+/// Maximum magnitude of the decimal exponent.
 const MAX_POWER: i32 = 4931;
-/// Characters of a number, at most.
+/// Maximum length of the input, in bytes.
 const LONGEST: usize = 5 * 1024;
 
-/// A number: an integer, times a power of two.
+/// An extended-precision float, stored as an integer times a power of two.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extended {
     is_negative: bool,
@@ -24,7 +25,7 @@ pub struct Extended {
 }
 
 impl Extended {
-    /// Reads a number that is finite.
+    /// Parses a finite number. Returns `None` if `text` is malformed or out of range.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         if text.len() > LONGEST {
@@ -56,7 +57,7 @@ impl Extended {
         Some(if power >= 0 {
             Self::rounded(is_negative, number * scale, 0, false)
         } else {
-            // With so many more bits the quotient has enough of them.
+            // Shift left first, so that the quotient has enough significant bits.
             let more = scale.bits() + PRECISION + 1;
             let number = number << more;
             let is_cut = &number % &scale != BigUint::ZERO;
@@ -69,7 +70,8 @@ impl Extended {
         Self::rounded(number < 0.0, bits, 0, false)
     }
 
-    /// The nearest number with the bits that there are, of two the even one. `is_cut`: it is a little more than `bits`.
+    /// Rounds to `PRECISION` bits, with ties to even. `is_cut` means that `bits` was truncated, so
+    /// the exact value is slightly greater.
     fn rounded(is_negative: bool, bits: BigUint, power: i64, is_cut: bool) -> Self {
         let less = bits.bits().saturating_sub(PRECISION);
         let mut kept = &bits >> less;
@@ -90,7 +92,7 @@ impl Extended {
         }
     }
 
-    /// The sum, rounded as Redis does.
+    /// Returns the sum, rounded the same way as in Redis.
     pub fn plus(&self, other: &Self) -> Self {
         let power = self.power.min(other.power);
         let at = |number: &Self| &number.bits << (number.power - power);
@@ -106,7 +108,7 @@ impl Extended {
 }
 
 impl std::fmt::Display for Extended {
-    /// As a decimal without zeros at its end.
+    /// Formats the number as a decimal without trailing zeros.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let scaled = &self.bits * BigUint::from(10u8).pow(DECIMALS);
         let scaled = if self.power >= 0 {

@@ -1,26 +1,27 @@
-//! HyperLogLog: about how many different things were added, in little memory.
+//! HyperLogLog, which estimates the number of distinct items in little memory.
 //!
-//! After Ertl, *New cardinality estimation algorithms for HyperLogLog sketches* (2017). Numbers of registers and the hash are
-//! those of Redis, so that both count the same.
+//! The estimator follows Ertl, *New cardinality estimation algorithms for HyperLogLog sketches*
+//! (2017). The register count and the hash function match Redis, so both give the same estimates.
 
 use crdt_core::{OrSet, record};
 
-/// Registers.
+/// The number of registers.
 const REGISTERS: usize = 1 << INDEX;
-/// Bits of a hash that choose a register; the others are counted in it.
+/// The number of hash bits that select a register. The remaining bits determine its value.
 const INDEX: u32 = 14;
 const COUNTED: usize = 64 - INDEX as usize;
 
 record! {
-    /// Counts different things. Two of them unite as sets do.
+    /// A HyperLogLog sketch. Merging two sketches gives the sketch of their union.
     pub struct RedisHyperLogLog: "redis_hll", RedisHyperLogLogView, RedisHyperLogLogEdit {
-        /// Registers with what they hold in the last byte. Of several with one index the greatest counts. A 0 says that
-        /// something is there.
+        /// Register entries, encoded as `index << 8 | value`. If a register has several entries,
+        /// the greatest applies. The entry 0 marks the sketch as existing.
         registers: OrSet<u32>,
     }
 }
 
-/// The element for a thing: its register, and the place of the first 1 behind the index in its hash.
+/// Returns the register entry for the item `thing`: its register index, and the position of the
+/// first 1 bit in the rest of its hash.
 pub fn element(thing: &[u8]) -> u32 {
     let hash = hash(thing);
     let index = hash as u32 % REGISTERS as u32;
@@ -28,7 +29,7 @@ pub fn element(thing: &[u8]) -> u32 {
     index << 8 | place
 }
 
-/// The hash of Appleby's MurmurHash2 for 64 bits.
+/// Computes Appleby's 64-bit MurmurHash2.
 fn hash(thing: &[u8]) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
     const SEED: u64 = 0xadc8_3b19;
@@ -49,7 +50,7 @@ fn hash(thing: &[u8]) -> u64 {
 }
 
 impl RedisHyperLogLogEdit<'_> {
-    /// Adds an element. Returns false if nothing has changed.
+    /// Adds a register entry. Returns `false` if the register's value is already at least as great.
     pub fn add(&mut self, element: u32) -> bool {
         let of_register = element & !0xff..=element | 0xff;
         let former: Vec<u32> = self.view().registers().range(of_register).collect();
@@ -77,7 +78,7 @@ impl RedisHyperLogLogEdit<'_> {
     }
 }
 
-/// About how many different things have these elements.
+/// Estimates the number of distinct items from the register entries `elements`.
 pub fn count(elements: impl IntoIterator<Item = u32>) -> u64 {
     let mut registers = vec![0u8; REGISTERS];
     for element in elements {
@@ -99,7 +100,7 @@ pub fn count(elements: impl IntoIterator<Item = u32>) -> u64 {
     (all * all / (2.0 * std::f64::consts::LN_2 * sum)).round() as u64
 }
 
-/// The part of registers that hold nothing.
+/// Ertl's sigma function, which corrects for the share of registers that are zero.
 fn sigma(mut share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
@@ -114,7 +115,7 @@ fn sigma(mut share: f64) -> f64 {
     sum
 }
 
-/// The part of registers that hold the most.
+/// Ertl's tau function, which corrects for saturated registers.
 fn tau(mut share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
@@ -133,7 +134,7 @@ fn tau(mut share: f64) -> f64 {
 mod tests {
     use super::*;
 
-    /// These are the answers of Redis.
+    /// The expected values come from Redis.
     #[test]
     fn things_are_counted_as_redis_does() {
         for (things, expected) in [(0, 0), (1, 1), (5_000, 4_985), (100_000, 99_562)] {

@@ -1,7 +1,7 @@
-//! The types of keys that clients of Redis write, and how their values read.
+//! The CRDT types behind Redis keys, and their conversion to the values that clients see.
 //!
-//! Rust code reads and writes the same keys with [`RedisString`], [`RedisSet`], [`RedisHash`], [`RedisSortedSet`],
-//! [`RedisList`] and [`RedisStream`]. No server is needed for that.
+//! Rust code can read and write the same keys with [`RedisString`], [`RedisSet`], [`RedisHash`],
+//! [`RedisSortedSet`], [`RedisList`] and [`RedisStream`], without running a server.
 
 pub mod bits;
 pub mod extended;
@@ -27,21 +27,24 @@ use crate::hyper_log_log::RedisHyperLogLog;
 use crate::number::{ONE, as_float, billionths, decimal_text, float_in_billionths};
 pub use crate::stream::RedisStream;
 
-/// A string: `SET` sets the value, and `INCR` and its like add billionths of one, so that decimals add up exactly. What a
-/// client reads is the value as it was set or, if anything was added, the sum. `CountedRegister<String>` reads it too, as
-/// long as it is text.
+/// A Redis string.
+///
+/// `SET` writes the register. `INCR` and related commands add to a counter in billionths, so that
+/// decimals add up exactly. Clients read the register's value, plus the counter if it is not zero.
+/// A value that is valid UTF-8 can also be read as a `CountedRegister<String>`.
 pub type RedisString = CountedRegister<Vec<u8>>;
-/// A set.
+/// A Redis set.
 pub type RedisSet = OrSet<Vec<u8>>;
-/// A hash: each field is a [`RedisString`].
+/// A Redis hash, in which each field is a [`RedisString`].
 pub type RedisHash = OrMap<Vec<u8>, RedisString>;
-/// A sorted set: members with their scores, to which `ZINCRBY` adds billionths.
+/// A Redis sorted set, which maps members to scores. `ZINCRBY` adds to a score in billionths.
 pub type RedisSortedSet = OrMap<Vec<u8>, RedisScore>;
 
-/// A list.
+/// A Redis list.
 pub type RedisList = List<Vec<u8>>;
 
-/// A score: a `CountedRegister<f64>` by a name of its own, by which sorted sets are told apart from hashes.
+/// The score of a sorted set member. It is a `CountedRegister<f64>` with its own shape name, which
+/// distinguishes sorted sets from hashes.
 #[derive(Debug)]
 pub struct RedisScore;
 
@@ -62,21 +65,22 @@ impl Crdt for RedisScore {
     }
 }
 
-/// Bytes that are written and read as one piece. Their encoding is that of a `Vec<u8>`, which serde takes byte by byte.
+/// A byte string with the same encoding as `Vec<u8>`, which serde processes in one piece instead of
+/// byte by byte.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Blob(pub Vec<u8>);
 
-/// A [`RedisString`], with its value as a [`Blob`].
+/// A [`RedisString`] that uses [`Blob`] for its value.
 pub type Text = CountedRegister<Blob>;
-/// A [`RedisHash`] of them.
+/// A [`RedisHash`] that uses [`Blob`] for its values.
 pub type Hash = OrMap<Vec<u8>, Text>;
-/// A [`RedisList`] of them.
+/// A [`RedisList`] that uses [`Blob`] for its elements.
 pub type Items = List<Blob>;
-/// Reads [`Items`].
+/// A read-only view of [`Items`].
 pub type ItemsView<'a> = ListView<'a, Blob>;
-/// Reads a [`Text`].
+/// A read-only view of a [`Text`].
 pub type TextView<'a> = CountedRegisterView<'a, Blob>;
-/// Reads a [`RedisScore`].
+/// A read-only view of a [`RedisScore`].
 pub type ScoreView<'a> = CountedRegisterView<'a, f64>;
 
 impl Serialize for Blob {
@@ -115,12 +119,12 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// A type that keys of clients have.
+/// A CRDT type that backs a Redis data type.
 pub trait Kind: Crdt {
-    /// As `TYPE` calls it.
+    /// The type name that `TYPE` reports.
     const NAME: &'static str;
 
-    /// The shape, made once.
+    /// Returns the type's shape, which is computed only once.
     fn own_shape() -> &'static Shape;
 }
 
@@ -135,7 +139,7 @@ macro_rules! kinds {
             }
         })*
 
-        /// The name of the type of a shape; another program's shape is its own name.
+        /// Returns the Redis type name for `shape`, or the shape itself if it is not a Redis type.
         pub fn name_of(shape: &[u8]) -> String {
             $(if shape == <$type>::own_shape().name().as_bytes() {
                 return $name.to_owned();
@@ -156,15 +160,16 @@ kinds! {
     RedisHyperLogLog => "string";
 }
 
-/// The string that a value and what was added to it make. Copied only if something was added.
+/// Returns a string as clients see it: the register's value plus any increments. The bytes are
+/// copied only if there are increments.
 pub fn bytes_of<'a>(view: &TextView<'a>) -> Result<Cow<'a, [u8]>, PayloadError> {
     let added = view.added();
     let Some(encoded) = view.register().encoded() else {
-        // One without a value has an addition, or a payload that is no string.
+        // Either there are only increments, or the payload is not a string and `get` fails.
         view.get()?;
         return Ok(decimal_text(added).into_bytes().into());
     };
-    // Postcard writes the length before the bytes, as the codec does.
+    // Postcard and our codec both use a length prefix, so we can borrow the bytes directly.
     let mut reader = codec::Reader::new(encoded);
     let value = match reader.bytes().ok().filter(|_| reader.remaining() == 0) {
         Some(value) => Cow::Borrowed(value),
@@ -173,7 +178,7 @@ pub fn bytes_of<'a>(view: &TextView<'a>) -> Result<Cow<'a, [u8]>, PayloadError> 
     if added == 0 {
         return Ok(value);
     }
-    // A value that is no number was set beside the increment, which then counts for nothing.
+    // If a non-numeric value was set concurrently with an increment, the increment is ignored.
     let number = billionths(&value);
     let sum = number.map(|number| decimal_text(number + added));
     let large = || {
@@ -184,12 +189,12 @@ pub fn bytes_of<'a>(view: &TextView<'a>) -> Result<Cow<'a, [u8]>, PayloadError> 
     Ok(sum.map_or(value, |sum| sum.into_bytes().into()))
 }
 
-/// As [`bytes_of`], apart from the store.
+/// Like [`bytes_of`], but returns an owned copy.
 pub fn text(view: &TextView<'_>) -> Result<Vec<u8>, PayloadError> {
     bytes_of(view).map(Cow::into_owned)
 }
 
-/// A string or a score as clients read it, for people. None if it is neither.
+/// Formats a string or a score for display, as clients see it. Returns `None` if `node` is neither.
 pub fn shown(shape: &str, node: NodeRef<'_>) -> Option<Vec<u8>> {
     match shape == "redis_score" {
         true => Some(
@@ -202,7 +207,7 @@ pub fn shown(shape: &str, node: NodeRef<'_>) -> Option<Vec<u8>> {
     }
 }
 
-/// The score that a value and what was added to it make.
+/// Returns a score as clients see it: the register's value plus any increments.
 pub fn score(view: &ScoreView<'_>) -> Result<f64, PayloadError> {
     let (value, added) = (view.get()?.unwrap_or(0.0), view.added());
     if added % ONE != 0

@@ -1,18 +1,19 @@
-//! Numbers as clients write and read them.
+//! Redis-compatible parsing and formatting of numbers.
 
-/// The counter on a string or a score counts billionths, so that decimals add up exactly.
+/// The value 1 in counter units. String and score counters count billionths, so that decimals add
+/// up exactly.
 pub const ONE: i128 = 1_000_000_000;
-/// Digits behind the point that a counter can count.
+/// The number of decimal places that a counter can represent.
 const DECIMALS: usize = 9;
-/// Greatest amount that is counted at one time, far below what a counter holds.
+/// Maximum magnitude of a single increment, which is far below a counter's capacity.
 const MAX_WHOLE: i128 = 1 << 64;
 
-/// Up to it, Redis writes whole scores without an exponent.
+/// Redis formats integer scores up to this magnitude without an exponent.
 const MAX_PLAIN: f64 = (1u64 << 62) as f64;
 
-/// An integer that is written as integers are: without a plus, leading zeros and spaces.
+/// Parses an integer in canonical form: no plus sign, leading zeros or whitespace.
 pub fn integer(text: &[u8]) -> Option<i64> {
-    // Longer than the least one.
+    // The longest integer is `i64::MIN`, with 20 characters.
     if text.len() > 20 {
         return None;
     }
@@ -25,8 +26,8 @@ pub fn integer(text: &[u8]) -> Option<i64> {
     is_canonical.then_some(number)
 }
 
-/// A number as C reads it: with or without a point and an exponent, in hexadecimal too, or an infinity. One that is too
-/// large is none.
+/// Parses a float like C does: decimal with an optional point and exponent, hexadecimal, or
+/// infinity. Returns `None` for NaN and on overflow.
 pub fn float(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let number = match text.parse::<f64>() {
@@ -37,7 +38,7 @@ pub fn float(text: &[u8]) -> Option<f64> {
     number.filter(|number| !number.is_nan())
 }
 
-/// A whole number such as `0x1F`, perhaps with a power of two behind it: `0x1p3`.
+/// Parses a hexadecimal integer with an optional binary exponent, such as `0x1F` or `0x1p3`.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (sign, digits) = match text.strip_prefix('-') {
         Some(digits) => (-1.0, digits),
@@ -48,16 +49,17 @@ fn hexadecimal(text: &str) -> Option<f64> {
         Some((digits, power)) => (digits, power.parse::<i16>().ok()?),
         None => (digits, 0),
     };
-    // A second sign would be read too.
+    // `from_str_radix` would accept a second sign.
     let is_plain = digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let number = u64::from_str_radix(digits, 16).ok().filter(|_| is_plain)?;
     let number = sign * number as f64 * 2f64.powi(power.into());
     number.is_finite().then_some(number)
 }
 
-/// A decimal in billionths, if it is a whole number of them and not too large to be counted.
+/// Parses a decimal into billionths. Returns `None` if it is not a whole number of billionths, or
+/// is too large for a counter.
 pub fn billionths(text: &[u8]) -> Option<i128> {
-    /// More than any that can be counted needs.
+    /// Maximum input length in bytes, which is more than any representable number needs.
     const LONGEST: usize = 64;
     let text = std::str::from_utf8(text).ok()?;
     if text.len() > LONGEST {
@@ -79,7 +81,7 @@ pub fn billionths(text: &[u8]) -> Option<i128> {
     let number = all.try_fold(0i128, |sum, digit| {
         sum.checked_mul(10)?.checked_add(i128::from(digit - b'0'))
     })?;
-    // Where the last digit stands, counted from that of the billionths.
+    // The power of ten of the last digit, relative to one billionth.
     let shift = i32::from(exponent) + DECIMALS as i32 - part.len() as i32;
     let unit = 10i128.checked_pow(shift.unsigned_abs())?;
     let number = if shift >= 0 {
@@ -90,7 +92,7 @@ pub fn billionths(text: &[u8]) -> Option<i128> {
     (number <= MAX_WHOLE * ONE).then_some(sign * number)
 }
 
-/// Billionths as a decimal, without zeros at its end.
+/// Formats `billionths` as a decimal without trailing zeros.
 pub fn decimal_text(billionths: i128) -> String {
     let sign = if billionths < 0 { "-" } else { "" };
     let (whole, part) = (
@@ -104,12 +106,12 @@ pub fn decimal_text(billionths: i128) -> String {
     format!("{sign}{whole}.{}", part.trim_end_matches('0'))
 }
 
-/// Billionths as a float.
+/// Converts `billionths` to a float.
 pub fn as_float(billionths: i128) -> f64 {
     (billionths / ONE) as f64 + (billionths % ONE) as f64 / ONE as f64
 }
 
-/// A float in billionths, as of [`billionths`] of its shortest text.
+/// Converts a float to billionths by applying [`billionths`] to its shortest decimal form.
 pub fn float_in_billionths(number: f64) -> Option<i128> {
     if !number.is_finite() || number.abs() > MAX_WHOLE as f64 {
         return None;
@@ -117,7 +119,8 @@ pub fn float_in_billionths(number: f64) -> Option<i128> {
     billionths(number.to_string().as_bytes())
 }
 
-/// The shortest text that reads as this number; very large and very small ones with an exponent.
+/// Formats `number` as the shortest string that parses back to it. Very large and very small
+/// numbers use an exponent.
 pub fn float_text(number: f64) -> String {
     if number.is_infinite() {
         return if number > 0.0 { "inf" } else { "-inf" }.to_owned();
@@ -132,7 +135,7 @@ pub fn float_text(number: f64) -> String {
     let (digits, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let count = digits.bytes().filter(u8::is_ascii_digit).count() as i32;
-    // How many places the last digit stands before the point.
+    // The power of ten of the last significant digit.
     let shift = exponent - count + 1;
     let is_plain = if shift >= 0 {
         exponent < count + 7
