@@ -29,7 +29,7 @@ const WAITING: usize = 2;
 const PATIENCE: Duration = Duration::from_secs(10 * 60);
 /// Size of the write buffer for a backup directory, in bytes.
 const BUFFER: usize = 1024 * 1024;
-const CUT_OFF: &str = "the node ended the connection before the backup was whole";
+const CUT_OFF: &str = "the node closed the connection before the backup was complete";
 
 /// A writer that forwards each write to a channel as one chunk.
 struct Pieces(mpsc::Sender<Vec<u8>>);
@@ -79,8 +79,8 @@ async fn send_piece(out: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Re
 pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
     let is_stdout = to == Path::new(STDOUT);
     if is_stdout && stdout().is_terminal() {
-        let why =
-            "a terminal can't show a backup: type `dd-node backup - > monday.dd`, or name a folder";
+        let why = "refusing to write a backup to a terminal: redirect it with \
+                   `dd-node backup - > monday.dd`, or specify a directory";
         return Err(why.into());
     }
     let (said, mut node) = converse(socket, &Request::Backup)?;

@@ -50,8 +50,9 @@ impl Certs {
             .issue(&self.cluster, &self.nodes)?;
         if (self.replace || self.renew_authority) && !had_authority {
             eprintln!(
-                "{} had no ca.key, so this is a new authority: nodes with certificates of another one refuse its nodes. \
-                 If there is one, give its folder with --out.",
+                "{} had no ca.key, so a new authority was created. Nodes with certificates from \
+                 another authority will reject its nodes. To use an existing authority, pass \
+                 its directory with --out.",
                 self.out.display()
             );
         }
@@ -59,15 +60,15 @@ impl Certs {
             let valid_for = Duration::from_secs(self.valid_for * 60);
             let token = authority.token(TokenOptions::new(names.clone()).valid_for(valid_for))?;
             eprintln!(
-                "For {} minutes whoever has this token can become a node {names}:",
+                "For {} minutes, anyone with this token can enrol as a node {names}:",
                 self.valid_for
             );
             // Only the token goes to standard output, so that scripts can capture it.
             writeln!(std::io::stdout(), "{}", token.as_str())?;
         }
-        eprintln!("Keep ca.key to yourself: who has it can make nodes.");
+        eprintln!("Keep ca.key secret: anyone who has it can issue node certificates.");
         if !self.nodes.is_empty() {
-            eprintln!("A node needs ca.pem and its own two files.");
+            eprintln!("Each node needs ca.pem and its own certificate and key files.");
         }
         Ok(())
     }

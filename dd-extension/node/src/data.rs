@@ -48,7 +48,8 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
         (true, _) => format!("only up to byte {}", report.whole_to),
         (false, 0) => "yes".to_owned(),
         (false, _) => format!(
-            "yes, up to byte {}; behind it is a commit that is being written or was cut off, and does not count",
+            "yes, up to byte {}; the rest is an incomplete commit (in progress or truncated) \
+             and is ignored",
             report.whole_to
         ),
     };
@@ -91,7 +92,8 @@ impl Restore {
         let (folder, node) = (self.folder.display(), &self.node);
         writeln!(
             stdout(),
-            "{folder} has the data now. Start node {node} with its usual command line and --data {folder}. Nodes that do not run start with empty folders."
+            "Restored the data to {folder}. Start node {node} with its usual command line and \
+             --data {folder}. Start any other stopped nodes with empty data directories."
         )?;
         Ok(())
     }

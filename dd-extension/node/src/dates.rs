@@ -11,8 +11,8 @@ const DAY: i64 = 24 * 60 * 60 * 1000;
 /// local time typed without its offset. That is in the future in UTC, so accepting it would go back
 /// almost a day.
 const RECENT: i64 = DAY / 2;
-const LOOKS: &str = "a time looks like 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC without an offset, as in logs), \
-                     \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m, which is ten minutes ago";
+const LOOKS: &str = "expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
+     offset, as in the logs), \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m for ten minutes ago";
 
 /// Parses `text` as a time in the past.
 pub(crate) fn past_time(text: &str) -> Result<SystemTime, String> {
@@ -35,7 +35,7 @@ pub(crate) fn in_both_zones(time: SystemTime) -> String {
     };
     let here = time.to_zoned(TimeZone::system());
     let here = here.strftime("%a, %d %b %Y %H:%M:%S %Z");
-    format!("{}, here {here}", time.strftime(DATE))
+    format!("{}, local time {here}", time.strftime(DATE))
 }
 
 fn at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
@@ -51,7 +51,7 @@ fn at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     };
     match time <= now {
         true => Ok(time),
-        false => Err("that time has not come yet; times are UTC unless they have an offset, as 14:03+02:00 has".to_owned()),
+        false => Err("that time is in the future; times are UTC unless they have an offset, as in 14:03+02:00".to_owned()),
     }
 }
 
@@ -82,8 +82,8 @@ fn last(time: &str, now: SystemTime) -> Result<SystemTime, String> {
     let last = humantime::format_rfc3339_seconds(last).to_string();
     let last = last.trim_end_matches('Z').replace('T', " ");
     Err(format!(
-        "the last {time} was {} hours ago, at {last} in UTC, where it is {} now: write the offset of your zone, as in 14:03+02:00, or, \
-         if you mean that day, \"{last}\"",
+        "the most recent {time} was {} hours ago, at {last} UTC (it is now {} UTC): add your \
+         time zone offset, as in 14:03+02:00, or, if you mean that day, use \"{last}\"",
         ago * 24 / DAY,
         now.strftime("%H:%M")
     ))
@@ -139,7 +139,7 @@ mod tests {
     fn a_time_is_said_in_utc_first() {
         let time = humantime::parse_rfc3339("2026-12-22T13:05:00Z").unwrap();
         let said = in_both_zones(time);
-        let here = said.strip_prefix("Tue, 22 Dec 2026 13:05:00 GMT, here ");
+        let here = said.strip_prefix("Tue, 22 Dec 2026 13:05:00 GMT, local time ");
         assert!(
             here.is_some_and(|here| here.contains(" Dec 2026 ")),
             "{said}"

@@ -19,7 +19,7 @@ pub(crate) fn allow_many() {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, more) {
-        tracing::warn!(%error, "the limit on open files stays low: fewer clients find room");
+        tracing::warn!(%error, "failed to raise the open file limit; fewer clients will be able to connect");
     }
 }
 

@@ -89,7 +89,8 @@ impl IdentityArgs {
     /// Loads the identity stored in `folder`, or enrols to obtain a new one.
     async fn kept(&self, folder: &IdentityFolder) -> Result<Identity, Failure> {
         let Some(address) = &self.enrol else {
-            let none = "--identity keeps none that is valid: give --enrol with --token to get one";
+            let none = "the --identity directory has no valid certificate: pass --enrol with --token \
+                 to get one";
             return folder.identity()?.ok_or_else(|| none.into());
         };
         // The token may have been deleted or consumed. That is only an error if we need it.
@@ -113,8 +114,9 @@ impl IdentityArgs {
             let token = self.token()?;
             if !matches!(token.names(), TokenNames::Exact(_)) {
                 return Err(format!(
-                    "a token for {} gives a new name each time, and a node keeps its name: restart it with a \
-                     new token",
+                    "cannot renew the certificate: a token for {} assigns a new name each time, \
+                     and a running node cannot change its name; restart the node with a new \
+                     token",
                     token.names()
                 )
                 .into());
@@ -148,15 +150,16 @@ impl IdentityArgs {
 fn with_advice(error: IdentityError) -> Failure {
     match &error {
         IdentityError::File { source, .. } if source.kind() == ErrorKind::NotFound => format!(
-            "{error}. If it is lost, copy ca.pem from another node, and make the other two anew where ca.key is: \
-             dd-node certs --cluster CLUSTER --out FOLDER --replace NAME"
+            "{error}. If the file is lost, copy ca.pem from another node, and reissue the \
+             certificate and key on the machine that has ca.key: dd-node certs --cluster \
+             CLUSTER --out FOLDER --replace NAME"
         )
         .into(),
         _ => error.into(),
     }
 }
 
-const NO_TOKEN: &str = "--enrol goes with --token or --token-file";
-const NOBODY: &str = "who is this node? give --ca, --cert and --key (made by `dd-node certs`), or --enrol with \
-                      --token to get a certificate, or --authority with --node where the authority is, or \
-                      --dev SECRET --node NAME for nodes of one machine";
+const NO_TOKEN: &str = "--enrol requires --token or --token-file";
+const NOBODY: &str = "no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
+     --enrol with --token to request a certificate, or --authority with --node on the machine \
+     that has the authority, or --dev SECRET --node NAME for nodes on a single machine";

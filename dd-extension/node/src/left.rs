@@ -10,13 +10,14 @@ use std::path::Path;
 /// Name of the marker file in the data directory.
 const FILE: &str = "left";
 /// The message that explains why a node with the marker is idle.
-pub(crate) const WAITS: &str = "this node left its cluster by `dd-node leave`, and waits. Start it with --rejoin to let it join again";
+pub(crate) const WAITS: &str = "this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin \
+     to join again";
 
 /// Creates the marker in the data directory `folder`.
 pub(crate) fn note(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITS}\n")) {
-        tracing::warn!(path = %path.display(), %error, "a node that is started again with this folder joins again");
+        tracing::warn!(path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
     }
 }
 
@@ -30,7 +31,7 @@ pub(crate) fn forget(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "remove this file, or the next start waits");
+            tracing::warn!(path = %path.display(), %error, "failed to remove the leave marker; delete this file, or the node will wait instead of joining on its next start");
         }
         _ => {}
     }

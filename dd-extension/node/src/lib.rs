@@ -102,10 +102,10 @@ pub async fn main() -> ExitCode {
 }
 
 /// The status reported before the node starts looking for its cluster.
-const STARTS: &str = "this node is starting, and belongs to no cluster yet";
+const STARTS: &str = "this node is starting and has not joined a cluster yet";
 
-const WHICH_CLUSTER: &str = "which cluster? give --seed HOST:PORT of some nodes of it and --nodes with how many it has, \
-                             or, for a cluster that this node begins alone, --bootstrap";
+const WHICH_CLUSTER: &str = "no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the \
+     number of nodes, or --bootstrap to start a new cluster with only this node";
 
 /// Library calls that error messages mention, and their equivalent command-line options.
 const OPTIONS: [(&str, &str); 8] = [
@@ -276,7 +276,7 @@ fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<C
     // the path may be too long.
     Ok(control.and_then(|control| {
         let control = control.inspect_err(|error| {
-            tracing::warn!(%error, "commands such as `dd-node members` can't reach this node; --control names another path");
+            tracing::warn!(%error, "failed to open the control socket, so commands such as `dd-node members` cannot reach this node; use --control to choose another path");
         });
         control.ok()
     }))
@@ -314,8 +314,8 @@ async fn read(
     loop {
         match Cluster::read(config.clone()).await {
             Err(error @ JoinError::NoSource { .. }) => {
-                tracing::warn!(%error, "trying again");
-                waiting.send_replace(format!("this reader waits: {error}"));
+                tracing::warn!(%error, "failed to connect this read replica to the cluster; retrying");
+                waiting.send_replace(format!("this read replica is waiting to connect: {error}"));
             }
             done => return done,
         }
@@ -372,12 +372,14 @@ async fn serve(
         };
         let go_on = match line {
             Some(Err(error @ LineError::Io { .. })) if goes_on => {
-                tracing::warn!(%error, "standard input is gone");
+                tracing::warn!(%error, "failed to read standard input; the node keeps running");
                 true
             }
             Some(line) => answer(node, line, stop).await?,
             None if goes_on => {
-                tracing::info!("no more lines come; the node serves until a signal");
+                tracing::info!(
+                    "standard input ended; the node keeps running until it receives a signal"
+                );
                 stop.ordered().await;
                 false
             }
@@ -421,10 +423,12 @@ struct Enrolling {
 impl Enrolling {
     fn begin(args: &Args, listen: SocketAddr, own: &Identity) -> Result<Self, Failure> {
         let authority = args.identity.authority()?;
-        let authority = authority.ok_or("--enrolment goes with --authority")?;
+        let authority = authority.ok_or("--enrolment requires --authority")?;
         if authority.cluster() != own.cluster() {
             let (other, own) = (authority.cluster(), own.cluster());
-            let why = format!("the authority is of cluster {other}, and this node of {own}");
+            let why = format!(
+                "--authority is for cluster {other}, but this node belongs to cluster {own}"
+            );
             return Err(why.into());
         }
         let cluster = Arc::new(OnceLock::<Cluster>::new());
@@ -434,8 +438,9 @@ impl Enrolling {
             let member = members.iter().find(|member| member.node == *node);
             member.is_some_and(|member| member.state.is_alive())
         });
-        let service = Enrolment::serve(authority, listen, options)
-            .map_err(|error| format!("enrolment: {error}"))?;
+        let service = Enrolment::serve(authority, listen, options).map_err(|error| {
+            format!("failed to start the enrolment service (--enrolment): {error}")
+        })?;
         Ok(Self { service, cluster })
     }
 

@@ -37,8 +37,8 @@ pub(crate) fn start() {
         .init();
     for part in unclear {
         complain(format_args!(
-            "{VARIABLE}: {part:?} is neither a level (error, warn, info, debug, trace, off) nor a target with one, as \
-             in warn,dd_transport_quic=debug; warnings stay on"
+            "{VARIABLE}: ignoring {part:?}: expected a level (error, warn, info, debug, trace, \
+             off) or target=level, as in warn,dd_transport_quic=debug; warnings stay enabled"
         ));
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct Node {
 fn two_types(key: &str, others: &[&Shape], new: &Shape) -> String {
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
     let (key, others) = (as_word(key), others.join(", "));
-    format!("{key} is a {new} beside {others} now; `delete {key}` deletes all of it")
+    format!("{key} now holds a {new} in addition to {others}; `delete {key}` deletes all of them")
 }
 
 impl Node {

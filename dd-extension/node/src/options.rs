@@ -18,19 +18,22 @@ use crate::redis::RedisArgs;
 
 /// Text appended to `--help`.
 const MORE: &str = "\
-Options can also be given by environment variables, each named DD_NODE_ and the option in capitals, as \
-DD_NODE_TOKEN_FILE, and in a file (--config), as `token-file = \"token\"`. An argument counts before a variable, and a \
-variable before the file; several values are separated by commas in a variable, and stand in a list in the file.
+Options can also be set with environment variables (DD_NODE_ plus the option name in upper case, \
+such as DD_NODE_TOKEN_FILE) or in a --config file (such as `token-file = \"token\"`). Arguments \
+override variables, and variables override the file. To give several values, separate them with \
+commas in a variable, or use a list in the file.
 
-The node stops at SIGTERM and SIGINT, at the line `quit`, and at the end of standard input, after it has handed over \
-what was written. Where standard input is /dev/null or closed from the start, as in a container, it serves until a \
-signal. --serve and --until-input-ends say so for any input.
+The node stops on SIGTERM, SIGINT, the `quit` command, or the end of standard input, after \
+handing its writes over to other nodes. If standard input is /dev/null or closed at startup, as \
+in a container, the node runs until it receives a signal. Use --serve or --until-input-ends to \
+choose either behaviour for any input.
 
-SIGHUP stops the node if its standard input is a terminal. Otherwise it makes it read certificates, passwords and tokens \
-again, as `dd-node renew` does.
+SIGHUP stops the node if standard input is a terminal. Otherwise it reloads certificates, \
+passwords and tokens, like `dd-node renew`.
 
-Logs go to standard error: what the environment variable RUST_LOG says, as in RUST_LOG=info or \
-RUST_LOG=warn,dd_transport_quic=debug; without it warnings and errors.";
+Logs go to standard error. Set the RUST_LOG environment variable to filter them, such as \
+RUST_LOG=info or RUST_LOG=warn,dd_transport_quic=debug. By default, only warnings and errors are \
+logged.";
 
 /// Where a node must have stored a write before acknowledging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -172,14 +175,14 @@ pub(crate) enum Instead {
 fn parse_peer(text: &str) -> Result<(String, String), String> {
     let (name, address) = text
         .split_once('=')
-        .ok_or("a peer looks like b=127.0.0.1:7401")?;
+        .ok_or("expected NAME=HOST:PORT, such as b=127.0.0.1:7401")?;
     Ok((name.to_owned(), address.to_owned()))
 }
 
 /// Parses a local socket address, resolving the host name if there is one.
 pub(crate) fn own_address(text: &str) -> Result<SocketAddr, String> {
-    const LOOKS: &str = "an address has a port, as 127.0.0.1:7400, localhost:7400 or [::1]:7400; 0.0.0.0:7400 is that \
-                         port of all addresses of this machine";
+    const LOOKS: &str = "expected a host and port, such as 127.0.0.1:7400, localhost:7400 or [::1]:7400; use \
+         0.0.0.0:7400 to listen on all interfaces";
     if let Ok(address) = text.parse() {
         return Ok(address);
     }
@@ -193,12 +196,13 @@ pub(crate) fn own_address(text: &str) -> Result<SocketAddr, String> {
         return Err(format!("invalid socket address: {LOOKS}"));
     }
     let addresses = text.to_socket_addrs();
-    let addresses = addresses.map_err(|error| format!("{host}: {error}; {LOOKS}"))?;
+    let addresses =
+        addresses.map_err(|error| format!("failed to resolve {host}: {error}; {LOOKS}"))?;
     // Prefer IPv4, which other nodes dial by default.
     let addresses: Vec<_> = addresses.collect();
     let first = addresses.iter().find(|address| address.is_ipv4());
     let first = first.or(addresses.first()).copied();
-    first.ok_or_else(|| format!("{host} has no address; {LOOKS}"))
+    first.ok_or_else(|| format!("{host} does not resolve to any address; {LOOKS}"))
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub(crate) fn start() -> io::Result<()> {
                 Said::Line(line) => {
                     let written = writeln!(stdout().lock(), "{}", printable(&line));
                     if let (Err(error), false) = (&written, is_gone) {
-                        tracing::warn!(%error, "standard output can't be written to; the node goes on");
+                        tracing::warn!(%error, "failed to write to standard output; the node keeps running");
                     }
                     is_gone |= written.is_err();
                 }

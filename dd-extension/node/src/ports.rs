@@ -39,15 +39,16 @@ impl Ports {
         let (tokens, redis) = (tokens.transpose()?, args.redis.config()?);
         let open = |what: &str, address: Option<SocketAddr>| {
             let opened = address.map(|address| {
-                listen(address).map_err(|error| format!("{what} at {address}: {error}"))
+                listen(address)
+                    .map_err(|error| format!("failed to start {what} at {address}: {error}"))
             });
             opened.transpose()
         };
         Ok(Self {
             status: open("the status page", args.status)?,
-            metrics: open("the metrics", args.metrics)?,
-            changes: open("the changes", args.changes)?.zip(tokens),
-            redis: open("the server for clients of Redis", args.redis.redis)?.zip(Some(redis)),
+            metrics: open("the metrics endpoint", args.metrics)?,
+            changes: open("the change feed", args.changes)?.zip(tokens),
+            redis: open("the Redis server", args.redis.redis)?.zip(Some(redis)),
         })
     }
 

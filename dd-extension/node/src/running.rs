@@ -75,7 +75,7 @@ impl Running {
         let left = self.cluster.try_leave(&self.store).await;
         left.map_err(|error| {
             format!(
-                "{}. Redis clients are refused until a restart",
+                "{}. Redis clients are refused until the node is restarted",
                 refusal(error)
             )
             .into()
@@ -106,9 +106,7 @@ impl Running {
         let read = self.read_files();
         let renewed = self.renew_identity().await.map_err(|error| {
             match read.is_ok() && self.identity.enrols() {
-                true => {
-                    format!("all but the certificate of the node was read again: {error}").into()
-                }
+                true => format!("reloaded everything except the node certificate: {error}").into(),
                 false => error,
             }
         });
@@ -125,9 +123,9 @@ impl Running {
                 false => self.renew().await.map(drop),
             };
             match renewed {
-                Ok(()) => tracing::info!("certificates, passwords and tokens were read again"),
+                Ok(()) => tracing::info!("reloaded certificates, passwords and tokens"),
                 Err(error) => {
-                    tracing::error!(%error, "SIGHUP: the node goes on with the former content of this file")
+                    tracing::error!(%error, "SIGHUP: failed to reload a file; the node keeps using its previous contents")
                 }
             }
         }
@@ -148,8 +146,9 @@ impl Running {
             Ok::<_, Failure>(())
         };
         let renewed = servers.redis.as_ref().map_or(Ok(()), RedisServer::renew);
-        let renewed = renewed
-            .map_err(|error| format!("the certificate for clients of Redis: {error}").into());
+        let renewed = renewed.map_err(|error| {
+            format!("failed to reload the Redis TLS certificate (--redis-cert): {error}").into()
+        });
         passwords().and(tokens()).and(renewed)
     }
 
@@ -167,7 +166,7 @@ impl Running {
     /// longer counts it.
     pub(crate) async fn remove_member(&self, node: &NodeId) -> Result<(), Failure> {
         if self.cluster.is_reader() {
-            let why = "this node is a reader, which can't remove members: type that on a member";
+            let why = "this node is a read replica and cannot remove members: run the command on a member";
             return Err(why.into());
         }
         self.cluster.remove(node)?;
@@ -189,10 +188,12 @@ impl Running {
 /// Explains why the node has not left.
 fn refusal(error: BarrierError) -> String {
     match error {
-        BarrierError::TimedOut { .. } => "no other member has confirmed all data of this node, so \
-            it has not left. Try again when one is reachable, or use `leave --force` and lose the \
-            writes that only this node has"
-            .to_owned(),
+        BarrierError::TimedOut { .. } => {
+            "this node has not left, because no other member has confirmed all of its data. Try \
+             again when a member is reachable, or use `leave --force` and lose the writes that \
+             only this node has"
+                .to_owned()
+        }
         error => error.to_string(),
     }
 }

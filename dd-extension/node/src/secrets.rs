@@ -21,21 +21,28 @@ pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let lines = lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec);
     let secrets: Vec<_> = lines.collect();
     match secrets.len() {
-        0 => Err(format!("{name} has no password or token in it").into()),
+        0 => Err(format!("{name} has no password or token: write one on the first line").into()),
         1..=MOST => Ok(secrets),
-        lines => Err(format!("{name} has {lines} lines: {MOST} passwords or tokens are valid at a time, each on a line of its own").into()),
+        lines => Err(format!(
+            "{name} has {lines} lines: expected at most {MOST} passwords or tokens, one per line"
+        )
+        .into()),
     }
 }
 
 /// Reads the change feed tokens from `path`.
 pub(crate) fn tokens(path: &Path) -> Result<Vec<String>, Failure> {
     let text = |token: Vec<u8>| {
-        let token = String::from_utf8(token)
-            .map_err(|_| format!("{} is not UTF-8: make the token anew", path.display()))?;
+        let token = String::from_utf8(token).map_err(|_| {
+            format!(
+                "{} is not valid UTF-8: generate a new token",
+                path.display()
+            )
+        })?;
         let token = token.trim().to_owned();
         if token.len() < MIN_TOKEN {
             let name = path.display();
-            return Err(format!("{name}: a token needs {MIN_TOKEN} bytes at least").into());
+            return Err(format!("{name}: a token must be at least {MIN_TOKEN} bytes long").into());
         }
         Ok(token)
     };

@@ -89,7 +89,7 @@ pub(crate) fn matches(
         let text = error.render().to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text);
         let text = format!(
-            "{}\n\nOptions are taken: {}\n",
+            "{}\n\nOptions set outside the command line: {}\n",
             text.trim_end(),
             origins.join("; ")
         );
@@ -171,13 +171,13 @@ fn from_environment(
         let Some((arg, name)) = arg.and_then(|arg| Some((arg, arg.get_long()?))) else {
             if !is_of_service(variable_name) {
                 complain(format_args!(
-                    "{variable_name} names no option; `dd-node --help` lists them"
+                    "ignoring {variable_name}: no such option; see `dd-node --help`"
                 ));
             }
             continue;
         };
         let Some(value) = value.to_str().map(str::trim) else {
-            return Err(wrong(format_args!("{variable_name} is not UTF-8")));
+            return Err(wrong(format_args!("{variable_name} is not valid UTF-8")));
         };
         let value = without_quotes(arg, variable_name, value);
         if value.is_empty() {
@@ -185,8 +185,11 @@ fn from_environment(
         }
         let value = if is_flag(arg) {
             let is_on = BoolishValueParser::new().parse_ref(command, None, OsStr::new(value));
-            let is_on = is_on
-                .map_err(|_| wrong(format_args!("{variable_name}={value}: write true or false")))?;
+            let is_on = is_on.map_err(|_| {
+                wrong(format_args!(
+                    "{variable_name}={value}: expected true or false"
+                ))
+            })?;
             if is_on {
                 vec![String::new()]
             } else {
@@ -231,7 +234,8 @@ fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str
     };
     if arg.get_long() == Some("dev") || Path::new(value).exists() {
         complain(format_args!(
-            "{variable_name}: the quotes are part of the value; take them off if that is not meant"
+            "{variable_name}: the quotes are part of the value; remove them if that is not \
+             intended"
         ));
         return value;
     }
@@ -260,11 +264,11 @@ fn from_file(command: &Command, path: &Path) -> Result<Origin> {
         let Some(arg) = option(command, &key).filter(|_| key != CONFIG) else {
             let hyphens = key.replace('_', "-");
             let hint = match option(command, &hyphens) {
-                Some(_) if hyphens != key => format!("write `{hyphens}`"),
-                _ => "`dd-node --help` lists them".to_owned(),
+                Some(_) if hyphens != key => format!("did you mean `{hyphens}`?"),
+                _ => "see `dd-node --help`".to_owned(),
             };
             return Err(wrong(format_args!(
-                "{name}: `{key}` is no option of a file; {hint}"
+                "{name}: `{key}` is not a valid config file option; {hint}"
             )));
         };
         let mut texts = Vec::new();
@@ -281,7 +285,7 @@ fn from_file(command: &Command, path: &Path) -> Result<Origin> {
                     let takes = if is_flag(arg) {
                         "true or false"
                     } else {
-                        "a text in quotes"
+                        "a quoted string"
                     };
                     let several = if takes_several(arg) {
                         ", or a list of them"
@@ -441,12 +445,12 @@ mod tests {
         for (file, why) in [
             (
                 "lisen = 'a:1'",
-                "`lisen` is no option of a file; `dd-node --help`",
+                "`lisen` is not a valid config file option; see `dd-node --help`",
             ),
-            ("token_file = 'a'", "write `token-file`"),
-            ("config = 'a'", "`config` is no option of a file"),
+            ("token_file = 'a'", "did you mean `token-file`?"),
+            ("config = 'a'", "`config` is not a valid config file option"),
             ("bootstrap = 'yes'", "`bootstrap` takes true or false"),
-            ("listen = ['a']", "`listen` takes a text in quotes"),
+            ("listen = ['a']", "`listen` takes a quoted string"),
             ("probe = 100\ndev = secret", "line 2: "),
             ("probe = 1", "--probe from /"),
         ] {

@@ -59,7 +59,7 @@ impl Stop {
                             }
                             is_stopping = true;
                             stop.send_replace(true);
-                            complain("stopping; a second signal ends the node at once");
+                            complain("stopping; send a second signal to exit immediately");
                         }
                     })
                 });

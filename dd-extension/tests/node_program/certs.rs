@@ -25,10 +25,7 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
     let place = tempfile::tempdir().unwrap();
     let folder = place.path().join("certs");
     let (success, stderr) = certs(&folder, &["a", "b"]);
-    assert!(
-        success && stderr.contains("Keep ca.key to yourself"),
-        "{stderr}"
-    );
+    assert!(success && stderr.contains("Keep ca.key secret"), "{stderr}");
     let own = |node: &str| {
         let [ca, cert, key] = ["ca.pem", &format!("{node}.pem"), &format!("{node}.key")]
             .map(|name| file(&folder, name));
@@ -155,7 +152,7 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
     }
     let empty = file(place.path(), "empty");
     let (success, stderr) = run(&["--identity", &empty, "--seed", &seed]);
-    assert!(!success && stderr.contains("give --enrol"), "{stderr}");
+    assert!(!success && stderr.contains("pass --enrol"), "{stderr}");
 }
 
 #[test]

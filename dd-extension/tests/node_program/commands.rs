@@ -190,7 +190,10 @@ fn a_node_with_a_history_goes_back_to_a_time() {
         (&["restore-keys", "", "--at", "1h"][..], "begins at 20"),
         (&["revert", "b", "--since", "0s"], "b is no member"),
         (&["restore-keys", ""], "--at"),
-        (&["revert", "a", "--since", "noon"], "a time looks like"),
+        (
+            &["revert", "a", "--since", "noon"],
+            "expected a time such as",
+        ),
     ] {
         let refused = ask(&data, words);
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -235,7 +238,7 @@ fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
     let output = ask_at_terminal(&data, &revert, "n");
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        errors.starts_with("the state at ") && errors.contains(" GMT, here "),
+        errors.starts_with("the state at ") && errors.contains(" GMT, local time "),
         "{errors}"
     );
 }
@@ -335,7 +338,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     assert!(said(&asked(&["who", "motd"])).starts_with("lww_register: a, at "));
     let refused = asked(&["remove", "a"]);
     let why = String::from_utf8_lossy(&refused.stderr);
-    assert!(why.contains("type that on a member"), "{why}");
+    assert!(why.contains("run the command on a member"), "{why}");
     a.kill();
     r.ask_until("members", |members| !members.contains(" a up "));
     let status = asked(&["status"]);
@@ -549,7 +552,7 @@ fn keys_and_values_break_no_line_and_control_no_terminal() {
     );
     let doubt = a.ask(&format!("add {typed} 1"));
     assert!(
-        doubt.starts_with(&format!("ok 1 ({shown} is a ")),
+        doubt.starts_with(&format!("ok 1 ({shown} now holds a ")),
         "{doubt}"
     );
     let warning = log.lines().map(Result::unwrap);

@@ -81,7 +81,7 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     // A token that generates a new name each time is refused too, without contacting the service.
     let refused = one.ask("renew");
     assert!(
-        refused.starts_with("error ") && refused.contains("restart it with a new token"),
+        refused.starts_with("error ") && refused.contains("restart the node with a new token"),
         "{refused}"
     );
 

@@ -77,7 +77,7 @@ fn a_key_that_gets_a_second_type_is_said_once() {
     assert_eq!(node.ask("insert cart apple"), "ok new");
     assert_eq!(
         node.ask("add cart 3"),
-        "ok 3 (cart is a pn_counter beside or_set<str> now; `delete cart` deletes all of it)"
+        "ok 3 (cart now holds a pn_counter in addition to or_set<str>; `delete cart` deletes all of them)"
     );
     assert_eq!(node.ask("add cart 3"), "ok 6");
     assert_eq!(node.ask("delete cart"), "ok done");
@@ -91,6 +91,6 @@ fn a_key_that_gets_a_second_type_is_said_once() {
     }
     for line in ["repeat 3 add cart 1", "together set motd hi ; put cart k v"] {
         let answer = node.ask(line);
-        assert!(answer.contains(" (cart is a "), "{answer}");
+        assert!(answer.contains(" (cart now holds a "), "{answer}");
     }
 }

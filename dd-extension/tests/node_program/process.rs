@@ -98,7 +98,7 @@ fn a_second_signal_ends_it_at_once() {
     );
     b.signal("TERM");
     let said = errors.next().unwrap().unwrap();
-    assert!(said.starts_with("stopping; a second signal"), "{said}");
+    assert!(said.starts_with("stopping; send a second signal"), "{said}");
     b.signal("TERM");
     assert_eq!(b.end().code(), Some(128 + 15));
     a.signal("CONT");
@@ -188,7 +188,10 @@ fn options_come_from_the_environment_and_a_file_too() {
     writeln!(config, "lisen = \"localhost:0\"").unwrap();
     let (success, errors) = run(&["--config", &path]);
     assert!(
-        !success && errors.contains(&format!("{path}: `lisen` is no option")),
+        !success
+            && errors.contains(&format!(
+                "{path}: `lisen` is not a valid config file option"
+            )),
         "{errors}"
     );
 }

@@ -137,7 +137,7 @@ fn the_line_renew_reads_the_certificate_for_clients_of_redis_too() {
     assert!(node.ask("renew").starts_with("ok valid for "));
     std::fs::write(&files[0], "").unwrap();
     let answer = node.ask("renew");
-    let why = "error the certificate for clients of Redis: ";
+    let why = "error failed to reload the Redis TLS certificate (--redis-cert): ";
     assert!(answer.starts_with(why), "{answer}");
 }
 
