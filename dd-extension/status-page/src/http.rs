@@ -82,7 +82,7 @@ impl StatusPage {
             log!(
                 warn,
                 address = %page.local,
-                "the status page shows all keys and values to whoever reaches this address"
+                "the status page exposes all keys and values to anyone who can reach this address"
             );
         }
         Ok(page)
@@ -156,7 +156,7 @@ impl StatusPage {
         tokens: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<()> {
         let own = self.tokens.as_ref().ok_or_else(|| {
-            let why = "only an address of `serve_changes` has tokens";
+            let why = "tokens can only be set on a server started with `serve_changes`";
             io::Error::new(io::ErrorKind::InvalidInput, why)
         })?;
         own.replace(checked(tokens)?);
@@ -253,7 +253,7 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
                 });
             }
             Err(error) => {
-                log!(debug, %error, "a connection to the status page was not accepted");
+                log!(debug, %error, "failed to accept a status page connection");
                 sleep(PAUSE).await;
             }
         }
@@ -297,7 +297,7 @@ async fn serve(stream: TcpStream, server: Arc<Server>, slots: Slots, answered: A
         .serve_connection(TokioIo::new(stream), service)
         .await;
     if let Err(error) = served {
-        log!(debug, %error, "a connection to the status page ended");
+        log!(debug, %error, "status page connection failed");
     }
 }
 
@@ -307,13 +307,13 @@ impl Server {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             return Some(Answer::line(
                 StatusCode::METHOD_NOT_ALLOWED,
-                "only GET and HEAD are answered here",
+                "method not allowed: use GET or HEAD",
             ));
         }
         if self.loopback && !is_local(request.headers().get(header::HOST)) {
             return Some(Answer::line(
                 StatusCode::MISDIRECTED_REQUEST,
-                "ask for this page as 127.0.0.1, [::1] or localhost",
+                "invalid Host header: open this page at 127.0.0.1, [::1] or localhost",
             ));
         }
         None
@@ -337,11 +337,7 @@ impl Server {
             };
             if is_reserved {
                 if !self.warned.swap(true, Ordering::Relaxed) {
-                    log!(
-                        warn,
-                        "clients are not told of changes: {}",
-                        Problem::FewFiles
-                    );
+                    log!(warn, "rejecting change feed clients: {}", Problem::FewFiles);
                 }
                 return Err(Problem::FewFiles);
             }
@@ -411,7 +407,7 @@ fn checked(tokens: impl IntoIterator<Item = impl Into<String>>) -> io::Result<Ve
     let tokens = tokens.into_iter().map(|token| token.into().into_bytes());
     let tokens: Vec<_> = tokens.collect();
     if tokens.iter().any(|token| token.len() < MIN_TOKEN) {
-        let short = format!("the token for /changes needs {MIN_TOKEN} bytes at least");
+        let short = format!("the token for /changes must be at least {MIN_TOKEN} bytes long");
         return Err(io::Error::new(io::ErrorKind::InvalidInput, short));
     }
     Ok(tokens)

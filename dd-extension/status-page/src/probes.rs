@@ -16,7 +16,7 @@ pub(super) fn check(store: &Store) -> Result<(), StoreError> {
 
 pub(super) fn healthy(store: &Store) -> Result<Answer, Problem> {
     check(store)?;
-    Ok(Answer::line(StatusCode::OK, "the store runs"))
+    Ok(Answer::line(StatusCode::OK, "the store is running"))
 }
 
 /// Handles `/readyz`. A read replica that has lost its source stays ready for `max_age` seconds, or
@@ -34,7 +34,8 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Answer, Problem> {
             true => StatusCode::SERVICE_UNAVAILABLE,
             false => StatusCode::OK,
         };
-        let why = format!("no node feeds this reader: it has the state of {age} s ago");
+        let why =
+            format!("this read replica is not connected to a source node: its data is {age} s old");
         return Ok(Answer::line(status, &why));
     }
     if store.is_ready() {
@@ -44,10 +45,10 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Answer, Problem> {
     let up = peers.filter(|peer| peer.up).map(|peer| peer.node);
     let up: Vec<_> = up.collect();
     let why = if up.is_empty() {
-        "the store waits for a member that answers".to_owned()
+        "the store is waiting for a member to respond".to_owned()
     } else {
         format!(
-            "the store catches up with {}",
+            "the store is catching up with {}",
             up.iter()
                 .map(|node| node.as_str())
                 .collect::<Vec<_>>()

@@ -5,11 +5,11 @@ use percent_encoding::percent_decode;
 /// The error for a malformed query string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum QueryError {
-    #[error("'%' is followed by two hexadecimal digits")]
+    #[error("'%' must be followed by two hexadecimal digits")]
     Percent,
-    #[error("what is encoded is no UTF-8")]
+    #[error("percent-encoded data is not valid UTF-8")]
     Utf8,
-    #[error("a parameter stands twice")]
+    #[error("duplicate parameter")]
     Twice,
 }
 

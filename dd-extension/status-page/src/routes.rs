@@ -66,35 +66,37 @@ impl Answer {
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Problem {
-    #[error("the query can't be read: {0}")]
+    #[error("invalid query string: {0}")]
     Query(#[from] QueryError),
-    #[error("the query lacks {0}=…")]
+    #[error("missing query parameter {0}=…")]
     Missing(&'static str),
-    #[error("max_age is a number of seconds")]
+    #[error("max_age must be a number of seconds")]
     MaxAge,
-    #[error("this is no id of an event of /changes")]
+    #[error("invalid event ID: expected an ID sent by /changes")]
     EventId,
-    #[error("{0} clients are told of changes already, the most there may be")]
+    #[error("too many change feed clients: the limit is {0}")]
     ManyFeeds(usize),
     #[error(
-        "the token is missing or wrong: ask for /changes?token=…, or send it as `Authorization: Bearer …`"
+        "the token is missing or wrong: request /changes?token=…, or send it as `Authorization: \
+         Bearer …`"
     )]
     Token,
     #[error(
-        "this process may open too few files for more clients: raise that limit, LimitNOFILE in systemd or `ulimit -n` in a shell"
+        "the open file limit is too low for more clients: raise it with LimitNOFILE in systemd \
+         or `ulimit -n` in a shell"
     )]
     FewFiles,
-    #[error("only /changes is here")]
+    #[error("not found: this address serves only /changes")]
     OnlyChanges,
-    #[error("there is nothing here; try /")]
+    #[error("not found; try /")]
     Path,
-    #[error("only /metrics, /healthz and /readyz are here")]
+    #[error("not found: this address serves only /metrics, /healthz and /readyz")]
     OnlyMetrics,
     #[error("{0}")]
     Store(#[from] StoreError),
-    #[error("the status is no JSON: {0}")]
+    #[error("failed to serialize the status as JSON: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the metrics are no text: {0}")]
+    #[error("failed to encode the metrics: {0}")]
     Metrics(#[from] std::fmt::Error),
 }
 

@@ -18,7 +18,10 @@ async fn a_store_is_ready_when_it_has_caught_up() {
     let a = Served::of_two(&network, "a", "b").await;
     let answer = a.get("/readyz").await;
     assert_eq!(answer.status, 503);
-    assert_eq!(answer.body, "the store waits for a member that answers\n");
+    assert_eq!(
+        answer.body,
+        "the store is waiting for a member to respond\n"
+    );
     assert_eq!(a.get("/healthz").await.status, 200, "it runs all the same");
     assert_eq!(a.metric("dd_ready").await, "0");
 
@@ -98,7 +101,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
         assert_eq!(answer.status, 404, "{path}");
         assert_eq!(
             answer.body,
-            "only /metrics, /healthz and /readyz are here\n"
+            "not found: this address serves only /metrics, /healthz and /readyz\n"
         );
     }
 }
@@ -132,7 +135,7 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
         assert!(
             answer
                 .body
-                .starts_with("no node feeds this reader: it has the state of ")
+                .starts_with("this read replica is not connected to a source node: its data is ")
         );
     }
     assert_eq!(reader.get("/readyz?max_age=1m").await.status, 400);
