@@ -19,13 +19,13 @@ use tokio_rustls::TlsAcceptor;
 #[non_exhaustive]
 pub enum TlsError {
     /// The certificate PEM is malformed or contains no certificate.
-    #[error("the certificate can't be read as PEM: {0}")]
+    #[error("failed to parse the certificate as PEM: {0}")]
     Certificate(PemError),
     /// The key PEM is malformed or contains no private key.
-    #[error("the key can't be read as PEM: {0}")]
+    #[error("failed to parse the private key as PEM: {0}")]
     Key(PemError),
     /// The key does not match the certificate, or its type is not supported.
-    #[error("the certificate can't be used with this key: {0}")]
+    #[error("the certificate cannot be used with this private key: {0}")]
     Pair(#[from] rustls::Error),
     /// The certificate file or the key file could not be read.
     #[error("{path}: {source}")]

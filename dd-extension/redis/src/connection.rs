@@ -88,8 +88,9 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 reply.truncate(start);
             }
             if reply.is_too_large() || !buffered.set(requests.len() + reply.bytes().len()) {
-                let text =
-                    format!("replies of more than {MAX_REPLY} bytes, or too many large ones");
+                let text = format!(
+                    "replies exceed {MAX_REPLY} bytes, or too many large replies are buffered"
+                );
                 return Err(io::Error::new(io::ErrorKind::QuotaExceeded, text));
             }
             if reply.bytes().len() >= FLUSH_SIZE {
@@ -172,9 +173,10 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
         return Ok(());
     }
     if shared.http_warnings.allows() {
-        log!(warn, %client, "somebody speaks HTTP to the server for clients of Redis, perhaps a web page through a browser: disconnected");
+        log!(warn, %client, "disconnected a client that sent an HTTP request to the Redis server, possibly from \
+             a web page in a browser");
     }
-    Err(io::Error::other("it speaks HTTP"))
+    Err(io::Error::other("the client sent an HTTP request"))
 }
 
 /// Runs a command while holding a write permit, which keeps long scripts from starting.
@@ -296,7 +298,7 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
 }
 
 fn unread() -> io::Error {
-    io::Error::other("a subscriber did not read its messages")
+    io::Error::other("the subscriber did not read its messages fast enough")
 }
 
 fn show(message: &Message, reply: &mut Reply) {

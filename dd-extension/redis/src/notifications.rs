@@ -48,7 +48,8 @@ const LATE: Duration = Duration::from_secs(1);
 /// The error returned for an unknown character in a `notify-keyspace-events` string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} stands for no notifications: the letters are those of notify-keyspace-events, Ag$lshzxeKEtmdn"
+    "invalid notification flag {0:?}: expected the letters of notify-keyspace-events, \
+     Ag$lshzxeKEtmdn"
 )]
 pub struct NoNotifications(pub char);
 

@@ -73,7 +73,7 @@ impl RedisServer {
             log!(
                 warn,
                 address = %local,
-                "whoever reaches this address can read and write everything: set a password"
+                "anyone who can reach this address can read and write all data: set a password"
             );
         }
         let tls = config.tls.clone();
@@ -179,7 +179,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
             Ok(accepted) => accepted,
             Err(error) => {
                 if full.allows() {
-                    log!(warn, %error, "a client was not accepted");
+                    log!(warn, %error, "failed to accept a Redis client connection");
                 }
                 sleep(PAUSE).await;
                 continue;
@@ -197,19 +197,20 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
                 log!(
                     warn,
                     clients,
-                    "more clients are refused, because this process may open too few files: raise that limit, LimitNOFILE in systemd or `ulimit -n` in a shell"
+                    "refusing new Redis clients because the open file limit is too low: raise \
+                     it with LimitNOFILE in systemd or `ulimit -n` in a shell"
                 );
             } else if full.allows() {
                 log!(
                     warn,
                     clients,
-                    "there are too many clients: more are refused"
+                    "too many clients: refusing new Redis connections"
                 );
             }
             if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
                 connections.spawn(async move {
                     if let Err(error) = refuse(stream, tls).await {
-                        log!(debug, %address, %error, "a client may not know why it was refused");
+                        log!(debug, %address, %error, "failed to send the error reply to a refused client");
                     }
                     drop(place);
                 });
@@ -230,12 +231,15 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
 fn look_at(tls: &Encryption, failing: &LogThrottle) {
     match tls.renew() {
         Ok(true) => {
-            log!(info, "clients of Redis get another certificate from now on")
+            log!(
+                info,
+                "reloaded the Redis TLS certificate; new connections will use it"
+            )
         }
         Ok(false) => {}
         // This may be temporary, if only one of the two files has been replaced so far.
         Err(error) if failing.allows() => {
-            log!(warn, %error, "the certificate for clients of Redis can't be read again: it stays as it was");
+            log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
         }
         Err(_) => {}
     }
@@ -260,7 +264,7 @@ async fn connect(
         .set_nodelay(true)
         .and(socket.set_tcp_keepalive(&keepalive()))
     {
-        log!(debug, %error, "a connection keeps the options of the system");
+        log!(debug, %error, "failed to set TCP options on a client connection; using the system defaults");
     }
     let ended = match tls {
         None => serve(stream, session, address).await,
@@ -271,7 +275,7 @@ async fn connect(
         },
     };
     if let Err(error) = ended {
-        log!(debug, %address, %error, "a client was disconnected");
+        log!(debug, %address, %error, "client connection closed with an error");
     }
     drop(client);
 }
