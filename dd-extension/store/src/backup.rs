@@ -1,4 +1,4 @@
-//! Backups that go elsewhere than into a folder of this machine's node, or that another process writes.
+//! Streaming backups: to an arbitrary writer, or from another process into a directory.
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
@@ -9,11 +9,11 @@ use crate::error::FolderError;
 use crate::file_system::explain;
 use crate::folder::{DataFolder, FolderFiles, STORE};
 
-/// The name of the file in a folder, and that until it is whole. A start passes over the latter.
+/// The backup's file name, and its extension while incomplete. Startup ignores incomplete files.
 const NAME: &str = "00000001";
 const PARTIAL: &str = "new";
 
-/// Takes the one file of a store that is written as a whole, and passes its bytes on.
+/// Forwards the bytes of a full store dump, which is a single file, to a writer.
 #[derive(Debug)]
 pub(crate) struct Stream<W>(pub(crate) W);
 
@@ -47,8 +47,9 @@ impl<W: Write + Send + 'static> Files for Stream<W> {
     }
 }
 
-/// An empty folder into which a backup is written that comes from another process. Unless it is [finished](Self::finish)
-/// nothing is left there.
+/// An initially empty directory that receives a backup from another process.
+///
+/// Dropping it before calling [`finish`](Self::finish) discards the partial backup.
 #[derive(Debug)]
 pub struct BackupFolder {
     folder: DataFolder,
@@ -57,11 +58,11 @@ pub struct BackupFolder {
 }
 
 impl BackupFolder {
-    /// Opens a folder that is empty, or makes it.
+    /// Opens an empty directory, creating it if necessary.
     ///
     /// # Errors
     ///
-    /// [`FolderError`]: it is not empty, or can't be used.
+    /// Returns a [`FolderError`] if the directory is not empty or cannot be used.
     pub fn open(path: &Path) -> Result<Self, FolderError> {
         let folder = DataFolder::open_empty(path)?;
         let in_use = || FolderError::InUse {
@@ -77,11 +78,12 @@ impl BackupFolder {
         })
     }
 
-    /// Everything was written. `members`: what [`Store::members_file`](crate::Store::members_file) returned.
+    /// Completes the backup once all data has been written. `members` is the result of
+    /// [`Store::members_file`](crate::Store::members_file).
     ///
     /// # Errors
     ///
-    /// The disk failed.
+    /// Fails if writing to the disk fails.
     pub fn finish(mut self, members: &str) -> io::Result<()> {
         self.folder.write_members(members)?;
         let [partial, whole] = [PARTIAL, STORE].map(|end| format!("{NAME}.{end}"));
@@ -106,7 +108,7 @@ impl Write for BackupFolder {
 impl Drop for BackupFolder {
     fn drop(&mut self) {
         if !self.is_whole {
-            // No start takes it for whole.
+            // If this fails, startup still won't mistake the file for a complete one.
             let _ = self.files.remove(&format!("{NAME}.{PARTIAL}"));
         }
     }

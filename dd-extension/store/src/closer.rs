@@ -1,12 +1,15 @@
-//! Ends a subscription, or a list of changes, from another task.
+//! Cancels a subscription or change stream from another task.
 
 use std::sync::Arc;
 use std::task::{Context, Waker};
 
 use parking_lot::Mutex;
 
-/// Ends what it came from: its `next` answers `None` from then on, also a call that waits. What was not told by then is not
-/// told any more. Clones end the same one; dropping them ends nothing.
+/// A handle that closes the subscription or change stream it was created from.
+///
+/// After closing, the stream's `next` returns `None`, even if the call is already waiting.
+/// Undelivered changes are dropped. Clones close the same stream. Dropping a `Closer` has no
+/// effect.
 ///
 /// ```
 /// # use dd_extension::{Key, Store, types::PnCounter};
@@ -19,7 +22,7 @@ use parking_lot::Mutex;
 ///         println!("{}", change.after().value());
 ///     }
 /// });
-/// closer.close(); // the store goes on
+/// closer.close(); // the store keeps running
 /// task.await?;
 /// # Ok(())
 /// # }
@@ -27,7 +30,7 @@ use parking_lot::Mutex;
 #[derive(Clone, Debug)]
 pub struct Closer(Arc<Mutex<State>>);
 
-/// The end of what can be closed. Dropping it ends nothing.
+/// The stream's side of a [`Closer`]. Dropping it has no effect.
 #[derive(Debug, Default)]
 pub(crate) struct End(Arc<Mutex<State>>);
 
@@ -38,7 +41,7 @@ struct State {
 }
 
 impl Closer {
-    /// Closes it. Does nothing if it was closed or dropped before.
+    /// Closes the stream. Does nothing if it has already been closed or dropped.
     pub fn close(&self) {
         let mut state = self.0.lock();
         state.closed = true;
@@ -55,7 +58,7 @@ impl End {
         Closer(Arc::clone(&self.0))
     }
 
-    /// Returns true if it was closed; if not, the task is woken when it is.
+    /// Returns true if the stream was closed. Otherwise registers the task to be woken on close.
     pub(crate) fn has_come(&self, cx: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         if !state.closed

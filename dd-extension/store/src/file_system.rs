@@ -1,4 +1,4 @@
-//! Calls of the file system: names that survive a loss of power, files for the right owner, errors that say what to do.
+//! File system helpers: durable directory entries, file ownership and actionable errors.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -6,7 +6,8 @@ use std::path::Path;
 
 use crate::error::FolderError;
 
-/// Makes a folder for its owner alone, with those above it, if it is not there. `sync` is [`sync_folder`].
+/// Creates a directory and any missing parents, accessible only to their owner. `sync` is
+/// [`sync_folder`], except in tests.
 pub(crate) fn make_folder(
     path: &Path,
     sync: &mut dyn FnMut(&Path) -> io::Result<()>,
@@ -18,7 +19,7 @@ pub(crate) fn make_folder(
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
         let made = builder.create(folder);
-        // Another process may have come first.
+        // Another process may have created it first.
         if made.is_err() && folder.is_dir() {
             continue;
         }
@@ -34,7 +35,7 @@ pub(crate) fn make_folder(
     }
 }
 
-/// Bytes that this process may still write where a path is, if the system says.
+/// Returns the free bytes available to this process on the file system of `path`, if known.
 #[cfg(unix)]
 pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(path).ok()?;
@@ -46,13 +47,13 @@ pub(crate) fn free_bytes(_path: &Path) -> Option<u64> {
     None
 }
 
-/// The folder that a file or folder is in.
+/// Returns the parent directory of `path`.
 fn above(path: &Path) -> &Path {
     let above = path.parent().filter(|above| !above.as_os_str().is_empty());
     above.unwrap_or(Path::new("."))
 }
 
-/// Opens a file, and makes it for its owner alone if it is not there.
+/// Opens a file, creating it with owner-only permissions if it does not exist.
 pub(crate) fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     match options.open(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -63,7 +64,7 @@ pub(crate) fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut new, 0o600);
     match new.open(path) {
-        // Another process may have come first.
+        // Another process may have created it first.
         Err(error) if error.kind() == ErrorKind::AlreadyExists => options.open(path),
         made => {
             let made = made?;
@@ -73,8 +74,10 @@ pub(crate) fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result
     }
 }
 
-/// Gives what root has just made to the owner of the folder that it is in: often root prepares a folder, and the node runs as
-/// a user of its own. Only for something new, since a user could have put a link to a file of others there.
+/// Transfers a file that root has just created to the owner of its parent directory.
+///
+/// Root often prepares a directory for a node that runs as a dedicated user. Only call this for new
+/// files: an existing one could be a link that the user planted to another user's file.
 #[cfg(unix)]
 fn give_to_owner_above(made: &File, path: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt;
@@ -82,7 +85,7 @@ fn give_to_owner_above(made: &File, path: &Path) -> io::Result<()> {
     if made.metadata()?.uid() == 0 && owner.uid() != 0 {
         let given = std::os::unix::fs::fchown(made, Some(owner.uid()), Some(owner.gid()));
         if let Err(error) = given {
-            // In a container root may not be allowed to, and goes on as root.
+            // In a container, root may lack the permission. Leave the file owned by root.
             log!(warn, path = %path.display(), %error, "this belongs to root, and its folder to another user");
         }
     }
@@ -97,7 +100,7 @@ fn give_to_owner_above(_: &File, _: &Path) -> io::Result<()> {
 #[cfg(unix)]
 fn give_folder_to_owner_above(path: &Path) -> io::Result<()> {
     use rustix::fs::{Mode, OFlags};
-    // Nothing that a link leads to, should a user have been quick.
+    // Don't follow symlinks, in case a user has swapped the directory for one.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = rustix::fs::open(path, flags, Mode::empty())?;
     give_to_owner_above(&folder.into(), path)
@@ -108,12 +111,13 @@ fn give_folder_to_owner_above(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the names in a folder survive a loss of power.
+/// Fsyncs a directory so that its entries survive a power loss.
 #[cfg(unix)]
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     use rustix::io::Errno;
     let synced = File::open(path)?.sync_all();
-    // Some file systems can't sync folders, and it would fail for ever. They keep names in a way of their own.
+    // Some file systems cannot fsync directories, so retrying would never succeed. They persist
+    // entries by other means.
     let cannot = [Errno::INVAL, Errno::NOTSUP, Errno::OPNOTSUPP];
     match synced {
         Err(error) if Errno::from_io_error(&error).is_some_and(|error| cannot.contains(&error)) => {
@@ -123,13 +127,14 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Folders can't be opened here, and names are durable by themselves.
+/// Does nothing: on this platform directories cannot be opened, and entries are already durable.
 #[cfg(not(unix))]
 pub(crate) fn sync_folder(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Lets the next reads of a file that was synced return what the disk has. Elsewhere systems have no such call.
+/// Evicts a synced file from the page cache, so that later reads come from the disk. Other
+/// platforms have no equivalent call.
 #[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
 pub(crate) fn drop_cached(file: &File) -> io::Result<()> {
     Ok(rustix::fs::fadvise(
@@ -145,10 +150,10 @@ pub(crate) fn drop_cached(_: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// The error of a call, with what stands in its way.
+/// Converts an I/O error into a [`FolderError`] that names the underlying cause where possible.
 pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
     let name = |path: &Path| path.display().to_string();
-    // The first that is there: a file can't be made because of its folder.
+    // Inspect the nearest existing ancestor: if creating a file fails, the cause is its directory.
     let there = path
         .ancestors()
         .find(|path| path.is_symlink() || path.exists());
@@ -170,7 +175,7 @@ pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
     FolderError::Io { path, source }
 }
 
-/// An error if a file or folder belongs to another user.
+/// Returns an error if `path` is owned by a user other than `user`.
 #[cfg(unix)]
 fn of_another_user(path: &Path, user: u32) -> Option<FolderError> {
     let owner = std::os::unix::fs::MetadataExt::uid(&fs::metadata(path).ok()?);
@@ -178,7 +183,7 @@ fn of_another_user(path: &Path, user: u32) -> Option<FolderError> {
     (owner != user).then_some(FolderError::OtherUser { path, owner, user })
 }
 
-/// The same as an error of the system, for a caller that takes only those.
+/// Like [`explain`], for callers that need an `io::Error`.
 pub(crate) fn explained(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |source| io::Error::new(source.kind(), explain(path, source))
 }
@@ -210,7 +215,7 @@ mod tests {
         );
     }
 
-    /// Folders of the processes are such: the system answers EINVAL.
+    /// Uses `/proc`, where fsync fails with `EINVAL`.
     #[cfg(target_os = "linux")]
     #[test]
     fn a_folder_that_cannot_be_synced_is_passed_over() {
@@ -225,7 +230,7 @@ mod tests {
     fn what_root_makes_belongs_to_the_owner_of_its_folder() {
         use std::os::unix::fs::{MetadataExt, chown};
         let place = tempfile::tempdir().unwrap();
-        // Only root may, and for others there is nothing to give away.
+        // Only root can change the owner. For other users there is no ownership to transfer.
         let is_root = chown(place.path(), Some(1234), Some(4321)).is_ok();
         let folder = place.path().join("a/b");
         make_folder(&folder, &mut sync_folder).unwrap();

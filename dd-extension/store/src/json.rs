@@ -1,15 +1,18 @@
-//! Payloads whose type may gain and lose fields.
+//! JSON-encoded payloads, which support adding and removing fields.
 
 use serde::de::{DeserializeOwned, Error as _};
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A payload that is written as JSON, with the names of its fields: take it for each struct in a register, an
-/// [`LwwMap`](crdt_core::LwwMap) or a [`List`](crdt_core::List).
+/// A payload that is stored as JSON, including its field names.
 ///
-/// Payloads are written without names otherwise, so a struct that gains a field can't read what was stored before. Here fields may
-/// come, go and change places. A new one is an `Option`, or has `#[serde(default)]`. Nodes of the version before read what the new
-/// one writes, without the fields that they don't know, and write it back without them.
+/// Use it for any struct in a register, an [`LwwMap`](crdt_core::LwwMap) or a
+/// [`List`](crdt_core::List).
+///
+/// The default encoding omits field names, so a struct that gains a field cannot read older data.
+/// With `Json`, fields can be added, removed and reordered. A new field must be an `Option` or have
+/// `#[serde(default)]`. Nodes on the older version can read newer values, but ignore unknown fields
+/// and drop them when they write the value back.
 ///
 /// ```
 /// use dd_extension::types::{Json, LwwRegister};
@@ -19,7 +22,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// #[derive(Serialize, Deserialize)]
 /// struct User {
 ///     name: String,
-///     mail: Option<String>, // since the second version
+///     mail: Option<String>, // added in version 2
 /// }
 ///
 /// const USERS: Keys<LwwRegister<Json<User>>> = Keys::with_prefix("user/");
@@ -33,7 +36,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// }
 /// ```
 ///
-/// It takes more bytes than a payload without names, and more time. What was written as a `T` can't be read as a `Json<T>`.
+/// JSON is larger and slower than the default encoding. A value written as `T` cannot be read as
+/// `Json<T>`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Json<T>(pub T);
 
@@ -91,7 +95,7 @@ mod tests {
 
     #[test]
     fn every_number_is_read_as_it_was_written() {
-        // The next ones to it are read for this one by a parser that is less exact.
+        // A less precise parser would return a neighbouring float for these.
         for number in [
             0.1 + 0.2,
             2.638_344_616_030_823e-256,

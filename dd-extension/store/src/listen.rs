@@ -1,4 +1,4 @@
-//! TCP sockets that listen, for addresses of both kinds, and open files for their clients.
+//! Dual-stack TCP listeners, and a file descriptor reserve that clients cannot use up.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -6,18 +6,21 @@ use std::net::SocketAddr;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Connections that wait to be accepted.
+/// Listen backlog: the maximum number of connections waiting to be accepted.
 const WAITING: u32 = 1024;
 const TAKEN: &str = "the address is in use: stop the program that listens there, which `ss -lntp` names, or take another port";
 
-/// Open files that clients leave to the process: for the files of its store, for requests to the status page, to metrics and to
-/// changes, of which there may be 32 each, and for 32 clients that are told that there is no room. Where the process may open
-/// fewer than twice as many, half of them.
+/// Number of file descriptors that client connections must leave free.
+///
+/// The reserve covers the store's files, up to 32 requests each for the status page, metrics and
+/// change feed, and 32 clients that are being rejected because the server is full. If the process's
+/// limit is less than twice this value, half of the limit is reserved instead.
 pub const RESERVED_FILES: usize = 192;
 
-/// Returns true if a connection has one of the last files that the process may open: no client may keep it.
+/// Returns true if `stream` uses a reserved file descriptor, which no client may keep.
 ///
-/// The system gives each file the lowest number that is free, so all below are taken, by clients or by anything else.
+/// The OS always assigns the lowest free descriptor, so all lower ones are in use, whether by
+/// clients or by something else.
 #[cfg(unix)]
 pub fn is_reserved(stream: &TcpStream) -> bool {
     use std::os::fd::AsRawFd;
@@ -29,19 +32,20 @@ pub fn is_reserved(stream: &TcpStream) -> bool {
     most.is_some_and(|most| number >= most - (most / 2).min(RESERVED_FILES as u64))
 }
 
-/// The system has no such limit.
+/// Always returns false, because this platform has no file descriptor limit.
 #[cfg(not(unix))]
 pub fn is_reserved(_: &TcpStream) -> bool {
     false
 }
 
-/// Listens at an address. At `[::]` clients with IPv4 are heard too.
+/// Binds a TCP listener to `address`. A listener on `[::]` also accepts IPv4 clients.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // The port of a process that has just ended is free. On Windows this would allow two that listen at the same time.
+    // Allow reusing the port of a process that has just exited. On Windows, this option would let
+    // two listeners bind the same port.
     #[cfg(not(windows))]
     socket.set_reuseaddr(true)?;
     take_both(SockRef::from(&socket), address);
@@ -52,7 +56,8 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     })
 }
 
-/// Whether a socket at `[::]` takes IPv4 is a setting of the system, on Linux `net.ipv6.bindv6only`, unless the socket says so.
+/// Makes a socket on `[::]` accept IPv4, overriding the system default (`net.ipv6.bindv6only` on
+/// Linux).
 fn take_both(socket: SockRef<'_>, address: SocketAddr) {
     if address.is_ipv6()
         && address.ip().is_unspecified()
@@ -78,7 +83,7 @@ mod tests {
     async fn clients_of_both_kinds_are_heard() {
         let only_v6 = |address: &str| {
             let socket = TcpSocket::new_v6().unwrap();
-            // As where the system says so.
+            // Simulate a system that defaults to IPv6-only sockets.
             SockRef::from(&socket).set_only_v6(true).unwrap();
             take_both(SockRef::from(&socket), address.parse().unwrap());
             SockRef::from(&socket).only_v6().unwrap()

@@ -1,6 +1,6 @@
-//! Log targets under the name of `dd-extension`, which filters of its users name.
+//! Logging with targets that start with `dd_extension`, the name that users put in log filters.
 
-/// The path of this module, with its crate's name replaced by `$facade`.
+/// Expands to the caller's module path, with the crate name replaced by `$facade`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! log_target {
@@ -15,7 +15,7 @@ macro_rules! log_target {
     }};
 }
 
-/// Two texts as one, while the compiler runs.
+/// Concatenates two strings at compile time.
 #[doc(hidden)]
 pub const fn joined<const N: usize>(first: &str, second: &str) -> [u8; N] {
     let (first, second) = (first.as_bytes(), second.as_bytes());
@@ -31,7 +31,7 @@ pub const fn joined<const N: usize>(first: &str, second: &str) -> [u8; N] {
     all
 }
 
-/// Logs as the macro of `tracing` of that level does.
+/// Logs through the `tracing` macro for `$level`, with a target under `dd_extension`.
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {
         tracing::$level!(target: $crate::log_target!("dd_extension"), $($event)+)

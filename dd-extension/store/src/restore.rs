@@ -1,4 +1,4 @@
-//! Restores a backup into the folder of a node.
+//! Restores a backup into a node's data directory.
 
 use std::path::Path;
 
@@ -8,10 +8,13 @@ use crate::error::{FolderError, RestoreError};
 use crate::folder::DataFolder;
 use crate::verify::read_whole;
 
-/// Copies the data of a backup, or of any folder or file of a node that does not run, into an empty folder, for a node of
-/// this name: for a cluster of which nothing is left, or a new machine. Blocks.
+/// Copies the data from `backup` into the empty data directory `folder`, for use by `node`.
 ///
-/// The members are left out. The node begins its cluster anew from there, or joins one that runs, and brings what that lacks.
+/// Use this to recover a cluster that was lost entirely, or to set up a new machine. `backup` can
+/// also be the data directory or store file of any stopped node. This function blocks.
+///
+/// The member list is not copied. The node either bootstraps its cluster again, or joins a running
+/// cluster and contributes any data that the cluster is missing.
 ///
 /// ```no_run
 /// dd_extension::restore("/backup/monday", "/var/lib/shop", &"b".parse()?)?;
@@ -20,8 +23,8 @@ use crate::verify::read_whole;
 ///
 /// # Errors
 ///
-/// [`RestoreError`]: the backup is damaged, the folder is not empty, or the disk failed. A node that is started with the
-/// folder finds nothing there.
+/// Returns a [`RestoreError`] if the backup is damaged, `folder` is not empty, or the disk fails. A
+/// node started on `folder` then finds no restored data.
 pub fn restore(
     backup: impl AsRef<Path>,
     folder: impl AsRef<Path>,
@@ -30,8 +33,8 @@ pub fn restore(
     copy(backup.as_ref(), folder.as_ref(), node, None)
 }
 
-/// As [`restore`], for a node of a cluster of another name than that of the backup: for tests with the data of production,
-/// say. Nodes of the two clusters refuse each other.
+/// Like [`restore`], but for a node in a differently named cluster, for example to test with
+/// production data. Nodes of the two clusters reject each other.
 ///
 /// ```no_run
 /// dd_extension::restore_for_cluster("/backup/monday", "/var/lib/shop", &"staging".parse()?, &"b".parse()?)?;
@@ -40,7 +43,7 @@ pub fn restore(
 ///
 /// # Errors
 ///
-/// As [`restore`].
+/// See [`restore`].
 pub fn restore_for_cluster(
     backup: impl AsRef<Path>,
     folder: impl AsRef<Path>,

@@ -1,4 +1,4 @@
-//! Passwords and tokens of servers, which are replaced while these run.
+//! Server passwords and tokens that can be rotated at runtime.
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -6,37 +6,39 @@ use std::sync::{Arc, Weak};
 use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
 
-/// The passwords or tokens that a server accepts. With two at a time, clients change from one to the other without a break.
+/// The passwords or tokens that a server accepts. Accepting two at once lets clients switch without
+/// downtime.
 #[derive(Default)]
 pub struct Secrets(RwLock<Vec<Arc<Vec<u8>>>>);
 
-/// The right of a client that gave a secret. It ends when that secret is replaced.
+/// Proof that a client presented a valid secret. It becomes invalid when that secret is removed.
 #[derive(Clone, Debug)]
 pub struct AcceptedSecret(Weak<Vec<u8>>);
 
 impl Secrets {
-    /// Accepts these.
+    /// Creates a set that accepts `secrets`.
     pub fn new(secrets: Vec<Vec<u8>>) -> Self {
         Self(RwLock::new(secrets.into_iter().map(Arc::new).collect()))
     }
 
-    /// Accepts these from now on, and no others.
+    /// Replaces the accepted secrets with `secrets`.
     pub fn replace(&self, secrets: Vec<Vec<u8>>) {
         let mut accepted = self.0.write();
         let keep = |secret: Vec<u8>| {
-            // The rights of its clients are valid as long as this allocation.
+            // Reuse the allocation: clients that presented this secret stay valid as long as it
+            // lives.
             let same = accepted.iter().find(|known| ***known == secret).cloned();
             same.unwrap_or_else(|| Arc::new(secret))
         };
         *accepted = secrets.into_iter().map(keep).collect();
     }
 
-    /// Returns true if there is none.
+    /// Returns true if no secrets are configured.
     pub fn is_empty(&self) -> bool {
         self.0.read().is_empty()
     }
 
-    /// Checks a secret, in a time that does not depend on its bytes.
+    /// Checks `given` against the accepted secrets, in a time that does not depend on its content.
     pub fn accept(&self, given: &[u8]) -> Option<AcceptedSecret> {
         let mut accepted = None;
         for secret in &*self.0.read() {
@@ -55,7 +57,7 @@ impl fmt::Debug for Secrets {
 }
 
 impl AcceptedSecret {
-    /// Returns true while the secret is accepted.
+    /// Returns true if the secret is still accepted.
     pub fn is_valid(&self) -> bool {
         self.0.strong_count() > 0
     }

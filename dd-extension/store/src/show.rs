@@ -1,16 +1,17 @@
-//! A value of any shape as JSON, from its shape and its tree alone.
+//! Renders any value as JSON, using only its shape and its tree.
 //!
 //! | shape | JSON |
 //! | --- | --- |
 //! | sets, lists | an array |
 //! | maps, records | an object |
 //! | counters, flags | a number, a boolean |
-//! | registers | the payload, or null; an `mv_register` an array |
-//! | a `counted_register` to which something was added | `{"value": payload, "added": n}` |
+//! | registers | the payload or null; an array for `mv_register` |
+//! | a `counted_register` with increments | `{"value": payload, "added": n}` |
 //! | anything else | `{"entries": n}` |
 //!
-//! Numbers beyond 2^53, which a browser would round, are texts. What a payload's type was is not known:
-//! one that reads as a text is shown as one, others as `{"bytes": "…"}`.
+//! Integers of magnitude 2^53 or more become strings, because a browser would round them. Payload
+//! types are unknown, so a payload is rendered as a string if it decodes as one, and as `{"bytes":
+//! "…"}` otherwise.
 
 use std::collections::BTreeSet;
 
@@ -23,45 +24,48 @@ use serde_json::{Map, Value, json};
 
 use crate::{Store, StoreError};
 
-/// The greatest whole number up to which a browser tells all apart.
+/// The largest integer that a browser handles exactly (`Number.MAX_SAFE_INTEGER`).
 const EXACT: i128 = (1 << 53) - 1;
-/// Bytes before a payload of a last-writer-wins write.
+/// Size in bytes of the timestamp that precedes a last-writer-wins payload.
 const STAMP: usize = 8;
 
-/// The part of a value that [`Store::in_words`] has.
+/// The output limit for [`Store::in_words`].
 const LOOK: Limit = Limit {
     items: 2000,
     text: 4096,
 };
 
-/// How much is shown.
+/// Limits on how much of a value is rendered.
 #[derive(Clone, Copy, Debug)]
 pub struct Limit {
-    /// Elements, entries and payloads in all.
+    /// Maximum total number of elements, entries and payloads.
     pub items: usize,
-    /// Bytes of each text.
+    /// Maximum length of each string, in bytes.
     pub text: usize,
 }
 
-/// A value as JSON, and whether that is all of it.
+/// A value rendered as JSON, and whether the rendering is complete.
 #[derive(Debug)]
 pub struct Shown {
     pub value: Value,
     pub is_whole: bool,
 }
 
-/// How large a value is.
+/// The size of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// Live entries: elements, writes, shares of a counter.
+    /// Number of live entries: elements, writes or counter shares.
     pub entries: usize,
-    /// Bytes of names and payloads.
+    /// Total size of names and payloads, in bytes.
     pub bytes: usize,
-    /// Whether that is all, or as far as was looked.
+    /// False if measuring stopped at the limit.
     pub is_whole: bool,
 }
 
-/// Shows a value. `for_people`: what reads as a text is one, and values of clients of Redis are as these read them.
+/// Renders a value as JSON.
+///
+/// If `for_people` is set, readable bytes become strings, and Redis values appear as a Redis client
+/// would read them.
 pub fn show(shape: &Shape, node: NodeRef<'_>, limit: Limit, for_people: bool) -> Shown {
     let mut show = Show {
         limit,
@@ -76,7 +80,7 @@ pub fn show(shape: &Shape, node: NodeRef<'_>, limit: Limit, for_people: bool) ->
     }
 }
 
-/// Measures a value, up to `most` places.
+/// Measures a value, visiting at most `most` tree nodes below `node`.
 pub fn measure(node: NodeRef<'_>, most: usize) -> Size {
     let mut size = Size {
         entries: 0,
@@ -106,7 +110,7 @@ fn add_size(node: NodeRef<'_>, size: &mut Size, left: &mut usize) {
     }
 }
 
-/// A value that was shown to people, as one text.
+/// Formats a rendered value as a human-readable string.
 pub fn in_words(value: &Value) -> String {
     let list =
         |items: Vec<String>, [open, close]: [&str; 2]| format!("{open}{}{close}", items.join(", "));
@@ -121,7 +125,7 @@ pub fn in_words(value: &Value) -> String {
     }
 }
 
-/// A value as [`Store::in_words`] has it.
+/// Formats a value tree the way [`Store::in_words`] does.
 pub fn tree_in_words(shape: &Shape, tree: &Node) -> String {
     in_words(&show(shape, tree.as_ref(), LOOK, true).value)
 }
@@ -134,7 +138,7 @@ struct Show {
 }
 
 impl Show {
-    /// Whether one more may be shown.
+    /// Counts one more item, and returns true if it is within the limit.
     fn admit(&mut self) -> bool {
         let is = self.items < self.limit.items;
         self.items += 1;
@@ -227,8 +231,8 @@ impl Show {
         all.into()
     }
 
-    /// Fields are called `name:shape`. Two of one name, which had another type at some time, are shown
-    /// by all of that.
+    /// Renders a record, whose fields are stored as `name:shape`. If a field's type has changed,
+    /// its name can occur twice, and the later occurrence is shown with its shape.
     fn record(&mut self, node: NodeRef<'_>) -> Value {
         let mut all = Map::new();
         for (field, child) in node.children() {
@@ -251,7 +255,7 @@ impl Show {
         all.into()
     }
 
-    /// The payload of the newest write.
+    /// Renders the payload of the newest write.
     fn newest(&mut self, node: NodeRef<'_>) -> Value {
         let writes = node.entries().filter_map(|entry| match entry.value {
             ValueRef::Bytes(bytes) => {
@@ -303,7 +307,7 @@ impl Show {
         whole.unwrap_or_else(|| self.bytes(bytes))
     }
 
-    /// A part of an element, taken from the front of `bytes`.
+    /// Decodes and renders one component of an element from the front of `bytes`.
     fn part(&mut self, shape: &str, bytes: &mut &[u8]) -> Option<Value> {
         macro_rules! integer {
             ($($type:ident)*) => {
@@ -346,7 +350,7 @@ impl Show {
         format!("{}\u{2026}", &text[..cut])
     }
 
-    /// Bytes that a program wrote as they are: a text if they read as one.
+    /// Renders raw bytes, as a string if they are readable text.
     fn plain(&mut self, bytes: &[u8]) -> Value {
         match std::str::from_utf8(bytes) {
             Ok(text) if text.chars().all(is_readable) => self.text(text).into(),
@@ -364,8 +368,8 @@ impl Show {
     }
 }
 
-/// Whether bytes are the postcard of a text: its length and it, with nothing that is not for reading.
-/// The empty text is not told from a zero, so it is no text.
+/// Decodes `bytes` as a postcard string (length, then UTF-8) that has only readable characters. The
+/// empty string is rejected because it is indistinguishable from the number zero.
 fn as_text(bytes: &[u8]) -> Option<&str> {
     let mut length = 0usize;
     for (at, byte) in bytes.iter().enumerate().take(4) {
@@ -398,7 +402,7 @@ fn name_of(shape: &str) -> &str {
     shape.split('<').next().unwrap_or_default()
 }
 
-/// The shapes between the brackets of a shape.
+/// Returns the type arguments between the angle brackets of `shape`.
 fn arguments(shape: &str) -> Vec<&str> {
     let inner = shape.split_once('<').and_then(|(_, s)| s.strip_suffix('>'));
     let Some(inner) = inner else {
@@ -421,12 +425,15 @@ fn arguments(shape: &str) -> Vec<&str> {
 }
 
 impl Store {
-    /// The value of one shape under a key, as a text for people: of any type, also of one that this program does not know.
-    /// It may be long, and is cut off where it would be very long.
+    /// Formats the value of `shape` at `key` as a human-readable string.
+    ///
+    /// Works for any type, including types that this program does not know. The result can be long,
+    /// but very large values are truncated.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn in_words(&self, key: &str, shape: &Shape) -> Result<Option<String>, StoreError> {
         let tree = self.tree(key, shape)?;
         Ok(tree.map(|tree| tree_in_words(shape, &tree)))

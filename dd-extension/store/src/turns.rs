@@ -1,18 +1,19 @@
-//! A cooperative budget for subscriptions, on any executor: after many changes in a row others get a turn.
+//! A cooperative budget that makes a subscription yield after many consecutive changes.
 
 use std::task::{Context, Poll};
 
-/// Keys that are told or looked at in one go, some tenths of a millisecond.
+/// Number of keys to deliver or inspect before yielding. This takes a few tenths of a millisecond.
 const TURN: u32 = 64;
 
-/// How much was told since others had their turn. Any executor knows this one, where the budgets of tokio are its own.
+/// Counts the work done since the task last yielded. Unlike tokio's budget, it works on any
+/// executor.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     done: u32,
 }
 
 impl Turns {
-    /// One thing more is to be told or looked at: at once, or when others had their turn.
+    /// Consumes one unit of budget, or yields to other tasks if the budget is exhausted.
     pub(crate) fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.done < TURN {
             self.done += 1;
@@ -23,7 +24,7 @@ impl Turns {
         Poll::Pending
     }
 
-    /// Others have their turn anyway while there is nothing to do.
+    /// Resets the budget if `news` is pending, because the task is about to yield anyway.
     pub(crate) fn waits(&mut self, news: Poll<()>) -> Poll<()> {
         if news.is_pending() {
             self.done = 0;

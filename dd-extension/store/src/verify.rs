@@ -1,4 +1,4 @@
-//! Verifies the files of a node, without changing them.
+//! Read-only verification of a node's files.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -12,47 +12,51 @@ use crate::error::{FileDamage, FolderError, VerifyError};
 use crate::file_system::{drop_cached, explain};
 use crate::folder::{read_at, read_members, store_files};
 
-/// A node that runs may replace its file between the listing of the folder and the opening.
+/// Maximum number of read attempts. A running node may replace its file after we list the directory
+/// and before we open the file.
 const ATTEMPTS: usize = 10;
 
-/// The files of a node, as [`verify`] found them.
+/// The result of checking a node's files with [`verify`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct DataReport {
-    /// The node that the files are of.
+    /// The node that the files belong to.
     pub node: NodeId,
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// The file that counts at a start.
+    /// The file that the node would load at startup.
     pub file: PathBuf,
-    /// Its format.
+    /// The file's format version.
     pub format: u64,
-    /// Its bytes.
+    /// The file's size in bytes.
     pub bytes: u64,
-    /// Where its last whole commit ends. In a sound file only a commit is behind that which is being written, or was cut
-    /// off by a crash, and never counted.
+    /// The offset at which the last complete commit ends. In an undamaged file, this can only be
+    /// followed by a commit that is still being written or was cut short by a crash, and so never
+    /// took effect.
     pub whole_to: u64,
-    /// When it was written last, as the file system says.
+    /// The modification time reported by the file system.
     pub written: Option<SystemTime>,
-    /// The keys in it.
+    /// Number of keys in the file.
     pub keys: usize,
-    /// The tombstones in it.
+    /// Number of tombstones in the file.
     pub tombstones: usize,
-    /// The members that the node knew last. None if only a file was looked at.
+    /// The node's last known members. Empty if a single file was verified instead of a directory.
     pub members: Vec<Member>,
-    /// Everything that is damaged.
+    /// All damage that was found.
     pub damage: Vec<FileDamage>,
 }
 
 impl DataReport {
-    /// Returns true if nothing is damaged.
+    /// Returns true if no damage was found.
     pub fn is_whole(&self) -> bool {
         self.damage.is_empty()
     }
 }
 
-/// Reads the folder of a node, or one of its files, as a start would, and changes nothing. The node may run meanwhile, and
-/// the files may be a copy that can't be written to. Blocks, and needs as much memory as the store.
+/// Reads a data directory, or one of its files, as a node does at startup, but changes nothing.
+///
+/// The node may be running, and the files may be a read-only copy. This function blocks, and needs
+/// as much memory as the store.
 ///
 /// ```no_run
 /// let report = dd_extension::verify("/backup/monday")?;
@@ -62,13 +66,13 @@ impl DataReport {
 ///
 /// # Errors
 ///
-/// [`VerifyError`]: there is no store, or nothing of it can be read. Damage behind a state that can be read is in
-/// [`DataReport::damage`].
+/// Returns a [`VerifyError`] if there is no store at `path` or none of it is readable. Damage that
+/// follows a readable state is reported in [`DataReport::damage`] instead.
 pub fn verify(path: impl AsRef<Path>) -> Result<DataReport, VerifyError> {
     read_store(path.as_ref()).map(|(report, _)| report)
 }
 
-/// The state that a start would go on with, beside the report.
+/// Returns the report, and the state that a node would load at startup.
 pub(crate) fn read_store(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let failed = |source| io_error(path, source);
     if !fs::metadata(path).map_err(failed)?.is_dir() {
@@ -88,7 +92,7 @@ pub(crate) fn read_store(path: &Path) -> Result<(DataReport, Restored), VerifyEr
     Ok((report, restored))
 }
 
-/// As [`read_store`], of a backup that has all of it. Its members don't count.
+/// Like [`read_store`], but fails on any damage, except to the member list.
 pub(crate) fn read_whole(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let (report, restored) = read_store(path)?;
     let is_lost = |damage: &&_| !matches!(damage, FileDamage::Members { .. });
@@ -98,7 +102,7 @@ pub(crate) fn read_whole(path: &Path) -> Result<(DataReport, Restored), VerifyEr
     }
 }
 
-/// The newest file of a folder that can be read counts.
+/// Reads the newest readable file in `folder`.
 fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let mut attempts = 0;
     'listed: loop {
@@ -125,14 +129,14 @@ fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
     }
 }
 
-/// Reads a file, of which so many bytes count.
+/// Reads up to `most` bytes of a store file.
 pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored), VerifyError> {
     let failed = |source| io_error(path, source);
     let name = || path.display().to_string();
     let mut file = File::open(path).map_err(failed)?;
-    // A start reads what the disk has, and not what the system still shows of a write that failed.
+    // Read from the disk, as startup does. The page cache may still hold data from a failed write.
     drop_cached(&file).map_err(failed)?;
-    // Bytes that a running node adds from now on don't count.
+    // Ignore anything that a running node appends after this point.
     let metadata = file.metadata().map_err(failed)?;
     let bytes = metadata.len().min(most);
     let found = DiskFile::read(|at, into| read_at(&mut file, at, into), bytes);
@@ -158,7 +162,7 @@ pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored)
     Ok((report, found.restored))
 }
 
-/// Shows each event that was written to a file, also those of which nothing is left, with its path.
+/// Calls `visit` with the path and dot of every event written to the file, including dead events.
 pub(crate) fn each_event(
     path: &Path,
     visit: &mut dyn FnMut(&[Name], Dot),

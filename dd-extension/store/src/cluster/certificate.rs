@@ -1,4 +1,4 @@
-//! How long the certificate of a node is good for, and what is said of its end.
+//! Tracks the expiry of a node's certificate and logs warnings about it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,34 +7,34 @@ use std::time::{Duration, SystemTime};
 use dd_gossip::NodeId;
 use parking_lot::Mutex;
 
-/// It is looked so often at least: clocks may be set, and the certificate replaced.
+/// Maximum interval between checks, since the clock can be adjusted and the certificate replaced.
 const LOOK: Duration = Duration::from_secs(60);
-/// And no more often than that.
+/// Minimum interval between checks.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// That of the certificate in use; `None` for a transport of the user's own. The handle of a cluster, its wire and
-/// its store have it in common.
+/// The validity of the current certificate, or `None` for a custom transport. Shared by the cluster
+/// handle, the wire and the store.
 pub(crate) type Certificate = Arc<Mutex<Option<Validity>>>;
 
-/// How long a certificate is good for.
+/// A certificate's expiry time, and the last warning logged about it.
 #[derive(Debug)]
 pub(crate) struct Validity {
     pub(crate) until: SystemTime,
     node: NodeId,
-    /// From then on it is to be replaced.
+    /// When the certificate becomes due for renewal.
     ends_soon: SystemTime,
     said: CertificateState,
 }
 
-/// How near the end of a certificate is.
+/// How close a certificate is to expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum CertificateState {
-    /// More than a third of its life is left, or more than 30 days.
+    /// More than a third of its lifetime, or more than 30 days, remains.
     Valid,
-    /// It ends before that: renew it.
+    /// The certificate expires soon and should be renewed.
     EndsSoon,
-    /// It has run out: peers refuse new connections until it is renewed.
+    /// The certificate has expired. Peers reject new connections until it is renewed.
     Over,
 }
 
@@ -49,7 +49,7 @@ impl fmt::Display for CertificateState {
 }
 
 impl Validity {
-    /// The validity of a certificate that is to be replaced from `ends_soon` on.
+    /// Tracks a certificate that is due for renewal at `ends_soon` and expires at `until`.
     pub(crate) fn new(node: NodeId, ends_soon: SystemTime, until: SystemTime) -> Self {
         Self {
             until,
@@ -59,7 +59,7 @@ impl Validity {
         }
     }
 
-    /// Logs what there is to say of the end. Returns after how long to look again.
+    /// Logs an expiry warning if one is due. Returns the delay until the next check.
     pub(crate) fn look(&mut self, now: SystemTime) -> Duration {
         let notice = self.notice(now);
         let node = &self.node;
@@ -78,7 +78,7 @@ impl Validity {
         self.pause(now)
     }
 
-    /// How near its end is.
+    /// Returns how close the certificate is to expiry at `now`.
     pub(crate) fn state(&self, now: SystemTime) -> CertificateState {
         if now >= self.until {
             CertificateState::Over
@@ -89,7 +89,7 @@ impl Validity {
         }
     }
 
-    /// The state that is to be logged now, each once.
+    /// Returns the state to log, if it has not been logged yet.
     fn notice(&mut self, now: SystemTime) -> Option<CertificateState> {
         let due = self.state(now);
         if due <= self.said {
@@ -123,7 +123,8 @@ mod tests {
         assert_eq!(one.notice(at(90)), Some(CertificateState::Over));
         assert_eq!(one.notice(at(91)), None);
         assert_eq!(one.pause(at(91)), LOOK);
-        // The clock was set back: nothing is said twice, and what is shown is as it is.
+        // After the clock is set back, no warning repeats, but the reported state follows the
+        // clock.
         assert_eq!(one.notice(at(70)), None);
         let shown = [
             (59, "valid"),
@@ -134,7 +135,7 @@ mod tests {
         for (seconds, state) in shown {
             assert_eq!(one.state(at(seconds)).to_string(), state, "{seconds}");
         }
-        // Taken into use when it was over, near its end, and far away from that.
+        // Certificates that are expired, nearly expired and far from expiry when first used.
         let taken = || Validity::new("a".parse().unwrap(), at(1000), at(2000));
         assert_eq!(taken().notice(at(2000)), Some(CertificateState::Over));
         assert_eq!(taken().notice(at(1999)), Some(CertificateState::EndsSoon));

@@ -1,16 +1,16 @@
-//! Numbers the incarnations of a node, so that each start has a greater one.
+//! Generation numbers for a node's incarnations, which increase with each start.
 
 use crate::wall_clock::wall;
 
-/// Bits of a generation that tell starts within one millisecond apart.
+/// Number of random low bits, which distinguish starts within the same millisecond.
 const RANDOM: u32 = 16;
 
-/// The generation of a node that is started now.
+/// Returns the generation for a node that starts now.
 pub(crate) fn now(random: u64) -> u64 {
     (wall() << RANDOM) | u64::from(random as u16)
 }
 
-/// When a node of that generation was started, in milliseconds since 1970.
+/// Returns the start time encoded in `generation`, in milliseconds since the Unix epoch.
 pub(crate) fn started(generation: u64) -> u64 {
     generation >> RANDOM
 }

@@ -1,4 +1,4 @@
-//! The stream of changes of the cluster's members.
+//! A stream of membership changes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,24 +14,26 @@ use tokio::sync::watch;
 use crate::closer::{Closer, End};
 use crate::turns::Turns;
 
-/// A member that is new or has changed.
+/// A member that was added, changed or forgotten.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberChange {
-    /// As it was when this was told last; `None` if it was not known.
+    /// The member as last reported, or `None` if it is new.
     pub before: Option<Member>,
-    /// As it is; `None` if it is not known any more, which follows long after it has left.
+    /// The member's current state, or `None` if it has been forgotten, which happens long after it
+    /// leaves.
     pub after: Option<Member>,
 }
 
-/// The members, and then each change: see [`Cluster::member_changes`](crate::Cluster::member_changes).
+/// A stream of the current members, followed by their changes. See
+/// [`Cluster::member_changes`](crate::Cluster::member_changes).
 ///
-/// A change is never lost, because none waits in a queue: what is told is what has become of a member since
-/// it was told of last. What came and went in between, a suspicion say, is not told; a process that was
-/// started anew is, because its generation is another.
+/// There is no queue that could overflow: each item compares a member's current state with the
+/// state last reported. Transient states, such as a brief suspicion, may be skipped. A restart is
+/// always reported, because it changes the generation.
 pub struct MemberChanges {
     now: watch::Receiver<Arc<[Member]>>,
     told: BTreeMap<NodeId, Member>,
-    /// Waits for the next change; answers whether there will be more.
+    /// Waits for the next change. Resolves to false if there will be no more.
     news: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
     end: End,
     turns: Turns,
@@ -49,13 +51,15 @@ impl MemberChanges {
         }
     }
 
-    /// The next change; waits for one. `None` when the cluster's handle and its store are gone, or this was
-    /// [closed](Self::closer). Cancel-safe. It is a [`Stream`] too.
+    /// Waits for the next change.
+    ///
+    /// Returns `None` once the cluster handle and its store are gone, or the stream is
+    /// [closed](Self::closer). Cancel-safe. Also available through [`Stream`].
     pub async fn next(&mut self) -> Option<MemberChange> {
         poll_fn(|cx| self.poll_change(cx)).await
     }
 
-    /// Ends this from elsewhere, as where a service stops.
+    /// Returns a handle that closes the stream from another task, for example at shutdown.
     pub fn closer(&self) -> Closer {
         self.end.closer()
     }
@@ -97,7 +101,7 @@ impl MemberChanges {
     }
 }
 
-/// As [`next`](MemberChanges::next).
+/// Yields the same items as [`next`](MemberChanges::next).
 impl Stream for MemberChanges {
     type Item = MemberChange;
 

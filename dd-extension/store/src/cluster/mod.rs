@@ -1,4 +1,4 @@
-//! The cluster of a node: its name there, its members, and the network to them.
+//! The cluster handle: a node's name, the member list and the network.
 
 pub(crate) mod certificate;
 pub(crate) mod incarnation;
@@ -32,20 +32,21 @@ use crate::cluster::quic::Rejoin;
 use crate::error::{FolderError, JoinError, RemoveError, StartError};
 use crate::folder::DataFolder;
 
-/// How long connections may take to be closed.
+/// Timeout for closing connections.
 const CLOSE: Duration = Duration::from_secs(5);
-/// How long what this node says of its leaving may take to be sent.
+/// Time allowed for sending the leave announcement.
 const FAREWELL: Duration = Duration::from_millis(100);
 
-/// A cluster that this node belongs to, for [`DistributedData::start`](crate::DistributedData::start). Clones
-/// are the same one.
+/// A handle to the cluster that this node belongs to. Pass it to
+/// [`DistributedData::start`](crate::DistributedData::start). Clones refer to the same cluster.
 ///
-/// From the time it joins, the node is a member, whether a store runs or not: the others see it, and it
-/// sees them. Its probes go through the same connections as the store's frames.
+/// The node is a member from the moment it joins, whether or not a store is running: it sees the
+/// other members and they see it. Membership probes share the store's connections.
 #[derive(Clone)]
 pub struct Cluster(Arc<Inner>);
 
-/// Tells a cluster from others, and does not keep it: its folder would stay locked, and its address taken.
+/// A weak reference that identifies a cluster. A strong one would keep its data directory locked
+/// and its address bound.
 #[derive(Debug)]
 pub(crate) struct ClusterRef(Weak<Inner>);
 
@@ -59,30 +60,32 @@ struct Inner {
     id: ClusterId,
     node: NodeId,
     local: Option<SocketAddr>,
-    /// The members are a fixed list.
+    /// Whether the members are a static peer list.
     listed: bool,
-    /// This node only reads.
+    /// Whether this node is a read replica.
     reads: bool,
-    /// How to join again after a stop; `None` for a transport of the user's own.
+    /// How to rejoin after a stop. `None` for a custom transport.
     rejoin: Option<Rejoin>,
-    /// Nobody can have written before: no read has to be asked of others.
+    /// Whether the cluster is new. There are then no earlier writes to fetch from other nodes.
     founded: AtomicBool,
     shared: Arc<Shared>,
     slot: Slot,
     idle: Mutex<Option<AbortHandle>>,
-    /// Where the node keeps its members and its store.
+    /// The data directory, which holds the member list and the store.
     folder: OnceLock<Arc<DataFolder>>,
-    /// It goes on with the members of its folder.
+    /// Whether the node resumed with the member list from its data directory.
     resumes: AtomicBool,
 }
 
 impl Cluster {
-    /// Joins over a transport of your own. `peers` are the nodes, each with its address in the transport's notation. The list
-    /// may be the same on all of them: this node leaves itself out.
+    /// Joins a cluster with a static peer list over a custom transport.
+    ///
+    /// `peers` holds each node and its address in the transport's format. All nodes can use the
+    /// same list, because a node skips its own entry.
     ///
     /// # Errors
     ///
-    /// [`JoinError::Peer`] if the transport does not understand an address.
+    /// Returns [`JoinError::Peer`] if the transport rejects an address.
     pub fn with_transport(
         id: ClusterId,
         node: NodeId,
@@ -93,17 +96,21 @@ impl Cluster {
         Ok(Self::of(id, node, true, parts))
     }
 
-    /// The same cluster, begun by this node, as [`bootstrap`](Self::bootstrap) does it over QUIC: its first store
-    /// counts in reads of majorities at once, because nobody can have written before. A membership service is not told:
-    /// make its [`Swim`] as one that founds.
+    /// Marks the cluster as newly created by this node, as [`bootstrap`](Self::bootstrap) does for
+    /// QUIC.
+    ///
+    /// The node's first store then counts towards read quorums immediately, because there can be no
+    /// earlier writes. The membership service is not notified, so create its [`Swim`] as a founder.
     #[must_use]
     pub fn begun_here(self) -> Self {
         self.0.founded.store(true, Ordering::Relaxed);
         self
     }
 
-    /// Joins over a transport and with a membership service of your own; [`Swim`] is one that works over any
-    /// transport. Members are dialled where the service says that they are.
+    /// Joins a cluster over a custom transport and membership service.
+    ///
+    /// [`Swim`] is a membership service that works over any transport. Members are dialled at the
+    /// addresses that the service reports.
     pub fn with_membership(
         id: ClusterId,
         node: NodeId,
@@ -120,12 +127,12 @@ impl Cluster {
         Self::of(id, node, false, parts)
     }
 
-    /// The same cluster, with this node's store in a folder, as `ClusterConfig::data` has it over QUIC. The transport or
-    /// the membership service has to know the other members from the start.
+    /// Persists this node's store in `folder`, as `ClusterConfig::data` does for QUIC. The
+    /// transport or the membership service must know the other members from the start.
     ///
     /// # Errors
     ///
-    /// [`FolderError`]: the folder can't be used.
+    /// Returns a [`FolderError`] if the directory cannot be used, or the cluster already has one.
     pub fn data(self, folder: impl AsRef<Path>) -> Result<Self, FolderError> {
         if self.folder().is_some() {
             return Err(FolderError::HasOne);
@@ -143,12 +150,12 @@ impl Cluster {
         cluster
     }
 
-    /// Returns true if this node is a [reader](Self::read).
+    /// Returns true if this node is a [read replica](Self::read).
     pub fn is_reader(&self) -> bool {
         self.0.reads
     }
 
-    /// Returns true if the members are a fixed list.
+    /// Returns true if the members are a static peer list.
     pub(crate) fn is_listed(&self) -> bool {
         self.0.listed
     }
@@ -178,7 +185,7 @@ impl Cluster {
         }))
     }
 
-    /// Keeps members and store in a folder.
+    /// Sets the data directory for the member list and the store.
     pub(crate) fn keep_in(&self, folder: Option<DataFolder>, resumes: bool) {
         self.0.resumes.store(resumes, Ordering::Relaxed);
         if let Some(folder) = folder {
@@ -190,23 +197,23 @@ impl Cluster {
         self.0.folder.get()
     }
 
-    /// Returns true if the node was a member before, as its folder says, and goes on as that.
+    /// Returns true if the node resumed an earlier membership recorded in its data directory.
     pub fn resumes(&self) -> bool {
         self.0.resumes.load(Ordering::Relaxed)
     }
 
-    /// Lets the wire be driven until a store takes it.
+    /// Creates the wire and spawns a task that drives it until a store takes over.
     pub(crate) fn drive(&self, parts: Parts) {
         let slot = self.0.slot.clone();
         *slot.lock() = Some(Wire::new(parts, self.0.shared.clone()));
-        // Outside of a runtime nothing happens before a store is started.
+        // Outside a runtime, the wire is not driven until a store starts.
         if let Ok(runtime) = Handle::try_current() {
             let task = runtime.spawn(network::idle(slot)).abort_handle();
             *self.0.idle.lock() = Some(task);
         }
     }
 
-    /// Closes the connections of one that no store was started on, so that its address is free for another try.
+    /// Closes the connections of a cluster that never ran a store, freeing its address for a retry.
     pub(crate) async fn end(&self) {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
@@ -221,48 +228,53 @@ impl Cluster {
         }
     }
 
-    /// The cluster.
+    /// Returns the cluster's name.
     pub fn id(&self) -> &ClusterId {
         &self.0.id
     }
 
-    /// This node.
+    /// Returns this node's name.
     pub fn node(&self) -> &NodeId {
         &self.0.node
     }
 
-    /// The address that it listens at, over QUIC.
+    /// Returns the QUIC listen address, or `None` for a custom transport.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.0.local
     }
 
-    /// The members as this node sees them, itself included, in the order of their names. Those that left or
-    /// were removed are among them for a day or two. When its store was stopped, this node is one that left, and the others are
-    /// as they were then.
+    /// Returns the members as seen by this node, including itself, sorted by name.
+    ///
+    /// Members that left or were removed stay in the list for a day or two. After the store stops,
+    /// this node is listed as having left, and the others keep their last known state.
     pub fn members(&self) -> Vec<Member> {
         self.0.shared.members.borrow().to_vec()
     }
 
-    /// The [readers](Self::read) of the cluster, each with the node that feeds it, in the order of their names. A reader knows only
-    /// those that take the store from it, at first hand or through others.
+    /// Returns the cluster's [read replicas](Self::read), sorted by name, each with the node that
+    /// feeds it. A read replica only knows the replicas that it feeds, directly or indirectly.
     pub fn readers(&self) -> Vec<FedReader> {
         self.0.shared.readers.lock().clone()
     }
 
-    /// The members, and then each change. However slow the one who asks: what it is told is the difference
-    /// between what it was told last and what is so now.
+    /// Returns a stream of the current members, followed by their changes. However slow the
+    /// consumer is, each item is the difference between the last reported state and the current
+    /// one.
     pub fn member_changes(&self) -> MemberChanges {
         MemberChanges::new(self.0.shared.members.subscribe())
     }
 
-    /// Tells the others that this node leaves for good: it counts in majorities no more, and what it
-    /// [owned](crate::OwnedKeys) is taken away. To be called before the store is stopped. The others get what was written
-    /// last before they are told, as long as that takes no longer than [stopping](crate::StoreConfig::stop_timeout) may.
+    /// Leaves the cluster permanently. Call this before stopping the store.
     ///
-    /// A node that is only started anew does not leave: it is missed for as long as it is away, and counts.
+    /// The node no longer counts towards majorities, and its [owned keys](crate::OwnedKeys) are
+    /// deleted. Its latest writes are replicated before the announcement, for up to the [stop
+    /// timeout](crate::StoreConfig::stop_timeout).
+    ///
+    /// A node that is only restarting should not leave. It then still counts towards majorities
+    /// while it is down.
     pub async fn leave(&self) {
         let mut left = self.0.shared.leave();
-        // A store hands over first. Nobody ever answers if it was stopped meanwhile.
+        // A running store hands over its writes first. If it stops meanwhile, no reply ever comes.
         let has_store = || self.0.shared.is_wired() && self.0.slot.lock().is_none();
         while timeout(FAREWELL, &mut left).await.is_err() && has_store() {}
         let mut members = self.0.shared.members.subscribe();
@@ -270,38 +282,43 @@ impl Cluster {
             let own = members.iter().find(|member| member.node == self.0.node);
             own.is_none_or(|own| !own.state.is_member())
         });
-        // Without a store or a runtime nobody would do it; and a list has no words for it.
+        // Use a timeout: without a store or runtime the request is never handled, and a static peer
+        // list does not support leaving.
         if timeout(FAREWELL, gone).await.is_ok() {
             sleep(FAREWELL).await;
         }
     }
 
-    /// Like [`leave`](Self::leave), but only if another member confirms that it has everything in
-    /// `store`, the store of this node. Stop writing first: later writes are not checked.
+    /// Like [`leave`](Self::leave), but only if another member confirms that it has all the data in
+    /// `store`, this node's store. Stop writing first, because later writes are not checked.
     ///
     /// # Errors
     ///
-    /// Those of [`Store::handed_over`](crate::Store::handed_over). The node is still a member then.
+    /// Fails if [`Store::handed_over`](crate::Store::handed_over) fails. The node then remains a
+    /// member.
     pub async fn try_leave(&self, store: &crate::Store) -> Result<(), crate::BarrierError> {
         store.handed_over().await?;
         self.leave().await;
         Ok(())
     }
 
-    /// Takes a member out of the cluster that will not come back: it counts in majorities no more. A member that is down is
-    /// not removed otherwise, however long it is silent, as it may only be cut off.
+    /// Removes a permanently lost member, so that it no longer counts towards majorities.
     ///
-    /// To be used on nodes that are lost, not on those that are only cut off: each side of a partition that removes the
-    /// other has majorities of its own. If it runs after all, it comes back as a new member. Within a day
-    /// (`SwimTiming::remove_after`) all that it wrote is merged; later it begins anew, and what it wrote alone is lost.
+    /// A member that is down is not otherwise removed, however long it is silent, because it may
+    /// only be partitioned.
     ///
-    /// It is done soon after, while a store runs or none was started yet: [`members`](Self::members) shows it as
-    /// removed then.
+    /// Do not remove partitioned nodes: if each side removes the other, both have their own
+    /// majorities. A removed node that is still running rejoins as a new member. If it returns
+    /// within a day (`SwimTiming::remove_after`), all of its writes are merged. After that it is
+    /// reset, and writes that only it had are lost.
+    ///
+    /// The removal happens asynchronously, provided that a store is running or none has been
+    /// started yet. [`members`](Self::members) then shows the node as removed.
     ///
     /// # Errors
     ///
-    /// [`RemoveError`] if nobody of the name is a member as this node sees it, if it is this node, or if the members
-    /// are a fixed list. Nothing changes then.
+    /// Returns a [`RemoveError`], and changes nothing, if `node` is not a known member, if it is
+    /// this node, or if the members are a static peer list.
     pub fn remove(&self, node: &NodeId) -> Result<(), RemoveError> {
         let members = self.0.shared.members.borrow();
         let Some(member) = members.iter().find(|member| member.node == *node) else {
@@ -323,9 +340,12 @@ impl Cluster {
         Ok(())
     }
 
-    /// Until when the certificate of this node is valid, over QUIC; of the new one once it was
-    /// [renewed](Self::renew). When it has run out the connections that stand go on, and peers refuse new ones. A warning
-    /// is logged when a third of its life is left, 30 days at most, and one when it has run out.
+    /// Returns when this node's current QUIC certificate expires, taking [renewal](Self::renew)
+    /// into account.
+    ///
+    /// After expiry, established connections stay open but peers reject new ones. A warning is
+    /// logged when a third of the lifetime or 30 days remain, whichever is less, and again on
+    /// expiry.
     pub fn valid_until(&self) -> Option<SystemTime> {
         let certificate = self.0.shared.certificate.lock();
         certificate.as_ref().map(|valid| valid.until)
@@ -343,7 +363,7 @@ impl Cluster {
         self.0.rejoin.as_ref()
     }
 
-    /// The nodes that it has met.
+    /// Returns the other nodes that this node has met.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         let members = self.0.shared.members.borrow();
         let met = members.iter().map(|member| member.node.clone());
@@ -354,12 +374,13 @@ impl Cluster {
         ClusterRef(Arc::downgrade(&self.0))
     }
 
-    /// Whether the store that starts now is the first of a new cluster.
+    /// Returns true if the store that is starting is the first of a new cluster, and clears the
+    /// flag.
     pub(crate) fn takes_founding(&self) -> bool {
         self.0.founded.swap(false, Ordering::Relaxed)
     }
 
-    /// The wire: the one of the joining, or another one at the same address.
+    /// Takes the wire that was created on joining, or binds a new one to the same address.
     pub(crate) fn take_wire(&self) -> Result<Wire, StartError> {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
@@ -371,9 +392,10 @@ impl Cluster {
             return Err(StartError::InUse);
         }
         let rejoin = self.0.rejoin.as_ref().ok_or(StartError::TransportUsed)?;
-        // The process was a member, and still is: until others answer it counts with those it knew.
+        // The process is still a member. Until other nodes respond, it uses its previous member
+        // list.
         let parts = rejoin.again(self.node(), &self.members())?;
-        // Requests to the former network that were not done any more.
+        // Drop requests that the previous wire left unhandled.
         self.0.shared.forget_requests();
         Ok(Wire::new(parts, self.0.shared.clone()))
     }
@@ -397,7 +419,7 @@ impl fmt::Debug for Cluster {
     }
 }
 
-/// Without QUIC every transport is the user's own, and nothing is known of how to make another one.
+/// Without QUIC, all transports are custom and cannot be recreated, so rejoining is impossible.
 #[cfg(not(feature = "quic"))]
 pub(crate) enum Rejoin {}
 

@@ -1,7 +1,7 @@
-//! A node's transport and its membership, driven together.
+//! Drives a node's transport and membership protocol together.
 //!
-//! The driver of a store polls it; while no store runs a small task of the cluster does ([`idle`]), so that a node is a
-//! member from the time it joins.
+//! The store's driver polls the network. While no store is running, a small task ([`idle`]) polls
+//! it instead, so that a node is a member from the moment it joins.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -24,27 +24,27 @@ use tokio::time::{Duration, Instant, Sleep, sleep_until};
 use crate::cluster::certificate::Certificate;
 use crate::error::JoinError;
 
-/// Membership messages that wait for a peer that takes none, at most. Beyond, its connection is ended: when
-/// it is back it is told everything anew.
+/// Maximum number of membership messages queued for a blocked peer. Beyond this we disconnect the
+/// peer, and send it the full state when it reconnects.
 const MAX_WAITING: usize = 64;
-/// Refusals that are kept for whoever asks why nobody answers.
+/// Maximum number of refusals kept for diagnosing connection failures.
 const MAX_REFUSALS: usize = 16;
 
-/// The timer is set no further ahead than that.
+/// Maximum duration for which the timer is set.
 const FAR: Duration = Duration::from_secs(60 * 60);
 
-/// An event of the network, beside membership's own messages.
+/// A network event other than a membership message.
 #[derive(Debug)]
 pub(crate) enum WireEvent {
     Transport(TransportEvent),
-    /// The members changed.
+    /// The member list changed.
     Members,
-    /// The node is to [leave](Wire::leave) once the others have what it wrote.
+    /// The node should [leave](Wire::leave) once its writes have replicated.
     Leave,
 }
 
 impl WireEvent {
-    /// The peer that gave a sign of life.
+    /// Returns the peer that this event shows to be alive, if any.
     pub(crate) fn heard(&self) -> Option<&NodeId> {
         match self {
             Self::Transport(
@@ -55,27 +55,27 @@ impl WireEvent {
     }
 }
 
-/// The state that the handle of a cluster and its network share.
+/// State shared between a cluster handle and its network.
 #[derive(Debug)]
 pub(crate) struct Shared {
     node: NodeId,
     pub(crate) members: watch::Sender<Arc<[Member]>>,
     pub(crate) readers: Mutex<Vec<FedReader>>,
     pub(crate) joined: watch::Sender<bool>,
-    /// This node began the cluster.
+    /// Whether this node bootstrapped the cluster.
     pub(crate) begun: AtomicBool,
     pub(crate) refusals: Mutex<VecDeque<(String, String)>>,
     pub(crate) certificate: Certificate,
     requests: Mutex<Requests>,
-    /// The wire that there is has a clone.
+    /// The live `Wire` holds a clone, so the reference count shows whether one exists.
     wired: Arc<()>,
 }
 
 #[derive(Debug, Default)]
 struct Requests {
-    /// Receives whether this node begins the cluster, and has not joined one before.
+    /// A bootstrap request. The reply is false if the node had already joined a cluster.
     found: Option<oneshot::Sender<bool>>,
-    /// Is told when the node has left.
+    /// A leave request, notified when the node has left.
     leave: Option<oneshot::Sender<()>>,
     remove: Vec<NodeId>,
     waker: Option<Waker>,
@@ -96,7 +96,7 @@ impl Shared {
         })
     }
 
-    /// Whether there is a wire, with whoever drives it.
+    /// Returns true if a `Wire` exists, regardless of which task drives it.
     pub(crate) fn is_wired(&self) -> bool {
         Arc::strong_count(&self.wired) > 1
     }
@@ -117,7 +117,7 @@ impl Shared {
         self.request(|requests| requests.remove.push(node));
     }
 
-    /// Nobody is there any more to do what was asked for.
+    /// Discards pending requests, which the previous `Wire` can no longer handle.
     pub(crate) fn forget_requests(&self) {
         *self.requests.lock() = Requests::default();
     }
@@ -133,7 +133,7 @@ impl Shared {
         }
     }
 
-    /// This node talks to nobody any more.
+    /// Marks this node as having left, because its network has shut down.
     fn note_end(&self) {
         self.members.send_modify(|members| {
             let own = |member: &Member| member.node == self.node;
@@ -154,18 +154,18 @@ impl Shared {
     }
 }
 
-/// The parts of a network.
+/// The components from which a [`Wire`] is built.
 pub(crate) struct Parts {
     pub(crate) transport: Box<dyn Transport>,
     pub(crate) membership: Box<dyn Membership>,
-    /// Nodes that the transport was told to connect to, and where.
+    /// The nodes that the transport has been asked to connect to, with their addresses.
     pub(crate) dialled: BTreeMap<NodeId, String>,
-    /// The seeds that the transport tries, if there is a time when it need not.
+    /// The seeds, if the membership protocol needs them only some of the time.
     pub(crate) seeds: Vec<String>,
 }
 
 impl Parts {
-    /// The parts for a node whose members are a list: the transport keeps a connection to each.
+    /// Creates the parts for a static peer list. The transport keeps a connection to each peer.
     pub(crate) fn listed(
         own: &NodeId,
         peers: &[(NodeId, String)],
@@ -189,13 +189,13 @@ impl Parts {
     }
 }
 
-/// A transport and the membership that talks over it.
+/// A transport and the membership protocol that runs over it.
 pub(crate) struct Wire {
     transport: Box<dyn Transport>,
     membership: Box<dyn Membership>,
     shared: Arc<Shared>,
     started: Instant,
-    /// Where members are dialled.
+    /// The address at which each member is dialled.
     dialled: BTreeMap<NodeId, String>,
     seeds: Vec<String>,
     tries_seeds: bool,
@@ -203,11 +203,11 @@ pub(crate) struct Wire {
     waiting: BTreeMap<NodeId, VecDeque<Bytes>>,
     version: Option<u64>,
     timer: Option<Pin<Box<Sleep>>>,
-    /// When the certificate is looked at next.
+    /// Timer for the next certificate expiry check.
     look: Option<Pin<Box<Sleep>>>,
-    /// Is told when the node has left.
+    /// Notified when the node has left.
     leaves: Option<oneshot::Sender<()>>,
-    /// Dropped when the transport was.
+    /// Declared last so that it is dropped after the transport.
     _wired: Arc<()>,
 }
 
@@ -237,14 +237,14 @@ impl Wire {
         }
     }
 
-    /// Tells the others that this node leaves for good. They talk to it no more.
+    /// Announces that this node is leaving permanently. Peers then stop communicating with it.
     pub(crate) fn leave(&mut self) {
         self.membership.leave(self.now());
-        // The caller may have gone.
+        // The caller may have stopped waiting.
         let _ = self.leaves.take().map(|leaves| leaves.send(()));
     }
 
-    /// Whether the store that runs here may feed readers.
+    /// Sets whether the local store may feed read replicas.
     pub(crate) fn set_current(&mut self, is_current: bool) {
         self.membership.set_current(is_current);
     }
@@ -253,22 +253,22 @@ impl Wire {
         self.transport.as_mut()
     }
 
-    /// All that is known of members.
+    /// Returns all known members.
     pub(crate) fn members(&self) -> Vec<Member> {
         self.membership.members()
     }
 
-    /// The readers that are known.
+    /// Returns all known read replicas.
     pub(crate) fn readers(&self) -> Vec<FedReader> {
         self.membership.readers()
     }
 
-    /// The last refusals, each with its reason.
+    /// Returns the most recent refusals, with their reasons.
     pub(crate) fn refusals(&self) -> VecDeque<(String, String)> {
         self.shared.refusals.lock().clone()
     }
 
-    /// The peers that are connected: whoever takes the wire over was not told of them.
+    /// Returns the connected peers. A new owner of the wire has missed their `Connected` events.
     pub(crate) fn connected(&self) -> &BTreeSet<NodeId> {
         &self.connected
     }
@@ -296,12 +296,12 @@ impl Wire {
         }
     }
 
-    /// Whether something is due by now; if not, the task is woken when it is.
+    /// Returns true if a membership timeout is due. Otherwise registers the task to be woken then.
     fn poll_timer(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(due) = self.membership.poll_timeout() else {
             return false;
         };
-        // Never is too far for the timer's clock.
+        // Cap the deadline, because "never" would overflow the timer's clock.
         let due = due.since_start().min(self.started.elapsed() + FAR);
         let due = self.started + due;
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
@@ -311,7 +311,7 @@ impl Wire {
         timer.as_mut().poll(cx).is_ready()
     }
 
-    /// Says when the certificate runs out soon, and when it has; the task is woken for that.
+    /// Logs a warning when the certificate nears expiry or expires, and schedules the next check.
     fn watch_certificate(&mut self, cx: &mut Context<'_>) {
         let mut certificate = self.shared.certificate.lock();
         let Some(validity) = certificate.as_mut() else {
@@ -330,7 +330,7 @@ impl Wire {
         Time::from_start(self.started.elapsed())
     }
 
-    /// Returns whether the node is to leave.
+    /// Handles requests from the cluster handle. Returns true if the node was asked to leave.
     fn do_requests(&mut self, cx: &Context<'_>) -> bool {
         let (found, leave, remove) = {
             let mut requests = self.shared.requests.lock();
@@ -346,7 +346,7 @@ impl Wire {
         if let Some(begins) = found {
             let is_first = !self.membership.has_joined();
             self.membership.found();
-            // The caller may have gone.
+            // The caller may have stopped waiting.
             let _ = begins.send(is_first);
         }
         for node in remove {
@@ -357,7 +357,8 @@ impl Wire {
         is_asked
     }
 
-    /// Does what membership has to do. Returns whether the members changed.
+    /// Runs the membership protocol's timers and sends its messages. Returns true if the members
+    /// changed.
     fn turn(&mut self) -> bool {
         if let Some(at) = self.membership.poll_timeout() {
             let now = self.now();
@@ -402,7 +403,7 @@ impl Wire {
         true
     }
 
-    /// Tries seeds as long as membership needs some.
+    /// Starts or stops dialling the seeds, depending on whether the membership protocol needs them.
     fn try_seeds(&mut self) {
         let needs = self.membership.needs_seeds();
         if std::mem::replace(&mut self.tries_seeds, needs) == needs {
@@ -412,14 +413,15 @@ impl Wire {
             return self.transport.forget_seeds();
         }
         for seed in &self.seeds {
-            // It was understood before.
+            // The transport has accepted this address before, so an error is unexpected.
             if let Err(error) = self.transport.seed(seed) {
                 log!(warn, %seed, %error, "a seed is not tried");
             }
         }
     }
 
-    /// Connects to members where they are, and no more to those that are gone.
+    /// Dials members at their current addresses, and stops dialling nodes that are no longer
+    /// members.
     fn dial(&mut self) {
         let members = self.membership.members();
         let is_known = |node: &NodeId| members.iter().any(|member| member.node == *node);
@@ -433,7 +435,7 @@ impl Wire {
                     self.transport.forget(&member.node);
                 }
             } else if !member.address.is_empty() && known != Some(&member.address) {
-                // For this node itself it answers that there is nothing to dial.
+                // For our own node, the transport reports that there is nothing to dial.
                 match self.transport.connect(&member.node, &member.address) {
                     Ok(()) => {
                         self.dialled.insert(member.node, member.address);
@@ -461,14 +463,14 @@ impl Wire {
                     self.transport.disconnect(peer, reason);
                     break;
                 }
-                // Its `Disconnected` is on the way.
+                // A `Disconnected` event for this peer will follow.
                 Err(_) => break,
             }
         }
         self.waiting.remove(peer);
     }
 
-    /// Keeps what is membership's.
+    /// Passes `event` to the membership protocol. Returns it unless it was a membership message.
     fn absorb(&mut self, event: TransportEvent) -> Option<TransportEvent> {
         match &event {
             TransportEvent::Connected { peer } => {
@@ -506,31 +508,31 @@ impl Wire {
 
 impl Drop for Wire {
     fn drop(&mut self) {
-        // Without a handle of the cluster nobody asks for its members.
+        // If no cluster handle is left, the member list has no readers.
         if Arc::strong_count(&self.shared) > 1 {
             self.shared.note_end();
         }
     }
 }
 
-/// Where the wire of a cluster is while no store runs it.
+/// Holds a cluster's wire while no store is driving it.
 pub(crate) type Slot = Arc<Mutex<Option<Wire>>>;
 
-/// Drives a wire as long as it is in its slot.
+/// Drives the wire for as long as it is in `slot`.
 pub(crate) async fn idle(slot: Slot) {
     std::future::poll_fn(|cx| {
         loop {
-            // Taken by a store, or the cluster is gone.
+            // An empty slot means that a store took the wire or the cluster has shut down.
             let mut wire = slot.lock();
             let Some(wire) = wire.as_mut() else {
                 return Poll::Ready(());
             };
-            // Nobody here has a use for frames of the store: its peers have not been told of one.
+            // Drop store frames: no store is running here, and none has been announced to peers.
             match wire.poll_event(cx) {
                 Poll::Ready(WireEvent::Transport(TransportEvent::Refused { whom, reason })) => {
                     log!(warn, whom, reason, "refused");
                 }
-                // There is no store that could have written anything.
+                // Without a store there are no writes to hand over.
                 Poll::Ready(WireEvent::Leave) => wire.leave(),
                 Poll::Ready(_) => {}
                 Poll::Pending => return Poll::Pending,

@@ -32,7 +32,7 @@ impl Lattice for Longest {
     }
 }
 
-/// The tree of a value after one update.
+/// Returns the tree that results from applying `update` to an empty value.
 fn tree<T: Crdt>(update: impl FnOnce(&mut T::Edit<'_>)) -> Node {
     let mut store = DotStore::new();
     let (replica, clock) = (ReplicaId::new(1, 1), Timestamp::from_millis(1));
@@ -169,7 +169,7 @@ fn what_is_not_known_is_counted() {
         (text.value, text.is_whole),
         (json!({ "entries": 2 }), false)
     );
-    // An element of somebody's own, and a shape that lies about its elements.
+    // A user-defined element type, and shapes that do not match the elements.
     let bytes = json!([{ "bytes": "0000000000000001" }, { "bytes": "0000000000000002" }]);
     for shape in [
         "or_set<user>",
@@ -263,7 +263,7 @@ fn bytes_are_texts_for_people_where_they_read_as_one() {
     let shown = show(&Shape::of::<OrSet<Vec<u8>>>(), tree.as_ref(), LIMIT, true);
     assert_eq!(shown.value, json!([{ "bytes": "0001" }, "red"]));
     assert_eq!(in_words(&shown.value), "{{bytes=0001}, red}");
-    // The payload of a register has a type that isn't known: this one is a number.
+    // A register's payload type is unknown, so the number 65 must not be rendered as text.
     let tree = self::tree::<LwwRegister<u64>>(|register| register.set(&65));
     let shown = show(&Shape::of::<LwwRegister<u64>>(), tree.as_ref(), LIMIT, true);
     assert_eq!(shown.value, json!({ "bytes": "41" }));

@@ -1,4 +1,4 @@
-//! Whole families of keys: their names, their values, and their end.
+//! Listing, reading and deleting all keys under a prefix.
 
 use std::vec::IntoIter;
 
@@ -11,14 +11,16 @@ use crate::store::snapshot::Snapshot;
 use crate::wall_clock::wall;
 use crate::{Store, StoreError};
 
-/// Keys of one page: a lock is held for one at a time.
+/// Number of keys per page. A lock is held for only one page at a time.
 const PAGE: usize = 1000;
-/// Keys that are deleted at one time: other writers wait for that, some milliseconds.
+/// Number of keys deleted per batch. A batch blocks other writers for a few milliseconds.
 const DELETES: usize = 512;
 
 impl Store {
-    /// The keys of a family that have a value of its type, in order, each with that value, as they all were at one moment.
-    /// Holds up nobody, and takes a fraction of the time of a [`read`](Self::read) for each key.
+    /// Iterates in order over the keys in `keys` that have a value of type `T`, with their values.
+    ///
+    /// All values come from one consistent snapshot. This does not block other callers, and is much
+    /// faster than calling [`read`](Self::read) for each key.
     ///
     /// ```
     /// # use dd_extension::{Keys, Store, StoreError, types::PnCounter};
@@ -31,7 +33,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn read_all<T: Crdt>(
         &self,
         keys: &Keys<T>,
@@ -47,12 +50,15 @@ impl Store {
         })
     }
 
-    /// Deletes all keys of a family, of every type, as [`delete`](Self::delete) does one. Returns how many there were. Other
-    /// writers get their turn in between, and may see a part of the keys gone.
+    /// Deletes all keys in `keys`, whatever their type, and returns how many there were.
+    ///
+    /// Each key is deleted as by [`delete`](Self::delete). The operation is not atomic: other
+    /// writers run between batches and may see only some of the keys deleted.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; some keys may be deleted then.
+    /// Returns a [`StoreError`] if the store has stopped or rejects a delete. Some keys may already
+    /// have been deleted.
     pub fn delete_all<T>(&self, keys: &Keys<T>) -> Result<usize, StoreError> {
         let (mut deleted, mut last): (_, Option<Name>) = (0, None);
         loop {
@@ -65,7 +71,7 @@ impl Store {
             }
             let (now, wall) = (self.0.now(), wall());
             let mut replica = self.0.replica.write();
-            // Readers don't wait for large values.
+            // Publish a stale view so that reads don't wait while large values are deleted.
             let shown = replica.show();
             deleted += replica.delete_keys(now, wall, &page)?;
             drop(shown);
@@ -74,8 +80,10 @@ impl Store {
         }
     }
 
-    /// All keys that begin with `prefix`, in order. Looks at a thousand at a time; keys that come and go meanwhile may be
-    /// missed or not.
+    /// Iterates in order over all keys that start with `prefix`.
+    ///
+    /// Keys are fetched a thousand at a time. Keys created or deleted during the iteration may or
+    /// may not be included.
     ///
     /// ```
     /// # async fn f(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {
@@ -87,7 +95,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Each item may be a [`StoreError`]; it is the last one then.
+    /// Any item can be a [`StoreError`], which ends the iteration.
     pub fn all_keys(
         &self,
         prefix: &str,
@@ -95,11 +103,11 @@ impl Store {
         self.pages(Keys::<()>::of(prefix))
     }
 
-    /// All keys of a family, in order, as [`all_keys`](Self::all_keys).
+    /// Like [`all_keys`](Self::all_keys), but returns typed keys.
     ///
     /// # Errors
     ///
-    /// As [`all_keys`](Self::all_keys).
+    /// See [`all_keys`](Self::all_keys).
     pub fn all_keys_of<T>(
         &self,
         family: &Keys<T>,
@@ -123,7 +131,7 @@ struct Pages<T> {
     store: Store,
     family: Keys<T>,
     page: IntoIter<String>,
-    /// The last key of the pages so far.
+    /// The last key fetched so far.
     last: Option<String>,
     is_over: bool,
 }
@@ -153,7 +161,7 @@ impl<T> Iterator for Pages<T> {
     }
 }
 
-/// The values of a family at one moment.
+/// An iterator over the values under a prefix, from one snapshot.
 struct Values<T> {
     view: View,
     wall: u64,
@@ -177,7 +185,7 @@ impl<T: Crdt> Iterator for Values<T> {
                 self.page = page.into_iter();
                 continue;
             };
-            // Keys that are no text were not written by a `Store`.
+            // Skip keys that are not UTF-8, which the typed API cannot have written.
             let value = self.view.value(&name, &self.shape, self.wall);
             if let (Some(value), Ok(key)) = (value, str::from_utf8(&name)) {
                 let value = Snapshot::new(Some(NodeRef::to_node(value)));

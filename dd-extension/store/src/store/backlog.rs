@@ -1,8 +1,8 @@
-//! The events that a server's clients wrote since the driver's last turn.
+//! Write backpressure for server clients, based on the events written since the driver last ran.
 //!
-//! Clients and the driver may share one thread. Fifty clients with pipelines would write more between two turns than a push
-//! takes, and peers would need a sync, which costs several times as much. So clients wait for the next turn. They never wait for a
-//! peer.
+//! Clients and the driver may share a thread. Fifty pipelining clients could write more events
+//! between two driver ticks than fit in a push. Peers would then need a sync, which is several
+//! times as expensive. To prevent this, clients wait for the next tick. They never wait for a peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,15 +11,16 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::timeout;
 
-/// Events after which clients let the driver have a turn: a quarter of what a push takes.
+/// Number of events after which clients wait for the driver: a quarter of the maximum push size.
 const MAX_BACKLOG: u64 = dd_gossip::MAX_PUSH_EVENTS / 4;
-/// How long a client waits for that, at most. A long script holds the driver up, and clients that read are to go on meanwhile.
+/// Maximum time a client waits. A long script blocks the driver, and must not stall reading
+/// clients.
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     events: AtomicU64,
-    /// Clients that wait, in order. Only the first is woken by a turn.
+    /// FIFO queue of waiting clients. A driver tick wakes only the first.
     queue: Mutex<()>,
     cleared: Notify,
 }
@@ -29,7 +30,7 @@ impl Backlog {
         self.events.fetch_add(events, Ordering::Relaxed);
     }
 
-    /// The driver has its turn. Returns the number of events, up to the limit.
+    /// Clears the backlog on a driver tick. Returns the number of events, capped at the limit.
     pub(crate) fn take(&self) -> usize {
         let events = self.events.swap(0, Ordering::Relaxed);
         if events >= MAX_BACKLOG {
@@ -42,9 +43,9 @@ impl Backlog {
         self.events.load(Ordering::Relaxed) >= MAX_BACKLOG
     }
 
-    /// Waits until there is room. `driver` wakes the driver.
+    /// Waits until the backlog has room, or for `MAX_WAIT`. `driver` is used to wake the driver.
     pub(crate) async fn wait(&self, driver: &Notify) {
-        // Another executor takes no turn from the driver, and has no timer of tokio.
+        // Other executors don't compete with the driver, and have no tokio timer.
         if !self.is_full() || Handle::try_current().is_err() {
             return;
         }
@@ -56,7 +57,7 @@ impl Backlog {
                 cleared.await;
             }
         };
-        // Without a turn the client goes on all the same.
+        // On timeout, the client proceeds anyway.
         timeout(MAX_WAIT, turn).await.unwrap_or_default();
     }
 }

@@ -1,4 +1,4 @@
-//! Budgets: units of which all nodes together never grant more than there are.
+//! Budgets: cluster-wide quotas that are never overspent.
 
 use std::future::Future;
 use std::time::{Duration, SystemTime};
@@ -12,8 +12,10 @@ use crate::store::hands::LOOK;
 use crate::store::quorum::BarrierError;
 use crate::wall_clock::wall;
 
-/// A family of budgets: units that all nodes together never exceed, such as tickets, stock, or the calls of a customer in a
-/// minute. [`Store::budgets`] opens it.
+/// A group of budgets that share a key prefix. Open it with [`Store::budgets`].
+///
+/// A budget is a number of units that the cluster as a whole never exceeds, such as tickets, stock
+/// or a customer's calls per minute.
 ///
 /// ```
 /// use std::time::Duration;
@@ -29,8 +31,8 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// Units that are spent once. Somebody has to [count](OpenBudgets::count) each stock before it can be spent. Its keys begin
-    /// with the prefix.
+    /// Declares budgets whose units are spent once, stored under `prefix`. Each stock must be
+    /// [counted](OpenBudgets::count) before it can be spent.
     pub const fn stock(prefix: &'static str) -> Self {
         Self {
             prefix,
@@ -38,8 +40,10 @@ impl Budgets {
         }
     }
 
-    /// So many units in each window of time, of a millisecond at least. Windows follow the clock that the members agree on. While nodes have
-    /// different limits, as in a rolling upgrade, the greatest one counts.
+    /// Declares rate limits of `limit` units per `window`, stored under `prefix`.
+    ///
+    /// Windows are at least one millisecond long and follow the cluster clock. If nodes have
+    /// different limits, as in a rolling upgrade, the highest applies.
     pub const fn every(window: Duration, limit: u64, prefix: &'static str) -> Self {
         let millis = window.as_millis() as u64;
         let supply = Supply::Every {
@@ -51,28 +55,29 @@ impl Budgets {
     }
 }
 
-/// The reason why nothing was spent.
+/// The reason why a spend failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpendError {
-    /// Fewer units are left.
+    /// Not enough units are left.
     #[error("fewer units are left")]
     Spent {
-        /// When there are more, by the clock of [`Store::now`], of a budget by [`Budgets::every`].
+        /// For [`Budgets::every`], when more units become available, on the clock of
+        /// [`Store::now`].
         until: Option<SystemTime>,
     },
-    /// This node has too few units in its hand, and no majority of the nodes answers.
+    /// This node has leased too few units and cannot reach a majority.
     #[error(
         "this node has no units left, and no majority of the nodes answers: try again at another node, or later"
     )]
     CutOff,
-    /// Nobody knows what is left.
+    /// The number of remaining units is unknown.
     #[error(
         "nobody knows how many units are left: `count` the stock. Of a budget for each window of time there are units again \
          after two windows at most"
     )]
     Uncounted,
-    /// The store refuses the write, or was stopped.
+    /// The store rejected the write or has stopped.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -83,26 +88,26 @@ impl From<UpdateError> for SpendError {
     }
 }
 
-/// The reason why a stock was not counted. Nobody can spend of it before somebody has counted it.
+/// The reason why counting a stock failed. A stock cannot be spent until it has been counted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CountBudgetError {
-    /// Some member does not answer: it may still spend what it has.
+    /// A member did not respond, and may still be spending its leased units.
     #[error(
         "every member has to know that the stock is counted: start those that are down, or remove them. {0}"
     )]
     Members(#[from] BarrierError),
-    /// A node that was removed may return, with units that it has sold.
+    /// A removed node may still return, having spent units in the meantime.
     #[error(
         "a node that was removed may still run, and sell what it had: count once it has left, or a day after its removal"
     )]
     Removed,
-    /// The count was overtaken, or the store refuses the write.
+    /// The count was superseded, or the store rejected the write.
     #[error(transparent)]
     Count(#[from] CountError),
 }
 
-/// The budgets of a family, to spend from. All handles of a process share what it has in hand.
+/// A handle for spending from a group of budgets. All handles in a process share the same leases.
 #[derive(Clone, Debug)]
 pub struct OpenBudgets {
     store: Store,
@@ -110,8 +115,10 @@ pub struct OpenBudgets {
 }
 
 impl Store {
-    /// Opens a family of budgets. All nodes together never spend more units than there are, in a partition and through
-    /// crashes too. Each node spends from units that it has in hand, at memory speed.
+    /// Opens a group of budgets.
+    ///
+    /// The cluster never spends more units than exist, even during network partitions and crashes.
+    /// Each node leases some units and spends them locally, at memory speed.
     ///
     /// ```no_run
     /// # use dd_extension::{Budgets, SpendError, Store};
@@ -133,7 +140,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the prefix is not a valid key, the store has stopped, or this is
+    /// called from inside a store closure.
     pub fn budgets(&self, family: &Budgets) -> Result<OpenBudgets, StoreError> {
         self.check_with(family.prefix.as_bytes())?;
         Ok(OpenBudgets {
@@ -144,32 +152,39 @@ impl Store {
 }
 
 impl OpenBudgets {
-    /// Spends units. Mostly they are in hand, and it returns at once; otherwise it waits for a majority of the nodes, for
-    /// some seconds at most, and not at all if none is up. Cancel-safe.
+    /// Spends `units` from the budget `name`.
+    ///
+    /// Usually the node's lease covers the units and this returns immediately. Otherwise it waits
+    /// up to a few seconds for a majority of the nodes, and fails immediately if no majority is up.
+    /// Cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`SpendError`]. Nothing was spent then.
+    /// Returns a [`SpendError`] if the units could not be obtained. Nothing is spent in that case.
     pub async fn spend(&self, name: &str, units: u64) -> Result<(), SpendError> {
         self.store.check()?;
         self.store.spend(&self.budget(name), units).await
     }
 
-    /// Spends units that this node has in hand. Returns false if it has too few: [`spend`](Self::spend) gets more.
+    /// Spends `units` from this node's lease. Returns false if the lease is too small, in which
+    /// case [`spend`](Self::spend) can obtain more.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn try_spend(&self, name: &str, units: u64) -> Result<bool, StoreError> {
         self.store.check()?;
         Ok(self.store.0.try_spend(&self.budget(name), units))
     }
 
-    /// How many units no node has taken, as this node knows; `None` if nobody knows. What nodes have in hand is not among them.
+    /// Returns the number of units that no node has leased or spent, as seen by this node, or
+    /// `None` if it is unknown.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn left(&self, name: &str) -> Result<Option<u64>, StoreError> {
         self.store.check()?;
         let store = &self.store.0;
@@ -177,22 +192,25 @@ impl OpenBudgets {
         Ok(budget.left(&replica, store.now()))
     }
 
-    /// How many units this node has in hand. It can spend so many at once, and while it is cut off no more than these.
+    /// Returns the number of units in this node's lease. The node can spend these immediately, and
+    /// no more than these while it is partitioned.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn in_hand(&self, name: &str) -> Result<u64, StoreError> {
         self.store.check()?;
         Ok(self.store.0.in_hand(&self.budget(name)))
     }
 
-    /// Adds units, also some that are given back: put them in first, and note it in your books then. Returns false if nobody
-    /// has counted the stock.
+    /// Adds new or refunded units to a stock. Returns false if the stock has not been counted.
+    ///
+    /// Add the units first, and update your own records afterwards.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn put(&self, name: &str, units: u64) -> Result<bool, StoreError> {
         self.store.check()?;
         let (store, budget) = (&self.store.0, self.budget(name));
@@ -202,23 +220,27 @@ impl OpenBudgets {
         Ok(is_in)
     }
 
-    /// Begins a stock, or counts it anew: after a node was lost with units in its hand, after a restore, or when
-    /// [`SpendError::Uncounted`] says so.
+    /// Initializes or recounts a stock.
     ///
-    /// First every member learns that what it has in hand is void, and nobody sells any more. Then `left` is called: it has to wait for sales that are
-    /// under way, and says by your own books how many units are left.
+    /// Recount after losing a node that had leased units, after a restore, or on
+    /// [`SpendError::Uncounted`].
+    ///
+    /// This first revokes every member's lease, which stops all spending. It then calls `left`,
+    /// which must wait for sales in progress and return the remaining units according to your own
+    /// records.
     ///
     /// # Errors
     ///
-    /// [`CountBudgetError`]. If a member is down, or one was removed that may still sell, that is found first, and nothing changes. If
-    /// the count fails later, nobody can spend of this stock before somebody has counted it.
+    /// Returns a [`CountBudgetError`] if the count fails. Members that are down, and removed
+    /// members that may still be spending, are detected before anything changes. After a later
+    /// failure, the stock cannot be spent until it is counted again.
     pub async fn count<F: Future<Output = u64>>(
         &self,
         name: &str,
         left: impl FnOnce() -> F,
     ) -> Result<(), CountBudgetError> {
         let (handle, budget) = (&self.store, self.budget(name));
-        // While somebody is missing, nothing changes, and sales go on.
+        // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
         let store = &handle.0;
         if Count::awaits_removed(&store.replica.read(), &budget) {
@@ -246,7 +268,7 @@ impl OpenBudgets {
                 break;
             }
             if store.now() >= began + store.deadline {
-                // It names those that are missing.
+                // The barrier's error identifies the missing members.
                 handle.confirmed(Consistency::All).await?;
                 return Err(CountBudgetError::Removed);
             }
@@ -256,16 +278,18 @@ impl OpenBudgets {
         if let Some(count) = counting.count.take() {
             count.fill(&mut store.replica.write(), store.now(), wall(), units)?;
         }
-        // From now on a call at any node finds them.
+        // Once a majority has the units, a spend on any node will find them.
         Ok(handle.confirmed(Consistency::majority()).await?)
     }
 
-    /// Gives back what this node has in hand, so that others can spend it. It does so by itself when the store is stopped, when
-    /// others are short, and when nobody spends here.
+    /// Releases this node's leases so that other nodes can spend the units.
+    ///
+    /// This happens automatically when the store stops, when other nodes run short, and when this
+    /// node is not spending.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn give_back(&self) -> Result<(), StoreError> {
         self.store.check()?;
         let store = &self.store.0;
@@ -285,7 +309,7 @@ impl OpenBudgets {
     }
 }
 
-/// A count that ends if its caller gives up.
+/// A guard that aborts the count if the caller cancels it.
 struct Counting<'s> {
     store: &'s Store,
     count: Option<Count>,

@@ -1,4 +1,4 @@
-//! Settings of the store.
+//! Store configuration.
 
 use std::time::Duration;
 
@@ -8,32 +8,37 @@ use dd_gossip::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, Timing};
 use crate::store::memory::MaxMemory;
 use crate::store::quorum::MAX_DEADLINE;
 
-/// Bytes of data in a frame between stores. Small ones let others have their turn, and readers the lock; much below this,
-/// what is said once in each frame counts for more.
+/// Maximum number of data bytes in a frame between stores.
+///
+/// Small frames let other tasks run and let readers take the lock. Well below this size, the
+/// per-frame overhead becomes significant.
 pub const CHUNK: usize = 4 * 1024;
 
-/// How large values of other nodes may be, whatever the own [`limits`](StoreConfig::limits) are. A replica has what all
-/// write or it has less than the others for ever, so limits that differ must not keep a value out: they may be changed on
-/// one node after the other. Only where a node is to write larger values than these, all have to be given its limits
-/// first.
+/// Size limits for values received from other nodes, even if the local
+/// [`limits`](StoreConfig::limits) are lower.
+///
+/// A replica that rejected a value would be missing it permanently, so differing limits must not
+/// keep values out. This allows changing the limits one node at a time. Before any node writes
+/// values that exceed these limits, all nodes must be configured with its higher limits.
 pub const ACCEPTED: Limits = Limits {
     element: 1024 * 1024,
     payload: 256 * 1024 * 1024,
     depth: 64,
 };
 
-/// When changes are written to disk. All nodes of a cluster should do the same.
+/// When changes are written to disk. All nodes in a cluster should use the same setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Durability {
-    /// Every interval, 1 ms at least. So much may be lost if all nodes lose power at one time;
-    /// [`Store::persisted`](crate::Store::persisted) does not wait for it.
+    /// Writes changes periodically. Up to one interval of writes can be lost if all nodes lose
+    /// power at once. [`Store::persisted`](crate::Store::persisted) does not wait for the interval.
     Behind {
-        /// Default 1 s.
+        /// The time between writes, at least 1 ms. Defaults to 1 s.
         interval: Duration,
     },
-    /// At once. [`Store::confirmed`](crate::Store::confirmed) counts the nodes that have a write on disk, so what it confirmed
-    /// survives a loss of power of all nodes. It takes that much longer, and updates do not wait for it.
+    /// Writes changes immediately. [`Store::confirmed`](crate::Store::confirmed) only counts nodes
+    /// that have a write on disk, so confirmed writes survive a power loss on all nodes.
+    /// Confirmation takes correspondingly longer, but updates still do not wait for the disk.
     Acknowledged,
 }
 
@@ -44,9 +49,9 @@ impl Default for Durability {
     }
 }
 
-/// Settings of the store. [`StoreConfig::default`] is [`lan`](Self::lan).
+/// Store configuration. [`StoreConfig::default`] is the same as [`lan`](Self::lan).
 ///
-/// Fields may be added, so it is made by one of its functions and then changed, and not written as a literal:
+/// The struct is non-exhaustive, so start from a preset and change its fields:
 ///
 /// ```
 /// use std::time::Duration;
@@ -59,31 +64,37 @@ impl Default for Durability {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoreConfig {
-    /// When things are pushed, compared and tried again.
+    /// Intervals for pushes, anti-entropy and retries.
     pub timing: Timing,
-    /// How large the values may be that this node writes. It takes larger ones of others, up to
-    /// [`ACCEPTED`](crate::ACCEPTED).
+    /// Size limits for values that this node writes. Larger values from other nodes are accepted up
+    /// to [`ACCEPTED`](crate::ACCEPTED).
     pub limits: Limits,
-    /// How long [`stop`](crate::DistributedData::stop) may take to hand over what peers lack, 365 days at most.
-    /// Default 10 s.
+    /// How long [`stop`](crate::DistributedData::stop) may spend sending peers the data that they
+    /// are missing. Defaults to 10 s. The maximum is 365 days.
     pub stop_timeout: Duration,
-    /// When changes are written to disk, if the [folder](crate::ClusterConfig::data) of the node was given.
+    /// When changes are written to disk, if the node has a [data
+    /// directory](crate::ClusterConfig::data).
     pub durability: Durability,
-    /// For how long the past of the store is kept in the [folder](crate::ClusterConfig::data) of the node, so that
-    /// [`Store::restore_keys`](crate::Store::restore_keys) and [`Store::revert`](crate::Store::revert) can go back to any
-    /// time. The oldest goes earlier when the disk is full. Default none.
+    /// How long history is retained in the [data directory](crate::ClusterConfig::data), so that
+    /// [`Store::restore_keys`](crate::Store::restore_keys) and
+    /// [`Store::revert`](crate::Store::revert) can return to any point in that period. The oldest
+    /// history is dropped early if the disk is full. Disabled by default.
     pub history: Option<Duration>,
-    /// How long barriers wait for other nodes, 30 s at most ([`MAX_DEADLINE`](crate::MAX_DEADLINE)).
-    /// Default 3 s.
+    /// How long barriers wait for other nodes. Defaults to 3 s. The maximum is 30 s
+    /// ([`MAX_DEADLINE`](crate::MAX_DEADLINE)).
     pub deadline: Duration,
-    /// How much memory the process may use. Each node holds everything, so if one has none left, all refuse updates with
-    /// [`StoreError::OutOfMemory`](crate::StoreError::OutOfMemory) until data is deleted. Deletes, deadlines and writes of
-    /// other nodes are never refused: leave a fifth of the machine's memory, or more, for these. Default none.
+    /// The memory limit of the process. Unlimited by default.
+    ///
+    /// Every node holds all data, so if one node reaches its limit, all nodes reject updates with
+    /// [`StoreError::OutOfMemory`](crate::StoreError::OutOfMemory) until data is deleted. Deletes,
+    /// expiry deadlines and replicated writes are never rejected, so leave at least a fifth of the
+    /// machine's memory for them.
     pub max_memory: Option<MaxMemory>,
 }
 
 impl StoreConfig {
-    /// Nodes in one network: pushed within a millisecond, compared every second.
+    /// Returns the preset for a local network: pushes within a millisecond, anti-entropy every
+    /// second.
     pub fn lan() -> Self {
         let stop_timeout = Duration::from_secs(10);
         Self {
@@ -97,7 +108,7 @@ impl StoreConfig {
         }
     }
 
-    /// Processes of one machine, and tests: as `lan`, with shorter waits for what was lost.
+    /// Returns the preset for a single machine or tests: like `lan`, but recovers lost data sooner.
     pub fn local() -> Self {
         let mut config = Self::lan();
         config.timing.relay = Duration::from_millis(50);
@@ -107,7 +118,7 @@ impl StoreConfig {
         config
     }
 
-    /// Nodes far apart: pushed every 20 ms, with patience.
+    /// Returns the preset for distant nodes: pushes every 20 ms, and longer timeouts.
     pub fn wan() -> Self {
         let mut config = Self::lan();
         config.timing.flush = Duration::from_millis(20);
@@ -119,11 +130,11 @@ impl StoreConfig {
         config
     }
 
-    /// Checks that the settings make sense; [`start`](crate::DistributedData::start) does so too.
+    /// Validates the configuration. [`start`](crate::DistributedData::start) also calls this.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] names the setting and what it must be.
+    /// Returns a [`ConfigError`] that names the invalid setting and its allowed values.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.timing.validate()?;
         let keeps = self.stop_timeout <= MAX_INTERVAL;

@@ -1,13 +1,13 @@
-//! The timeouts of calls that wait for other nodes.
+//! Timeouts for calls that wait for other nodes.
 //!
-//! The driver rings for all of them, with its own timer: whoever waits may do so on another runtime, or on none.
+//! The driver's timer fires all of them, because a caller may wait on another runtime or on none.
 
 use std::collections::BTreeSet;
 
 use dd_gossip::Time;
 use parking_lot::Mutex;
 
-/// Those that have not passed, with a number each. As many as there are barriers, at the most.
+/// The pending deadlines, at most one per barrier. A sequence number makes each one unique.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines(Mutex<Ahead>);
 
@@ -21,7 +21,7 @@ struct Ahead {
 pub(crate) struct Deadline(Time, u64);
 
 impl Deadlines {
-    /// The driver is to be woken afterwards.
+    /// Registers a deadline. The caller must wake the driver afterwards.
     pub(crate) fn add(&self, at: Time) -> Deadline {
         let mut ahead = self.0.lock();
         let deadline = Deadline(at, ahead.next);
@@ -38,12 +38,13 @@ impl Deadlines {
         !self.0.lock().deadlines.contains(&deadline)
     }
 
-    /// The next one.
+    /// Returns the earliest pending deadline.
     pub(crate) fn next(&self) -> Option<Time> {
         self.0.lock().deadlines.first().map(|first| first.0)
     }
 
-    /// Takes away those that have passed by now. Returns whether there were any: then those who wait are to be told.
+    /// Removes the deadlines that have passed by `now`. Returns true if there were any, in which
+    /// case the caller must wake the waiters.
     pub(crate) fn pass(&self, now: Time) -> bool {
         let mut ahead = self.0.lock();
         let before = ahead.deadlines.len();

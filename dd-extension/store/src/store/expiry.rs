@@ -1,4 +1,4 @@
-//! Values that end: at a time, or when nobody has written them for a while.
+//! Key expiry: absolute deadlines (TTL) and idle timeouts.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -8,15 +8,17 @@ use crate::store::key::{Key, Keys};
 use crate::store::transaction::Transaction;
 use crate::wall_clock::wall;
 
-/// Up to a millisecond late, and never early.
+/// Converts `at` to Unix milliseconds, rounding up so that a key never expires early.
 fn millis(at: SystemTime) -> u64 {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
 impl Transaction<'_> {
-    /// As [`Store::expire_at`], together with what the transaction writes: no node ever has the value without its
-    /// deadline. Returns whether there was anything, what this transaction wrote before counts.
+    /// Like [`Store::expire_at`], but atomic with the transaction's writes, so that no node ever
+    /// has the value without its deadline.
+    ///
+    /// Returns true if the key has a value, including one written earlier in this transaction.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -40,21 +42,25 @@ impl Transaction<'_> {
 }
 
 impl Store {
-    /// Ends the value under a key at a time, whatever is written to it until then; `None`: it does not end any more. When the
-    /// key is deleted, or its value runs empty, it has no deadline any more, and what is written afterwards has none.
-    /// Returns whether there was anything.
+    /// Sets the time at which the value at `key` expires, or clears the deadline if `at` is `None`.
+    /// Returns true if the key has a value.
     ///
-    /// From the deadline on the key reads as empty and is not listed, subscribers are told that its value is gone, and an
-    /// [`update`](Self::update) begins with the empty value. All members reckon with one clock, the median of theirs. A
-    /// concurrent update does not keep the value, also if it arrives hours later; a later deadline does, wherever
-    /// it was set.
+    /// Later writes do not change the deadline. Deleting the key or emptying its value clears it,
+    /// and a value written afterwards has no deadline.
     ///
-    /// It is a step of its own, for a value that is there. A process that ends between a write and this leaves the value
-    /// without a deadline, on every node that it reached: [`Transaction::expire_at`] sets both as one. Sessions may be better in a
-    /// family that [ends when it is idle](Self::expire_idle), which is set once and holds for whatever is written.
+    /// Once the deadline passes, the key reads as empty and is not listed, subscribers see its
+    /// value disappear, and an [`update`](Self::update) starts from the empty value. Members use
+    /// the cluster clock, which is the median of their clocks. A concurrent update does not keep
+    /// the value alive, even if it arrives hours later. A later deadline does, whichever node set
+    /// it.
     ///
-    /// The one that was set last counts, as in an [`LwwRegister`](crate::types::LwwRegister). Costs an event, and some 50 bytes
-    /// for each such key.
+    /// This is a separate write that applies to an existing value. If the process exits between
+    /// writing the value and this call, the value has no deadline on any node that it reached. Use
+    /// [`Transaction::expire_at`] to set both atomically. For sessions, consider an [idle
+    /// timeout](Self::expire_idle), which is set once per prefix and covers all writes.
+    ///
+    /// The most recently set deadline wins, as in an [`LwwRegister`](crate::types::LwwRegister). A
+    /// deadline costs one event and about 50 bytes per key.
     ///
     /// ```no_run
     /// use std::time::Duration;
@@ -72,7 +78,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
         self.check()?;
         let (now, deadline) = (self.0.now(), at.map(millis));
@@ -83,11 +89,12 @@ impl Store {
         Ok(there)
     }
 
-    /// When what stands under a key ends.
+    /// Returns the time at which the value at `key` expires, if it has a deadline.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn deadline<T>(&self, key: &Key<T>) -> Result<Option<SystemTime>, StoreError> {
         self.check_with(key.as_bytes())?;
         let deadline = self.0.replica.read().deadline(key.as_bytes());
@@ -95,24 +102,33 @@ impl Store {
         Ok(deadline.and_then(time))
     }
 
-    /// Keys of a family end when nobody has written them for so long; `None`: they do not any more. It is kept in
-    /// the store, so it is said once, for all nodes; a longer prefix goes before a shorter one.
+    /// Expires each key in `keys` once it has not been written for `lasts`. `None` removes the
+    /// timeout.
     ///
-    /// The time is a second at least ([`MIN_IDLE`](crate::MIN_IDLE)), and counts in milliseconds, rounded up; more than
-    /// 100 years ([`MAX_IDLE`](crate::MAX_IDLE)) are 100 years. It is a limit on how early a key ends, and not on how
-    /// late: it is looked once a second what is over, and each node that is up leaves the delete for a second to each
-    /// one before it.
+    /// The timeout is replicated, so it only needs to be set on one node. If several prefixes match
+    /// a key, the longest applies.
     ///
-    /// Every node measures from when it saw the last change, so a key ends late, by the time that changes take
-    /// and after restarts, and never early; and only by nodes that are in touch with a majority. It is deleted:
-    /// what was written concurrently survives. A write that changes nothing, and so makes no event, counts for
-    /// nothing: insert an element again, or set a register again, to keep a key.
+    /// The timeout must be at least one second ([`MIN_IDLE`](crate::MIN_IDLE)). It is rounded up to
+    /// milliseconds and capped at 100 years ([`MAX_IDLE`](crate::MAX_IDLE)). It is only a lower
+    /// bound: nodes check for idle keys once a second, and each node waits an extra second for
+    /// every live node ahead of it, to let that node delete the key first.
+    ///
+    /// Each node measures from when it saw the last change, so replication delays and restarts can
+    /// make a key expire late, but never early. Only nodes in contact with a majority expire keys.
+    /// Expiry is an ordinary delete, so concurrent writes survive. A write that changes nothing
+    /// creates no event and does not reset the timer. To keep a key alive, insert an element again
+    /// or set a register again.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]: the prefix does not have 1 to 255 bytes ([`MAX_FAMILY`](crate::MAX_FAMILY)) or begins with a zero
-    /// byte, the keys are [those of one room](StoreError::PartOfFamily), 256 other families end so already ([`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES)), or the time is too short
-    /// ([`UpdateError::Idle`](crate::UpdateError::Idle)).
+    /// Returns a [`StoreError`] if:
+    ///
+    /// * the prefix is not 1 to 255 bytes long ([`MAX_FAMILY`](crate::MAX_FAMILY)) or starts with a
+    ///   zero byte,
+    /// * `keys` selects [only part of a prefix](StoreError::PartOfFamily),
+    /// * 256 other prefixes already have an idle timeout
+    ///   ([`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES)), or
+    /// * the timeout is too short ([`UpdateError::Idle`](crate::UpdateError::Idle)).
     pub fn expire_idle<T>(
         &self,
         keys: &Keys<T>,

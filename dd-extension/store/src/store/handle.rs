@@ -1,4 +1,4 @@
-//! The handle: what a service calls.
+//! The `Store` handle, through which applications read and write.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -20,27 +20,33 @@ use crate::store::status::StoreStatus;
 use crate::store::subscription::{Subscription, SubscriptionAll};
 use crate::wall_clock::{self, wall};
 
-/// A handle to the store of this process. Clones are the same store. Call it from any thread, and await its futures on any
-/// executor, while the runtime in which the store was started runs.
+/// A handle to this process's store. Clones refer to the same store.
 ///
-/// Reads and updates are local, and never wait for the network. Both wait for the closure of an update that is running, so keep
-/// closures short. While something large is merged or deleted, reads return the state before it, and updates wait. A closure
-/// must not call a store: that is [`StoreError::InsideClosure`]. A panic in a closure changes nothing.
+/// It can be used from any thread, and its futures can be awaited on any executor, as long as the
+/// runtime that started the store is running.
+///
+/// Reads and updates are local and never wait for the network. Both wait for a running update
+/// closure, so keep closures short. During a large merge or delete, updates wait and value reads
+/// return the previous state. Calling a store from inside a closure fails with
+/// [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
 #[derive(Clone, Debug)]
 pub struct Store(
     pub(crate) Arc<Inner>,
-    /// The store stops when the last one is dropped.
+    /// The store stops when the last clone of this sender is dropped.
     pub(crate) watch::Sender<Order>,
 );
 
 impl Store {
-    /// Changes the value under a key: at once, locally, as one. Other nodes see it whole too, unless they
-    /// are catching up: those may see its elements one after the other. For several keys, or where they are to see that whole
-    /// too, see [`update_together`](Self::update_together).
+    /// Atomically updates the value at `key` on the local replica.
+    ///
+    /// Other nodes also see the update atomically, except that a node that is catching up may see
+    /// its elements one at a time. To avoid that, or to update several keys, use
+    /// [`update_together`](Self::update_together).
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; nothing was changed then.
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write. Nothing is changed
+    /// in that case.
     pub fn update<T: Crdt, R>(
         &self,
         key: &Key<T>,
@@ -53,12 +59,14 @@ impl Store {
         })
     }
 
-    /// Reads the value under a key; of a key that is not there the empty value. Nothing is decoded
-    /// but what the closure asks for, and no lock is held while it runs.
+    /// Passes the value at `key` to `read`. A missing key reads as the empty value.
+    ///
+    /// Only the parts that the closure accesses are decoded, and no lock is held while it runs.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn read<T: Crdt, R>(
         &self,
         key: &Key<T>,
@@ -68,12 +76,15 @@ impl Store {
         Ok(reentrancy::run(|| read(snapshot.view())))
     }
 
-    /// Deletes what this replica has seen under a key, of every type. Concurrent updates survive; the
-    /// key can be used again at once. Returns whether there was anything. [`delete_all`](Self::delete_all) deletes a family.
+    /// Deletes the values of all types that this replica has seen at `key`. Returns true if there
+    /// were any.
+    ///
+    /// Concurrent updates survive, and the key can be reused immediately. To delete all keys under
+    /// a prefix, use [`delete_all`](Self::delete_all).
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or rejects the delete.
     pub fn delete<T>(&self, key: &Key<T>) -> Result<bool, StoreError> {
         self.check()?;
         let (now, key) = (self.0.now(), key.as_bytes());
@@ -87,20 +98,24 @@ impl Store {
         Ok(removed)
     }
 
-    /// Watches a key: the current value first, then what changed since it was told last. It is told the newest value and
-    /// not each one between: changes that come while it does not ask, or that arrive together, as in one frame or one
-    /// transaction, are one change.
+    /// Subscribes to `key`. The subscription yields the current value, and then its changes.
+    ///
+    /// It always delivers the newest value and may skip intermediate ones. Changes are coalesced if
+    /// they arrive between polls, or together in one frame or transaction.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn subscribe<T: Crdt>(&self, key: &Key<T>) -> Result<Subscription<T>, StoreError> {
         self.check_with(key.as_bytes())?;
         Ok(Subscription::new(&self.0, key.clone()))
     }
 
-    /// Waits until the value under a key is as wanted, and returns it; at once if it is so already. It has no deadline of its own:
-    /// put a time-out around it. Cancel-safe.
+    /// Waits until the value at `key` satisfies `is_wanted`, and returns it.
+    ///
+    /// Returns immediately if it already does. There is no built-in timeout, so wrap the call in
+    /// your own. Cancel-safe.
     ///
     /// ```
     /// # use dd_extension::{Key, Store, StoreError, types::PnCounter};
@@ -114,7 +129,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`], also when the store is stopped meanwhile.
+    /// Fails like [`subscribe`](Self::subscribe), and with [`StoreError::Stopped`] if the store
+    /// stops during the wait.
     pub async fn wait_for<T: Crdt>(
         &self,
         key: &Key<T>,
@@ -129,18 +145,19 @@ impl Store {
         Err(StoreError::Stopped)
     }
 
-    /// Watches all keys of a family: their current values first, then what changed since, key by key, as
-    /// [`subscribe`](Self::subscribe) does.
+    /// Subscribes to all keys in `keys`. Like [`subscribe`](Self::subscribe), this yields the
+    /// current values first, and then the changes, one key at a time.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn subscribe_all<T: Crdt>(&self, keys: &Keys<T>) -> Result<SubscriptionAll<T>, StoreError> {
         self.check()?;
         Ok(SubscriptionAll::new(&self.0, keys.clone()))
     }
 
-    /// The value of a register; `None` if there is none.
+    /// Returns the value of the register at `key`, or `None` if it is not set.
     ///
     /// ```
     /// # use dd_extension::{Key, Store, StoreError, types::LwwRegister};
@@ -153,16 +170,18 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`]: [`Payload`](StoreError::Payload) if it was written as another type.
+    /// Fails like [`get`](Self::get), and with [`StoreError::Payload`] if the value was written as
+    /// another type.
     pub fn value<V: Payload>(&self, key: &Key<LwwRegister<V>>) -> Result<Option<V>, StoreError> {
         Ok(self.get(key)?.view().get()?)
     }
 
-    /// The value under a key, to be kept. O(1).
+    /// Returns an owned snapshot of the value at `key`, in O(1).
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn get<T: Crdt>(&self, key: &Key<T>) -> Result<Snapshot<T>, StoreError> {
         self.check_with(key.as_bytes())?;
         Ok(Snapshot::new(
@@ -170,12 +189,12 @@ impl Store {
         ))
     }
 
-    /// As [`update`](Self::update), with a closure that may give up: its error is passed on, and
-    /// nothing was changed.
+    /// Like [`update`](Self::update), but with a fallible closure. If it fails, nothing is changed.
     ///
     /// # Errors
     ///
-    /// [`TryUpdateError::Closure`] with the closure's error, or [`TryUpdateError::Store`].
+    /// Returns [`TryUpdateError::Closure`] if the closure fails, and [`TryUpdateError::Store`] if
+    /// the store has stopped or rejects the write.
     pub fn try_update<T: Crdt, R, E>(
         &self,
         key: &Key<T>,
@@ -195,16 +214,25 @@ impl Store {
         })
     }
 
-    /// A key of this node in a family of owned keys, to be written by this process alone: what others write
-    /// under it is undone, but a [delete](Self::delete) counts; under a name that no member has it stays until somebody deletes it. The first call for a family makes it known to all nodes, which takes an event; further ones
-    /// are cheap.
+    /// Returns this node's key for `rest` under the owned prefix `keys`.
+    ///
+    /// Only this process should write the key. Writes by other nodes are reverted, but a
+    /// [delete](Self::delete) takes effect. A key that names a node that is not a member remains
+    /// until it is deleted.
+    ///
+    /// The first call for a prefix registers it on all nodes, which costs one event. Later calls
+    /// are cheap. A prefix cannot be unregistered.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]: the prefix of the family does not have 1 to 255 bytes ([`MAX_FAMILY`](crate::MAX_FAMILY)) or begins
-    /// with a zero byte, or there are 256 families already ([`UpdateError::TooManyFamilies`](crate::UpdateError)). Families
-    /// stay: there is no call that takes one back. Or the key is longer than 1024 bytes ([`MAX_KEY`](crate::MAX_KEY)), with prefix and
-    /// name.
+    /// Returns a [`StoreError`] if:
+    ///
+    /// * the prefix is not 1 to 255 bytes long ([`MAX_FAMILY`](crate::MAX_FAMILY)) or starts with a
+    ///   zero byte,
+    /// * 256 prefixes are already registered
+    ///   ([`UpdateError::TooManyFamilies`](crate::UpdateError)), or
+    /// * the key, including the prefix and node name, exceeds 1024 bytes
+    ///   ([`MAX_KEY`](crate::MAX_KEY)).
     pub fn own<T>(
         &self,
         keys: &OwnedKeys<T>,
@@ -213,7 +241,7 @@ impl Store {
         self.check()?;
         let (now, prefix) = (self.0.now(), keys.prefix().as_bytes());
         let key = keys.of(&self.0.node, rest);
-        // A prefix that is too long gets an error of its own, below.
+        // An overlong prefix gets a more specific error below.
         if prefix.len() <= MAX_FAMILY {
             dd_gossip::check_key(key.as_bytes())?;
         }
@@ -222,13 +250,16 @@ impl Store {
         Ok(key)
     }
 
-    /// Up to `limit` keys that begin with `prefix` and come after `after`, in order: a page. A lock is
-    /// held for one page only; keys that come and go between pages may be missed or not.
-    /// [`all_keys`](Self::all_keys) goes through all pages.
+    /// Returns a page of up to `limit` keys that start with `prefix` and sort after `after`, in
+    /// order.
+    ///
+    /// A lock is held for only one page, so keys created or deleted between pages may or may not be
+    /// included. Use [`all_keys`](Self::all_keys) to iterate over all pages.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn keys(
         &self,
         prefix: &str,
@@ -238,12 +269,13 @@ impl Store {
         self.names(&Keys::<()>::of(prefix), after, limit)
     }
 
-    /// A page of the keys of a family, as [`keys`](Self::keys). Those that have values of other types only
-    /// are among them, and read as empty.
+    /// Like [`keys`](Self::keys), but returns typed keys. Keys that only hold values of other types
+    /// are included, and read as empty.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn keys_of<T>(
         &self,
         family: &Keys<T>,
@@ -254,66 +286,76 @@ impl Store {
         Ok(page.into_iter().map(Key::of).collect())
     }
 
-    /// The shapes of the values under a key. More than one: nodes disagreed on its type; each reads
-    /// its own, and none is lost.
+    /// Returns the shapes of the values at `key`.
+    ///
+    /// More than one shape means that nodes disagreed about the key's type. No data is lost: each
+    /// type reads its own value.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
         self.check_with(key.as_bytes())?;
         Ok(self.0.replica.read().shapes(key.as_bytes()))
     }
 
-    /// The tree of a value of any shape, to be looked at without its type; see
-    /// [`kernel`](crdt_core::kernel). O(1).
+    /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See
+    /// [`kernel`](crdt_core::kernel).
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
     pub fn tree(&self, key: &str, shape: &Shape) -> Result<Option<Node>, StoreError> {
         self.check_with(key.as_bytes())?;
         Ok(self.0.value(key.as_bytes(), shape))
     }
 
-    /// The time by which [deadlines](Self::expire_at) pass: that of the system. In a test that has paused the clock of tokio it
-    /// goes with that one.
+    /// Returns the current time for use in [deadlines](Self::expire_at). This is the system time,
+    /// but follows tokio's clock in tests that pause it.
     pub fn now(&self) -> SystemTime {
         wall_clock::now()
     }
 
-    /// This node.
+    /// Returns this node's name.
     pub fn node(&self) -> &NodeId {
         &self.0.node
     }
 
-    /// The id under which this process writes. It is another one after a [repair](crate::Repair).
+    /// Returns the replica ID under which this process writes. It changes after a
+    /// [repair](crate::Repair).
     pub fn replica_id(&self) -> ReplicaId {
         self.0.replica_id()
     }
 
-    /// Waits until the first catch-up is done: what the first peer that answered had is here. The store can be read and
-    /// written before. It has no deadline of its own: put a time-out around it. Cancel-safe.
+    /// Waits for the initial catch-up, after which this node has all the data of the first peer
+    /// that responded.
     ///
-    /// The meaning depends on the other members that the node knew when the store was started:
+    /// The store can be read and written before that. There is no built-in timeout, so wrap the
+    /// call in your own. Cancel-safe.
     ///
-    /// * None, as after [`Cluster::bootstrap`](crate::Cluster::bootstrap) with no [peers](crate::ClusterConfig::peer): at
-    ///   once, with an empty store.
-    /// * Some, as after [`Cluster::join`](crate::Cluster::join): when one that is up has answered and what it has is here,
-    ///   be it nothing. Of a cluster whose members are a list this is so at the very first start too: the first node
-    ///   waits for the second.
-    /// * Some, and all of them are down, as where a list of peers is given, or the store was stopped and is started
-    ///   again with the same `Cluster`: it does not return before one of them is back, also if they are removed
-    ///   meanwhile. (A process that is started anew with seeds does not come so far: `join` fails with
-    ///   [`JoinError::NoAnswer`](crate::JoinError::NoAnswer), and `bootstrap` begins with nothing.)
-    /// * Some, all of them are down, and this node has its data [on disk](crate::Cluster::data): after some seconds.
+    /// When this returns depends on the other members that the node knew when the store started:
     ///
-    /// A replica that was [reset](crate::Repair) waits once more. To have everything that most of the nodes have, call
-    /// [`refreshed`](Self::refreshed) afterwards.
+    /// * No other members, as after [`Cluster::bootstrap`](crate::Cluster::bootstrap) without
+    ///   [peers](crate::ClusterConfig::peer): it returns immediately, with an empty store.
+    /// * Other members, as after [`Cluster::join`](crate::Cluster::join): it returns once one of
+    ///   them has responded and its data, if any, has arrived. With a static peer list this also
+    ///   applies to the very first start, so the first node waits for the second.
+    /// * All other members are down: it waits until one of them returns, even if they are removed
+    ///   in the meantime. This can happen with a static peer list, or when a store is restarted on
+    ///   the same `Cluster`. A new process that uses seeds does not get this far, because `join`
+    ///   fails with [`JoinError::NoAnswer`](crate::JoinError::NoAnswer) and `bootstrap` starts
+    ///   empty.
+    /// * All other members are down, but this node has its data [on disk](crate::Cluster::data): it
+    ///   returns after a few seconds.
+    ///
+    /// After a replica is [reset](crate::Repair), this waits again. To also get all the data that a
+    /// majority has, call [`refreshed`](Self::refreshed) afterwards.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Stopped`].
+    /// Returns [`StoreError::Stopped`] if the store has stopped.
     pub async fn ready(&self) -> Result<(), StoreError> {
         let mut ready = self.0.ready.subscribe();
         loop {
@@ -329,27 +371,29 @@ impl Store {
         }
     }
 
-    /// Whether [`ready`](Self::ready) would return at once.
+    /// Returns true if the catch-up that [`ready`](Self::ready) waits for is complete.
     pub fn is_ready(&self) -> bool {
         *self.0.ready.borrow()
     }
 
-    /// How the store is doing. O(peers × (records + replicas)).
+    /// Returns the status of the store. O(peers × (records + replicas)).
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn status(&self) -> Result<StoreStatus, StoreError> {
         self.check()?;
         Ok(StoreStatus::of(&self.0))
     }
 
-    /// The problems of this node and its cluster, the most urgent first, each with what to do: see
-    /// [`StoreStatus::problems`]. Empty if all is well.
+    /// Returns the problems of this node and its cluster, most urgent first, each with a suggested
+    /// fix. The list is empty if all is well. See [`StoreStatus::problems`].
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn problems(&self) -> Result<Vec<Problem>, StoreError> {
         Ok(self.status()?.problems())
     }
@@ -366,15 +410,17 @@ impl Store {
         }
     }
 
-    /// Calls through any handle fail from now on.
+    /// Marks the store as stopped, so that calls on all handles fail, and sends `order` to the
+    /// driver.
     pub(crate) fn end(&self, order: Order) {
         self.0.stopped.store(true, Ordering::Release);
-        // Callers that wait for the store, or serve it, need not wait for its peers.
+        // Wake tasks that wait for or serve the store now, without waiting for the handover to
+        // peers.
         self.0.ready.send_modify(|_| {});
         self.1.send_replace(order);
     }
 
-    /// As [`check`](Self::check), of a call that names a key.
+    /// Like [`check`](Self::check), but also validates `key`.
     pub(crate) fn check_with(&self, key: &[u8]) -> Result<(), StoreError> {
         self.check()?;
         Ok(dd_gossip::check_key(key)?)
@@ -394,7 +440,7 @@ impl Store {
             let names = family.page(list, after.as_deref(), limit - page.len());
             let Some(last) = names.last() else { break };
             after = Some(last.clone());
-            // Keys that are no text were not written by a `Store`, and can't be read through one.
+            // Skip keys that are not UTF-8. The typed API can neither write nor read them.
             let text = |name: Name| String::from_utf8(name.to_vec()).ok();
             page.extend(names.into_iter().filter_map(text));
         }
@@ -414,7 +460,7 @@ mod tests {
     use super::*;
     use crate::cluster::certificate::Certificate;
 
-    /// A set that takes some tenths of a second to delete.
+    /// Number of elements in a set that takes a few tenths of a second to delete.
     const LARGE: u64 = 100_000;
     const SET: Key<OrSet<u64>> = Key::new("set");
 
@@ -452,7 +498,7 @@ mod tests {
         let (answered, gone) = (AtomicUsize::new(0), AtomicBool::new(false));
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                // Whatever is seen, it is all or nothing.
+                // Every read must see either the whole set or nothing.
                 let mut seen = LARGE as usize;
                 while !gone.load(Ordering::Acquire) {
                     let locked = store.0.replica.try_read().is_none();

@@ -1,4 +1,4 @@
-//! Typed keys and key families.
+//! Typed keys and key prefixes.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -9,10 +9,10 @@ use std::marker::PhantomData;
 use crdt_core::Name;
 use dd_gossip::NodeId;
 
-/// A key with the type of the value under it.
+/// A key, together with the type of its value.
 ///
-/// A key has 1 to 1024 bytes ([`MAX_KEY`](crate::MAX_KEY)), and the first is not zero. Every call of a
-/// store that takes one checks that, a read as well as a write: [`UpdateError::Key`](crate::UpdateError::Key) and
+/// A key is 1 to 1024 bytes long ([`MAX_KEY`](crate::MAX_KEY)) and must not start with a zero byte.
+/// Both reads and writes check this, and fail with [`UpdateError::Key`](crate::UpdateError::Key) or
 /// [`UpdateError::Reserved`](crate::UpdateError::Reserved).
 ///
 /// ```
@@ -22,17 +22,18 @@ use dd_gossip::NodeId;
 /// assert_eq!(HITS.as_str(), "hits");
 /// ```
 ///
-/// # What the type says
+/// # Types and shapes
 ///
-/// The type is the caller's claim. The store keeps the [shape](crate::types::Shape) with the value: the CRDT types that it
-/// is made of, and the types of their elements. Claims of two shapes about one key never mix, and each reads its own:
-/// see [`Store::shapes`](crate::Store::shapes).
+/// The caller chooses the type. The store records each value's [shape](crate::types::Shape), which
+/// consists of its CRDT types and their element types. If a key is used with two shapes, the values
+/// stay separate and each type reads its own. See [`Store::shapes`](crate::Store::shapes).
 ///
-/// The shape does not hold the types of payloads, which are what registers and [`LwwMap`](crate::types::LwwMap)s hold.
-/// Two that differ in them alone read the same bytes: mostly that is a
-/// [`PayloadError`](crate::types::PayloadError), and where the bytes fit both it is another value. What of a payload may
-/// change is said at [`Payload`](crate::types::Payload#types-that-evolve); one of another type takes a new key, or a
-/// new prefix.
+/// The shape does not include the types of payloads, which are the contents of registers and
+/// [`LwwMap`](crate::types::LwwMap)s. Two types that differ only in their payload read the same
+/// bytes. This usually causes a [`PayloadError`](crate::types::PayloadError), but yields a
+/// different value if the bytes are valid for both types. See
+/// [`Payload`](crate::types::Payload#types-that-evolve) for compatible changes. To switch to
+/// another payload type, use a new key or prefix.
 ///
 /// ```
 /// use dd_extension::types::{LwwRegister, OrSet, Shape};
@@ -46,7 +47,7 @@ pub struct Key<T> {
 }
 
 impl<T> Key<T> {
-    /// A key that is known when the program is written.
+    /// Creates a key from a name that is known at compile time.
     pub const fn new(name: &'static str) -> Self {
         Self {
             name: Cow::Borrowed(name),
@@ -54,7 +55,7 @@ impl<T> Key<T> {
         }
     }
 
-    /// A key that is known when the program runs.
+    /// Creates a key from a name that is computed at runtime.
     pub fn of(name: impl Into<String>) -> Self {
         Self {
             name: Cow::Owned(name.into()),
@@ -62,7 +63,7 @@ impl<T> Key<T> {
         }
     }
 
-    /// The key as text.
+    /// Returns the key as a string.
     pub fn as_str(&self) -> &str {
         &self.name
     }
@@ -95,7 +96,7 @@ impl<T> PartialOrd for Key<T> {
     }
 }
 
-/// By name, as the store lists keys.
+/// Orders keys by name, which is also the order in which the store lists them.
 impl<T> Ord for Key<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         self.name.cmp(&other.name)
@@ -120,12 +121,14 @@ impl<T> fmt::Display for Key<T> {
     }
 }
 
-/// All keys that begin with a prefix, with the type of the values under them: a claim, as that of a [`Key`] is. Another
-/// type of payload takes another prefix.
+/// All keys that start with a prefix, together with the type of their values.
 ///
-/// The keys have 1 to 1024 bytes, prefix and all. The prefix of a family that is [owned](OwnedKeys), or that
-/// [ends when it is idle](crate::Store::expire_idle), has 1 to 255 ([`MAX_FAMILY`](crate::MAX_FAMILY)), and there are at
-/// most 256 families of each kind in a store.
+/// As with [`Key`], the caller chooses the type. Use a different prefix for a different payload
+/// type.
+///
+/// Keys are 1 to 1024 bytes long, including the prefix. A prefix that is [owned](OwnedKeys) or has
+/// an [idle timeout](crate::Store::expire_idle) must be 1 to 255 bytes long
+/// ([`MAX_FAMILY`](crate::MAX_FAMILY)), and a store can have at most 256 prefixes of each kind.
 ///
 /// ```
 /// use dd_extension::{Keys, types::OrSet};
@@ -137,14 +140,14 @@ impl<T> fmt::Display for Key<T> {
 /// ```
 pub struct Keys<T> {
     prefix: Cow<'static, str>,
-    /// Mostly empty. Owned keys [of all nodes](OwnedKeys::of_all) have the name of a node between prefix and suffix.
+    /// Empty except for [`OwnedKeys::of_all`], which matches `<prefix><node><suffix>`.
     suffix: Cow<'static, str>,
     value: PhantomData<fn() -> T>,
 }
 
 impl<T> Keys<T> {
-    /// The keys that begin with `prefix`. End it with a separator such as `/`, or families whose
-    /// names begin alike overlap.
+    /// Selects the keys that start with `prefix`. End the prefix with a separator such as `/`, so
+    /// that similar prefixes do not overlap.
     pub const fn with_prefix(prefix: &'static str) -> Self {
         Self {
             prefix: Cow::Borrowed(prefix),
@@ -153,7 +156,7 @@ impl<T> Keys<T> {
         }
     }
 
-    /// As [`with_prefix`](Self::with_prefix), for a prefix that is known when the program runs.
+    /// Like [`with_prefix`](Self::with_prefix), for a prefix that is computed at runtime.
     pub fn of(prefix: impl Into<String>) -> Self {
         Self {
             prefix: Cow::Owned(prefix.into()),
@@ -162,27 +165,27 @@ impl<T> Keys<T> {
         }
     }
 
-    /// A family of keys that belong to nodes and go with them.
+    /// Declares a prefix of ephemeral keys, each of which is deleted when its owner node goes away.
     pub const fn owned(prefix: &'static str) -> OwnedKeys<T> {
         OwnedKeys(Self::with_prefix(prefix))
     }
 
-    /// As [`owned`](Self::owned), for a prefix that is known when the program runs.
+    /// Like [`owned`](Self::owned), for a prefix that is computed at runtime.
     pub fn owned_of(prefix: impl Into<String>) -> OwnedKeys<T> {
         OwnedKeys(Self::of(prefix))
     }
 
-    /// The prefix.
+    /// Returns the prefix.
     pub fn prefix(&self) -> &str {
         &self.prefix
     }
 
-    /// One key of the family.
+    /// Returns the key formed by appending `rest` to the prefix.
     pub fn key(&self, rest: impl fmt::Display) -> Key<T> {
         Key::of(format!("{}{rest}{}", self.prefix, self.suffix))
     }
 
-    /// The rest of a key behind the prefix, if it is of the family.
+    /// Returns the part of `key` after the prefix, or `None` if `key` does not match.
     pub fn rest_of<'k>(&self, key: &'k Key<T>) -> Option<&'k str> {
         let rest = key.as_str().strip_prefix(&*self.prefix)?;
         let rest = rest.strip_suffix(&*self.suffix)?;
@@ -194,7 +197,7 @@ impl<T> Keys<T> {
         &self.suffix
     }
 
-    /// Up to `limit` keys of the family that come after `after`, in order. `list` lists keys by their prefix.
+    /// Returns up to `limit` matching keys after `after`, in order. `list` lists keys by prefix.
     pub(crate) fn page(
         &self,
         list: impl Fn(&[u8], Option<&[u8]>, usize) -> Vec<Name>,
@@ -205,7 +208,7 @@ impl<T> Keys<T> {
         if suffix.is_empty() {
             return list(prefix, after, limit);
         }
-        // Each node has one such key at most, and others that are not looked at.
+        // Each node has at most one matching key, so look it up and skip the node's other keys.
         let (mut found, mut from) = (Vec::new(), after.map(Name::new));
         while found.len() < limit {
             let Some(next) = list(prefix, from.as_deref(), 1).pop() else {
@@ -219,7 +222,7 @@ impl<T> Keys<T> {
             let of_node = &next[..next.len() - behind.len()];
             let key = Name::new([of_node, suffix].concat().as_slice());
             let is_there = || list(&key, None, 1).first() == Some(&key);
-            // `0` follows `/`.
+            // `0` is the byte after `/`, so this skips to the next node.
             from = Some(Name::new([of_node, b"0"].concat().as_slice()));
             if after.is_none_or(|after| *key > *after) && is_there() {
                 found.push(key);
@@ -229,7 +232,7 @@ impl<T> Keys<T> {
     }
 }
 
-/// The part of an owned key behind the name of its node. `rest` begins with the name.
+/// Strips the leading node name from `rest`, the part of an owned key after its prefix.
 pub(crate) fn behind_node(rest: &[u8]) -> Option<&[u8]> {
     let name = rest.iter().position(|byte| *byte == b'/')?;
     Some(&rest[name..])
@@ -251,16 +254,19 @@ impl<T> fmt::Debug for Keys<T> {
     }
 }
 
-/// Keys that belong to nodes and go with them: presence, sessions, a registry of services.
+/// Ephemeral keys that disappear with their owner node, for presence, sessions or service
+/// discovery.
 ///
-/// A key belongs to the node in its name, `<prefix><node>/<rest>`. Only that node writes it, through the key
-/// that [`Store::own`](crate::Store::own) gives it; everybody reads and deletes.
+/// An owned key has the form `<prefix><node>/<rest>`. Only the named node writes it, using the key
+/// returned by [`Store::own`](crate::Store::own). Any node can read or delete it.
 ///
-/// * When its node [stops](crate::DistributedData::stop) or leaves, the key is deleted at once; when the node is down, some
-///   seconds later ([`Timing::orphaned`](crate::Timing::orphaned)).
-/// * A node that was only cut off writes its keys again by itself when it is back: they hold what its process
-///   wrote, also if the others deleted them meanwhile.
-/// * A process begins without owned keys: what a former one of its node left is deleted when it is back.
+/// * When the owner [stops](crate::DistributedData::stop) or leaves, its keys are deleted
+///   immediately. When it goes down, they are deleted a few seconds later
+///   ([`Timing::orphaned`](crate::Timing::orphaned)).
+/// * An owner that was only partitioned restores its keys when it reconnects. They hold the values
+///   that its process wrote, even if other nodes deleted them in the meantime.
+/// * A new process starts without owned keys. Any left by the node's previous process are deleted
+///   when the node returns.
 ///
 /// ```
 /// use dd_extension::{Keys, OwnedKeys, types::OrSet};
@@ -271,7 +277,8 @@ impl<T> fmt::Debug for Keys<T> {
 /// assert_eq!(SESSIONS.owner_of(&key), Some(("a".parse().unwrap(), "web")));
 /// ```
 ///
-/// Those of one room, say, [at all nodes](Self::of_all). A user may have several connections, so each is an element:
+/// This example tracks who is in a room [across all nodes](Self::of_all). A user can have several
+/// connections, so each connection is a separate element:
 ///
 /// ```
 /// # use std::collections::BTreeSet;
@@ -294,13 +301,16 @@ impl<T> fmt::Debug for Keys<T> {
 pub struct OwnedKeys<T>(Keys<T>);
 
 impl<T> OwnedKeys<T> {
-    /// The key of a node, to read it. [`Store::own`](crate::Store::own) gives this node's, to write it.
+    /// Returns the key owned by `node`, for reading. To write this node's key, use
+    /// [`Store::own`](crate::Store::own).
     pub fn of(&self, node: &NodeId, rest: impl fmt::Display) -> Key<T> {
         self.0.key(format_args!("{node}/{rest}"))
     }
 
-    /// The keys of all nodes with the same rest: who is in a room, on whichever node. To be read, watched and deleted as any
-    /// family; that costs a look-up for each node, however many rooms there are.
+    /// Selects every node's key with the given `rest`, such as the presence keys of one room.
+    ///
+    /// The result can be read, subscribed to and deleted like any other prefix. This costs one
+    /// lookup per node, regardless of the number of rooms.
     pub fn of_all(&self, rest: impl fmt::Display) -> Keys<T> {
         Keys {
             suffix: Cow::Owned(format!("/{rest}")),
@@ -308,17 +318,18 @@ impl<T> OwnedKeys<T> {
         }
     }
 
-    /// All of them, to subscribe to and to list.
+    /// Selects all keys under the prefix, for subscribing or listing.
     pub fn all(&self) -> &Keys<T> {
         &self.0
     }
 
-    /// The prefix.
+    /// Returns the prefix.
     pub fn prefix(&self) -> &str {
         self.0.prefix()
     }
 
-    /// The owner of a key, and the rest behind its name, if it is of the family.
+    /// Splits `key` into its owner and the part after the owner's name. Returns `None` if `key`
+    /// does not match.
     pub fn owner_of<'k>(&self, key: &'k Key<T>) -> Option<(NodeId, &'k str)> {
         let (node, rest) = self.0.rest_of(key)?.split_once('/')?;
         Some((node.parse().ok()?, rest))

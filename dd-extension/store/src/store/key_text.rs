@@ -1,10 +1,13 @@
-//! Keys as texts. Clients of Redis name keys by any bytes, and people look at texts and type them.
+//! Reversible escaping of keys. Redis keys can be arbitrary bytes, but people read and type
+//! strings.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
-/// A key as a text, each with one of its own. In a key that is no UTF-8 or has a zero byte, which no command line takes, bytes that
-/// can't be typed are written as `\xff`, and so is each backslash.
+/// Converts `key` to a string that identifies it uniquely.
+///
+/// A key is escaped if it is not UTF-8 or contains a zero byte, which command lines cannot pass.
+/// Untypeable bytes and backslashes are then written in the form `\xff`.
 pub fn key_text(key: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(key) {
         Ok(text) if !needs_escapes(key) => text.into(),
@@ -12,7 +15,7 @@ pub fn key_text(key: &[u8]) -> Cow<'_, str> {
     }
 }
 
-/// The key of a text that [`key_text`] made. A text that is not of such a key is a key itself.
+/// Reverses [`key_text`]. A string that is not the escaped form of a key is taken literally.
 pub fn key_of_text(text: &str) -> Cow<'_, [u8]> {
     match unescaped(text) {
         Some(key) if needs_escapes(&key) => key.into(),
@@ -20,7 +23,8 @@ pub fn key_of_text(text: &str) -> Cow<'_, [u8]> {
     }
 }
 
-/// Returns true also for a key that would be taken for the text of such a one, as `\xff` in four letters.
+/// Returns true if `key` must be escaped. This includes keys that could be mistaken for an escaped
+/// key, such as the four characters `\xff`.
 fn needs_escapes(key: &[u8]) -> bool {
     let mut key = Cow::Borrowed(key);
     loop {
@@ -38,7 +42,7 @@ fn escaped(key: &[u8]) -> String {
     let mut text = String::new();
     let escape = |text: &mut String, bytes: &[u8]| {
         for byte in bytes {
-            // Writing to a text can't fail.
+            // Writing to a `String` cannot fail.
             let _ = write!(text, "\\x{byte:02x}");
         }
     };
@@ -54,7 +58,7 @@ fn escaped(key: &[u8]) -> String {
     text
 }
 
-/// The bytes of a text with escapes. None if there are none, or one can't be read.
+/// Decodes the escapes in `text`. Returns `None` if there are none or one is malformed.
 fn unescaped(text: &str) -> Option<Vec<u8>> {
     let (first, rest) = text.split_once("\\x")?;
     let mut key = first.as_bytes().to_vec();
@@ -84,7 +88,7 @@ mod tests {
             (b"\\xzz", "\\xzz"),
             (b"\\x+f\\x", "\\x+f\\x"),
             (b"C:\\dir", "C:\\dir"),
-            // These look like texts of other keys.
+            // These keys look like the escaped forms of other keys.
             (b"b'\\xff'", "b'\\x5cxff'"),
             (b"\\x5cxff", "\\x5cx5cxff"),
             (b"\\xff\xff", "\\x5cxff\\xff"),

@@ -1,24 +1,25 @@
-//! The last changes of members, for people: since when a member is down, and what happened before.
+//! Recent membership changes, so that operators can see when a member went down and what preceded
+//! it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use dd_gossip::{Member, MemberState, NodeId, Time};
 
-/// Events that are kept.
+/// Maximum number of events to keep.
 pub(crate) const MAX_EVENTS: usize = 256;
-/// How long a member is down before the log warns of it: a planned restart takes less.
+/// How long a member must be down before we log a warning. A planned restart takes less time.
 const RESTART: Duration = Duration::from_secs(60);
 
-/// A member came into a state, as this node saw it.
+/// A change in a member's state, as observed by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberEvent {
-    /// The member.
+    /// The member whose state changed.
     pub node: NodeId,
-    /// Its state from then on.
+    /// The new state.
     pub state: MemberState,
-    /// When.
+    /// When the change was observed.
     pub at: SystemTime,
 }
 
@@ -26,9 +27,9 @@ pub struct MemberEvent {
 pub(crate) struct MemberLog {
     events: VecDeque<MemberEvent>,
     states: BTreeMap<NodeId, MemberState>,
-    /// Members that are down, each with the time since when, and whether the log has said so.
+    /// For each member that is down: when it went down, and whether we have logged a warning.
     down: BTreeMap<NodeId, (Time, bool)>,
-    /// Since when no other node is up.
+    /// When this node became the only one that is up, if it still is.
     alone: Option<SystemTime>,
 }
 
@@ -41,7 +42,7 @@ impl MemberLog {
         self.alone
     }
 
-    /// Notes the members as they are now. What was so when the store started is no event.
+    /// Records the current member states. The states at store startup produce no events.
     pub(crate) fn note(&mut self, now: Time, own: &NodeId, members: &[Member]) {
         let is_start = self.states.is_empty();
         let is_up = |member: &Member| member.node != *own && member.state == MemberState::Up;
@@ -63,7 +64,7 @@ impl MemberLog {
             }
             match state {
                 MemberState::Down => _ = self.down.entry(node.clone()).or_insert((now, false)),
-                // A member that is heard a little is not back yet.
+                // A suspect member does not count as recovered yet.
                 MemberState::Suspect => {}
                 _ => {
                     let down = self.down.remove(node);
@@ -72,7 +73,8 @@ impl MemberLog {
                             .since_start()
                             .saturating_sub(since.since_start())
                             .as_secs();
-                        // A reader of the warning wants to read that it is over.
+                        // Log the recovery at the same level, so that it is visible next to the
+                        // warning.
                         log!(warn, member = %node, seconds, "a member is up again, after so many seconds");
                     }
                 }
@@ -83,19 +85,19 @@ impl MemberLog {
         self.down.retain(|node, _| self.states.contains_key(node));
     }
 
-    /// How many members have been down for so long.
+    /// Returns the number of members that have been down for at least `least`.
     pub(crate) fn down_for(&self, now: Time, least: Duration) -> usize {
         let down = self.down.values();
         down.filter(|(since, _)| now >= *since + least).count()
     }
 
-    /// When the log has to warn next.
+    /// Returns when the next warning is due.
     pub(crate) fn next(&self) -> Option<Time> {
         let untold = self.down.values().filter(|(_, told)| !told);
         untold.map(|(since, _)| *since + RESTART).min()
     }
 
-    /// Warns of members that are down for longer than a restart takes.
+    /// Logs a warning, once, for each member that has been down for longer than a restart takes.
     pub(crate) fn warn(&mut self, now: Time) {
         for (node, (since, told)) in &mut self.down {
             if !*told && now >= *since + RESTART {

@@ -1,4 +1,4 @@
-//! The memory that the process may use.
+//! Measures the memory use of the process and enforces the memory limit.
 
 use std::collections::BTreeMap;
 use std::ptr;
@@ -11,14 +11,16 @@ use parking_lot::Mutex;
 use crate::error::StoreError;
 use crate::store::shared::{Inner, nanos};
 
-/// How often the memory in use is measured while there is enough: the system takes some microseconds to say it.
+/// Interval between measurements while below the limit. A measurement takes a few microseconds.
 const PAUSE: Duration = Duration::from_millis(10);
-/// How often the driver looks whether there is memory again. Not all that frees some wakes it.
+/// Interval at which the driver rechecks when out of memory. Freeing memory does not always wake
+/// it.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// The memory that a process may use; see [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
+/// A memory limit for the process. See [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
 ///
-/// Memory *in use* counts, and not all that an allocator keeps, if the service has an allocator that counts:
+/// With a counting allocator, the limit can apply to the memory *in use* rather than to all the
+/// memory that the allocator retains:
 ///
 /// ```
 /// use std::alloc::System;
@@ -40,28 +42,33 @@ pub struct MaxMemory {
 }
 
 impl MaxMemory {
-    /// So many bytes. Unless the service [counts](Self::counted_by) what is in use, all that the process keeps counts, as Linux
-    /// says it; other systems do not, and there is no limit then. After deletes that falls only if the allocator gives memory
-    /// back, which the one of glibc hardly does.
+    /// Creates a limit of `bytes` bytes.
+    ///
+    /// Without [`counted_by`](Self::counted_by), the limit applies to the anonymous resident memory
+    /// that Linux reports, and has no effect on other systems. That figure only drops after deletes
+    /// if the allocator returns memory to the OS, which glibc's rarely does.
     pub const fn new(bytes: u64) -> Self {
         let in_use = None;
         Self { bytes, in_use }
     }
 
-    /// The function says how many bytes are in use. It is called up to 100 times a second, and for each update while no memory
-    /// is left. The process may keep a fifth more than the limit, which is where deleted values leave gaps.
+    /// Measures memory with `in_use`, which returns the number of allocated bytes.
+    ///
+    /// It is called up to 100 times per second, and on every update while out of memory. Resident
+    /// memory may exceed the limit by a fifth, to allow for fragmentation after deletes.
     #[must_use]
     pub const fn counted_by(self, in_use: fn() -> u64) -> Self {
         let in_use = Some(in_use);
         Self { in_use, ..self }
     }
 
-    /// The limit in bytes.
+    /// Returns the limit in bytes.
     pub const fn bytes(self) -> u64 {
         self.bytes
     }
 
-    /// Bytes that count. The kernel ends a process for what it keeps, whatever is in use of that.
+    /// Returns the bytes that count towards the limit. Resident memory always matters, because the
+    /// kernel kills a process based on it, however little of it is in use.
     fn counted(self) -> u64 {
         let kept = of_process("RssAnon:").unwrap_or(0);
         match self.in_use {
@@ -83,12 +90,12 @@ impl PartialEq for MaxMemory {
 
 impl Eq for MaxMemory {}
 
-/// Bytes of memory that the process has, with the files that it maps.
+/// Returns the resident memory of the process in bytes, including mapped files.
 pub(crate) fn resident() -> Option<u64> {
     of_process("VmRSS:")
 }
 
-/// Linux says it as `VmRSS:   1234 kB`.
+/// Reads a field of the form `VmRSS:   1234 kB` from `/proc/self/status`, in bytes.
 fn of_process(name: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
@@ -96,13 +103,14 @@ fn of_process(name: &str) -> Option<u64> {
     Some(kib * 1024)
 }
 
-/// Whether the members have memory left.
+/// Tracks whether this node or another member is out of memory.
 #[derive(Debug)]
 pub(crate) struct Memory {
     max: Option<MaxMemory>,
-    /// It takes no writes, so it has none to refuse.
+    /// A read replica accepts no writes, so it has none to reject.
     is_reader: bool,
-    /// Until then updates need not look closer, in nanoseconds since the start; 0 while a member has none left.
+    /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while any
+    /// member is out of memory.
     look_at: AtomicU64,
     state: Mutex<State>,
 }
@@ -110,15 +118,15 @@ pub(crate) struct Memory {
 #[derive(Debug, Default)]
 struct State {
     own: Level,
-    /// The highest level in the log since there was enough memory.
+    /// The highest level logged since usage was last at or below 75% of the limit.
     logged: Level,
-    /// Another member that has none left.
+    /// Another member that is out of memory, if any.
     other: Option<NodeId>,
-    /// The members that have none left, each since when.
+    /// When each member that is out of memory ran out.
     out_since: BTreeMap<NodeId, SystemTime>,
-    /// When what is in use is measured next.
+    /// When the next measurement is due.
     measure_at: Time,
-    /// The most bytes in use that were measured.
+    /// The highest measured usage, in bytes.
     peak: u64,
 }
 
@@ -126,18 +134,19 @@ struct State {
 enum Level {
     #[default]
     Enough,
-    /// More than 80 % of the limit are in use.
+    /// More than 80% of the limit is in use.
     Scarce,
-    /// None is left.
+    /// The limit has been exceeded.
     Out,
 }
 
 impl State {
-    /// Takes note of the bytes in use. Returns the level that the log is to tell of.
+    /// Updates the level from a measurement. Returns the level if it should be logged.
     fn note(&mut self, in_use: u64, max: u64) -> Option<Level> {
         let percent = (u128::from(in_use) * 100).div_ceil(u128::from(max.max(1)));
         self.own = match percent {
-            // Otherwise it would come and go with each request, and all nodes be told of it.
+            // Hysteresis: the state would otherwise flap with each request, and be broadcast each
+            // time.
             100 if self.own == Level::Out => Level::Out,
             ..=80 => Level::Enough,
             81..=100 => Level::Scarce,
@@ -166,12 +175,12 @@ impl Memory {
         self.max.map(MaxMemory::bytes)
     }
 
-    /// Bytes in use as the limit counts them.
+    /// Returns the current usage in bytes, measured the same way as for the limit.
     pub(crate) fn in_use(&self) -> Option<u64> {
         self.max.map_or_else(resident, |max| Some(max.counted()))
     }
 
-    /// The most bytes that were in use since the start, as the limit counts them.
+    /// Returns the peak usage since startup in bytes, measured the same way as for the limit.
     pub(crate) fn peak(&self) -> Option<u64> {
         let Some(max) = self.max else {
             return of_process("VmHWM:");
@@ -181,12 +190,12 @@ impl Memory {
         Some(state.peak)
     }
 
-    /// Since when members have no memory left.
+    /// Returns the members that are out of memory, and when each ran out.
     pub(crate) fn out_since(&self) -> BTreeMap<NodeId, SystemTime> {
         self.state.lock().out_since.clone()
     }
 
-    /// The driver looks again then, whatever else happens.
+    /// Returns when the driver must recheck memory even if nothing else wakes it.
     pub(crate) fn next_look(&self, now: Time) -> Option<Time> {
         let is_out = self.state.lock().own == Level::Out;
         is_out.then(|| now + LOOK)
@@ -226,7 +235,7 @@ impl Memory {
 }
 
 impl Inner {
-    /// Refuses a write that makes the store grow if a member has no memory left for it.
+    /// Rejects a write that grows the store if any member is out of memory.
     pub(crate) fn check_memory(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.memory;
         if nanos(now) < memory.look_at.load(Ordering::Relaxed) {
@@ -234,7 +243,7 @@ impl Inner {
         }
         let mut state = memory.state.lock();
         let before = state.own;
-        // A delete may have made room just now.
+        // While out of memory, measure on every call, because a delete may just have freed some.
         if now >= state.measure_at || before == Level::Out {
             memory.measure(&self.node, now, &mut state);
             memory.settle(&state);
@@ -249,7 +258,7 @@ impl Inner {
         }
     }
 
-    /// Tells the other members whether this one has memory left, and hears it of them.
+    /// Publishes whether this node is out of memory, and records which other members are.
     pub(crate) fn tell_memory(&self, now: Time, replica: &mut Replica) {
         let memory = &self.memory;
         let mut state = memory.state.lock();

@@ -1,4 +1,4 @@
-//! The profile of each node: what operators want to know of a node on the page of any other.
+//! Node profiles: replicated facts that let any node's status page describe the other nodes.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,38 +14,40 @@ use crate::store::memory::resident;
 use crate::store::shared::Inner;
 use crate::wall_clock::wall;
 
-/// How long a node runs before it tells its profile: one that ends at once tells nothing.
+/// Delay before the first publication, so that a node that exits right away publishes nothing.
 const FIRST: Duration = Duration::from_secs(5);
-/// How often a node looks whether its profile has changed. Each change is a write on all nodes.
+/// Interval between checks for profile changes. Each change causes a write on every node.
 const PAUSE: Duration = Duration::from_secs(60);
-/// Characters of a version that are shown: another program may have written it.
+/// Maximum number of version characters to show, since another program may have written the string.
 const MAX_VERSION: usize = 64;
 
-/// Facts about a node. The facts of other nodes are as they were last told: up to a minute old, and memory and clients to a
-/// quarter. A node that is down keeps its last ones.
+/// Operational facts about a node.
+///
+/// For other nodes, these are the last published values. They can be up to a minute old, and the
+/// memory and client counts can be off by a quarter. A node that is down keeps its last profile.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct NodeProfile {
-    /// The version of its program.
+    /// The node's software version.
     pub version: String,
-    /// Bytes of memory that its process has, where the system says.
+    /// Resident memory of the process in bytes, if the OS reports it.
     pub memory: Option<u64>,
-    /// How many clients of Redis are connected with it, if it serves them.
+    /// Number of connected Redis clients, if the node runs a Redis server.
     pub redis_clients: Option<u64>,
-    /// Since when its [history](crate::StoreConfig::history) reaches back, if it keeps one.
+    /// The start of the node's [history](crate::StoreConfig::history), if it keeps one.
     pub history_since: Option<SystemTime>,
-    /// It can't write to its disk.
+    /// Whether the node is unable to write to its disk.
     pub disk_fails: bool,
 }
 
-/// A profile in the store. For each change a variant is added at the end.
+/// The stored form of a profile. To change the format, append a new variant.
 #[derive(Debug, Serialize, Deserialize)]
 enum Stored {
     V1 {
         version: String,
         memory: Option<u64>,
         redis_clients: Option<u64>,
-        /// In seconds since 1970.
+        /// Seconds since the Unix epoch.
         history_since: Option<u64>,
         disk_fails: bool,
     },
@@ -84,7 +86,7 @@ impl From<&NodeProfile> for Stored {
 }
 
 impl NodeProfile {
-    /// That of this node, as it is now.
+    /// Returns this node's current profile.
     fn own(store: &Inner) -> Self {
         let disk = store.disk.as_ref();
         Self {
@@ -96,7 +98,7 @@ impl NodeProfile {
         }
     }
 
-    /// The profiles of all nodes, as far as they are known.
+    /// Returns the known profiles of all nodes.
     pub(crate) fn all(store: &Inner, replica: &Replica) -> BTreeMap<NodeId, Self> {
         let told = replica.profiles::<Stored>();
         let mut all: BTreeMap<NodeId, Self> =
@@ -105,7 +107,8 @@ impl NodeProfile {
         all
     }
 
-    /// Whether people learn nothing new from this one.
+    /// Returns true if this profile is too close to the published one, `told`, to be worth
+    /// publishing.
     fn is_near(&self, told: &Self) -> bool {
         let has_same_history = self.history_since.map(seconds) == told.history_since.map(seconds);
         let near = |own: Option<u64>, told: Option<u64>| match (own, told) {
@@ -127,11 +130,14 @@ fn seconds(time: SystemTime) -> u64 {
 }
 
 impl Store {
-    /// Tells the other nodes version, memory, clients and history of this one, for their [status](Self::status), until the
-    /// store is stopped. That is a write of some 140 bytes to each other node, once after the start and then at most once a minute, when memory
-    /// or clients have changed by more than a quarter. A node that is alone writes nothing.
+    /// Publishes this node's version, memory use, client count and history range for the
+    /// [status](Self::status) of other nodes. Runs until the store stops.
     ///
-    /// `dd-node` does this. In a service it is a task of its own:
+    /// Each publication sends about 140 bytes to every other node. The profile is published once
+    /// after startup, and then at most once a minute if it has changed. Memory use and client count
+    /// must change by more than a quarter. A node without peers publishes nothing.
+    ///
+    /// `dd-node` does this automatically. In an application, run it as a separate task:
     ///
     /// ```no_run
     /// # fn example(store: dd_extension::Store) {
@@ -157,7 +163,7 @@ impl Store {
         self.check()?;
         let (now, own) = (self.0.now(), NodeProfile::own(&self.0));
         let mut replica = self.0.replica.write();
-        // A reader writes nothing.
+        // Read replicas cannot write.
         if replica.is_alone() || replica.is_reader() {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Barriers: waiting for other nodes, after writes and before reads.
+//! Barriers: waiting for a write quorum after writes, or a read quorum before reads.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,42 +14,43 @@ use crate::store::Store;
 use crate::store::deadlines::Deadline;
 use crate::store::shared::Inner;
 
-/// The reason why a barrier was not reached. Earlier writes are kept and still spread; reads return the state of this node.
+/// The reason why a barrier failed. Earlier writes are kept and continue to replicate, and reads
+/// return this node's local state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BarrierError {
-    /// The deadline passed.
+    /// The barrier timed out.
     #[error(
         "{needed} of {nodes} nodes are needed, and only {}{} answered in time. Writes are kept and still spread",
         .answered.len(),
         in_brackets(.answered)
     )]
     TimedOut {
-        /// How many nodes it takes.
+        /// Number of nodes required.
         needed: usize,
-        /// How many there are.
+        /// Number of nodes in the cluster.
         nodes: usize,
-        /// Those that were reached.
+        /// The nodes that responded.
         answered: Vec<NodeId>,
     },
-    /// It takes more nodes than there are.
+    /// The barrier requires more nodes than the cluster has.
     #[error("{needed} nodes are asked for, and the cluster has {nodes}: ask for fewer")]
     TooFewNodes {
-        /// How many nodes it takes.
+        /// Number of nodes required.
         needed: usize,
-        /// How many there are.
+        /// Number of nodes in the cluster.
         nodes: usize,
     },
-    /// This node is a [reader](crate::Cluster::read).
+    /// This node is a [read replica](crate::Cluster::read).
     #[error(
         "a reader has no part in majorities: take a `token` from a member after the read or write there, and wait for it here \
          with `caught_up_to`"
     )]
     Reader,
-    /// Too many wait at once.
+    /// Too many barriers are already waiting.
     #[error(transparent)]
     TooMany(#[from] TooManyBarriers),
-    /// The store was stopped, or called from inside of a closure.
+    /// The store has stopped, or was called from inside a store closure.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -61,19 +62,19 @@ fn in_brackets(nodes: &[NodeId]) -> String {
     format!(" ({})", listed(nodes))
 }
 
-/// A node's context, to be shown to another node: see [`Store::caught_up_to`].
+/// A node's causal context, which another node can wait for with [`Store::caught_up_to`].
 ///
-/// As text it is fit for a header or a cookie:
+/// The string form is suitable for an HTTP header or cookie:
 ///
 /// ```
 /// use dd_extension::{BarrierError, Store, StoreError, Token};
 ///
-/// /// Behind each answer, for the header of the client's next request.
+/// /// Call after each response. The client sends the result in its next request's header.
 /// fn seen(store: &Store) -> Result<String, StoreError> {
 ///     Ok(store.token()?.to_string())
 /// }
 ///
-/// /// Before a request, which may have gone to another node. What is no token is passed over.
+/// /// Call before handling a request, on any node. Ignores invalid tokens.
 /// async fn catch_up(store: &Store, seen: &str) -> Result<(), BarrierError> {
 ///     match seen.parse::<Token>() {
 ///         Ok(token) => store.caught_up_to(&token).await,
@@ -85,18 +86,18 @@ fn in_brackets(nodes: &[NodeId]) -> String {
 pub struct Token(Context);
 
 impl Token {
-    /// As bytes, some 20 for each process that ever wrote.
+    /// Encodes the token. It takes about 20 bytes for each process that has ever written.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut w = Writer::new();
         self.0.encode(&mut w);
         w.finish()
     }
 
-    /// The inverse of [`to_bytes`](Self::to_bytes).
+    /// Decodes a token produced by [`to_bytes`](Self::to_bytes).
     ///
     /// # Errors
     ///
-    /// [`DecodeError`] if the bytes are no token.
+    /// Returns a [`DecodeError`] if `bytes` is not a valid token.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut r = Reader::new(bytes);
         let context = Context::decode(&mut r)?;
@@ -105,7 +106,7 @@ impl Token {
     }
 }
 
-/// Two hexadecimal digits for each byte.
+/// Formats the encoded token as hexadecimal, two digits per byte.
 impl fmt::Display for Token {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut bytes = self.to_bytes().into_iter();
@@ -140,19 +141,19 @@ impl From<Token> for Context {
     }
 }
 
-/// The barriers that have ended since the start: calls that waited for other nodes.
+/// Statistics on the barriers (calls that wait for other nodes) that have finished since startup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BarrierCounts {
-    /// Those that were reached.
+    /// Number of barriers that succeeded.
     pub reached: u64,
-    /// Those that were not: the deadline passed, the caller gave up, or the store was stopped.
+    /// Number of barriers that timed out, were cancelled, or were ended by the store stopping.
     pub missed: u64,
-    /// How long all of them waited, together.
+    /// Total waiting time of all finished barriers.
     pub waited: Duration,
 }
 
-/// A barrier of the replica.
+/// A barrier that is registered with the replica.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Barrier {
     Confirm(Confirm),
@@ -175,7 +176,7 @@ impl Barrier {
     }
 }
 
-/// A barrier that ends when nobody waits for it any more.
+/// A guard for a pending barrier. Dropping it ends the barrier.
 struct Waiting<'s> {
     store: &'s Inner,
     barrier: Barrier,
@@ -211,14 +212,14 @@ impl<'s> Waiting<'s> {
         Self::begin(store, begin, store.deadline).await
     }
 
-    /// Waits until enough nodes have answered: see [`reached`](Self::reached).
+    /// Waits until the required number of nodes have responded. See [`reached`](Self::reached).
     async fn answered(&self, needed: impl Fn(usize) -> usize) -> Result<(), BarrierError> {
         let answered = |replica: &Replica| self.barrier.answered(replica);
         self.reached(needed, answered).await
     }
 
-    /// Waits until `counted` finds enough nodes. `needed` computes how many that is from the number
-    /// of members, which can change during the wait.
+    /// Waits until `counted` returns enough nodes. `needed` derives the required number from the
+    /// member count, which can change during the wait.
     async fn reached(
         &self,
         needed: impl Fn(usize) -> usize,
@@ -260,7 +261,8 @@ impl Drop for Waiting<'_> {
         if let Ok(_turn) = self.store.pause.try_read() {
             self.barrier.end(&mut self.store.replica.write());
         } else {
-            // The caller gave up while somebody keeps the replica for long: the driver does it afterwards.
+            // Cancelled while a long operation holds the replica. Let the driver end the barrier
+            // later.
             self.store.given_up.lock().push(self.barrier);
             self.store.work.notify_one();
         }
@@ -275,27 +277,29 @@ impl Drop for Waiting<'_> {
 }
 
 impl Store {
-    /// Waits until everything that was written here before the call is on as many nodes as
-    /// `consistency` says, this one included: one barrier for any number of writes.
+    /// Waits until all earlier local writes are on the number of nodes that `consistency` requires,
+    /// including this node. One barrier covers any number of writes.
     ///
-    /// With one other node its acknowledgement is enough, which may have come already. Where it takes
-    /// more, those that acknowledged are asked a second time, because there has to be one moment at
-    /// which all of them have it.
+    /// If one other node is required, its acknowledgement suffices, and may have arrived already.
+    /// If more are required, the nodes that acknowledged are queried again, to establish that they
+    /// all had the writes at the same moment.
     ///
-    /// A majority is one of the current members, even if they change during the wait. Nodes that
-    /// have joined on the minority side of a partition have no vote, and do not make it a majority:
-    /// the holders that have had a vote must be at least as many as the members without the writes.
+    /// A majority refers to the current members, even if they change during the wait. Nodes that
+    /// joined on the minority side of a partition have no vote and cannot turn it into a majority:
+    /// the nodes that hold the writes and have had a vote must be at least as many as the members
+    /// without the writes.
     ///
-    /// A node counts while the process runs that said so. In memory, a write that a majority has is
-    /// lost if all of that majority's processes end before others have it. With
-    /// [`Durability::Acknowledged`](crate::Durability::Acknowledged) a node counts when the write is on its disk.
+    /// A node counts only while the process that acknowledged is running. Without persistence, a
+    /// write held by a majority is lost if all of those processes exit before it replicates
+    /// further. With [`Durability::Acknowledged`](crate::Durability::Acknowledged), a node counts
+    /// once the write is on its disk.
     ///
-    /// Waits for [`StoreConfig::deadline`](crate::StoreConfig::deadline) at most; put a time-out of your
-    /// own around it for less. Cancel-safe.
+    /// Times out after [`StoreConfig::deadline`](crate::StoreConfig::deadline). For a shorter wait,
+    /// wrap the call in your own timeout. Cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`BarrierError`]. The writes stand all the same.
+    /// Returns a [`BarrierError`] if the quorum is not reached. The writes are not rolled back.
     pub async fn confirmed(&self, consistency: Consistency) -> Result<(), BarrierError> {
         self.check()?;
         self.check_level(consistency).await?;
@@ -305,31 +309,35 @@ impl Store {
         waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
-    /// As [`confirmed`](Self::confirmed), for a number of nodes and a time of the caller's own.
+    /// Like [`confirmed`](Self::confirmed), but waits for `needed` nodes with a timeout of
+    /// `within`.
     ///
     /// # Errors
     ///
-    /// [`BarrierError`].
+    /// Returns a [`BarrierError`] if the quorum is not reached.
     pub async fn confirmed_by(&self, needed: usize, within: Duration) -> Result<(), BarrierError> {
         let begin = |replica: &mut Replica| replica.begin_confirm(needed).map(Barrier::Confirm);
         let waiting = Waiting::begin(&self.0, begin, within).await?;
         waiting.answered(|_| needed).await
     }
 
-    /// Waits until this node has what as many nodes as `consistency` says had when they were asked,
-    /// this one included: reads afterwards see at least that. A majority [`confirmed`](Self::confirmed)
-    /// anywhere and then a majority refreshed anywhere: the reads see the writes.
+    /// Queries the number of nodes that `consistency` requires, including this node, and waits
+    /// until this node has all the data that they had at that point.
     ///
-    /// Nodes whose process was started anew count only when it has caught up with a majority of the
-    /// others that do count, or with all others. The first processes of a new cluster count when each
-    /// has met all others, and that of a node that [began it](crate::Cluster::bootstrap) at once.
+    /// Subsequent reads see at least that data. If writes are [`confirmed`](Self::confirmed) by a
+    /// majority on any node, a later majority refresh on any node makes them visible there.
     ///
-    /// Costs a question and an answer of some 30 bytes for each other node that is up, shared by all
-    /// who ask at the same time. Deadline as of [`confirmed`](Self::confirmed). Cancel-safe.
+    /// A restarted node counts only after it has caught up with a majority of the other nodes that
+    /// count, or with all other nodes. The initial processes of a new cluster count once each has
+    /// met all the others. A node that [bootstrapped](crate::Cluster::bootstrap) the cluster counts
+    /// immediately.
+    ///
+    /// Costs one request and one response of about 30 bytes for each other node that is up, shared
+    /// among concurrent callers. Times out like [`confirmed`](Self::confirmed). Cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`BarrierError`].
+    /// Returns a [`BarrierError`] if the quorum is not reached.
     pub async fn refreshed(&self, consistency: Consistency) -> Result<(), BarrierError> {
         self.check()?;
         if consistency == Consistency::Local {
@@ -340,17 +348,20 @@ impl Store {
         waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
-    /// Waits until another member has confirmed everything that this node has now, including
-    /// writes from before its last restart. Call this before [`Cluster::leave`](crate::Cluster::leave)
-    /// to learn whether leaving would lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
+    /// Waits until another member has confirmed all of this node's data, including writes from
+    /// before its last restart.
     ///
-    /// Returns at once on a reader, on an empty node, and on the only member of a cluster. Waits
-    /// for [`StoreConfig::deadline`](crate::StoreConfig::deadline) at most. Cancel-safe.
+    /// Call this before [`Cluster::leave`](crate::Cluster::leave) to check whether leaving would
+    /// lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
+    ///
+    /// Returns immediately on a read replica, on an empty node, and on the only member of a
+    /// cluster. Times out after [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    /// Cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`] if the
-    /// store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
+    /// Returns [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`]
+    /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
     pub async fn handed_over(&self) -> Result<(), BarrierError> {
         let turn = self.0.pause.read().await;
         let events = self.token()?.0;
@@ -367,7 +378,8 @@ impl Store {
         };
         let end = self.0.now() + self.0.deadline.min(MAX_DEADLINE);
         loop {
-            // Peers do not acknowledge what they get from third nodes, so keep asking them.
+            // Peers do not acknowledge events that they receive from third nodes, so keep polling
+            // them.
             let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
             let waiting = Waiting::begin(&self.0, begin, HAND_OVER_POLL).await?;
             match waiting.reached(|_| 1, &holders).await {
@@ -377,23 +389,27 @@ impl Store {
         }
     }
 
-    /// The context of this node, for [`caught_up_to`](Self::caught_up_to) on another.
+    /// Returns this node's context, to pass to [`caught_up_to`](Self::caught_up_to) on another
+    /// node.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
     pub fn token(&self) -> Result<Token, StoreError> {
         self.check()?;
         Ok(Token(self.0.replica.read().context().clone()))
     }
 
-    /// Waits until this node has everything that another had when it made the token: a client that
-    /// goes from one node to the other, with the token, reads its own writes. Deadline as of
-    /// [`confirmed`](Self::confirmed). Cancel-safe.
+    /// Waits until this node has all the data that another node had when it created `token`.
+    ///
+    /// This gives read-your-writes consistency to a client that carries the token from node to
+    /// node. Times out like [`confirmed`](Self::confirmed). Cancel-safe.
     ///
     /// # Errors
     ///
-    /// [`BarrierError`].
+    /// Returns a [`BarrierError`] if this node does not catch up in time or the barrier cannot be
+    /// started.
     pub async fn caught_up_to(&self, token: &Token) -> Result<(), BarrierError> {
         self.check()?;
         let here = |replica: &Replica| {
@@ -404,7 +420,7 @@ impl Store {
         let has_seen = self.0.replica.read().has_seen(&token.0);
         drop(turn);
         if !has_seen {
-            // Others are asked what they have, and then for what is lacking.
+            // A refresh asks the peers which events they have, and then fetches the missing ones.
             return Waiting::refresh(&self.0).await?.reached(|_| 1, here).await;
         }
         Ok(())
@@ -429,8 +445,8 @@ impl Store {
     }
 }
 
-/// The longest that a barrier waits: 30 s.
+/// Maximum barrier timeout: 30 s.
 pub const MAX_DEADLINE: Duration = Duration::from_secs(30);
 
-/// How often [`Store::handed_over`] asks the other members what they have.
+/// Interval at which [`Store::handed_over`] asks the other members which events they have.
 const HAND_OVER_POLL: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! Tells whether this thread is inside of a closure that a store runs.
+//! Detects calls to a store from inside a closure that a store is running.
 
 use std::cell::Cell;
 
@@ -8,7 +8,7 @@ thread_local! {
     static INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Fails inside of a closure: a store call there would wait for a lock that its caller holds.
+/// Fails inside a store closure, where a store call would deadlock on a lock that the caller holds.
 pub(crate) fn check_outside() -> Result<(), StoreError> {
     if INSIDE.get() {
         Err(StoreError::InsideClosure)
@@ -17,8 +17,7 @@ pub(crate) fn check_outside() -> Result<(), StoreError> {
     }
 }
 
-/// Runs a closure of the user's; what it calls can tell. Also after a panic the thread is outside
-/// again.
+/// Runs a user closure with the thread marked as inside it. The mark is cleared even on panic.
 pub(crate) fn run<R>(closure: impl FnOnce() -> R) -> R {
     struct Outside;
     impl Drop for Outside {

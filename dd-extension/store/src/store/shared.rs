@@ -1,4 +1,4 @@
-//! The state that the handles of a store, its driver and its subscriptions have in common.
+//! State shared by a store's handles, driver and subscriptions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,26 +25,26 @@ use crate::store::status::Repair;
 use crate::store::subscribers::Subscribers;
 use crate::wall_clock::wall;
 
-/// Keys with values of more than one type that are listed at one time, at most; further ones are not logged either.
+/// Maximum number of keys with type conflicts to track. Further conflicts are not logged either.
 pub(crate) const MAX_CONFLICTS: usize = 1024;
-/// Refusals by the transport that are kept for the status.
+/// Maximum number of transport refusals kept for the status.
 pub(crate) const MAX_REFUSALS: usize = 16;
 
-/// A process that wakes so much too late stood still.
+/// A wakeup that is at least this late counts as a process stall.
 const STANDSTILL: Duration = Duration::from_secs(3);
 
-/// How long a reader waits for the replica before it looks whether that is at work for long; then twice as long, and
-/// so on.
+/// How long a reader initially waits for the replica lock before checking for a stale view again.
+/// The wait doubles on each attempt.
 const PATIENCE: Duration = Duration::from_micros(200);
 const MAX_PATIENCE: Duration = Duration::from_millis(50);
 
-/// The order that a driver has. It stops too when nobody is left who could give one.
+/// A command for the driver. The driver also stops when all senders are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     Run,
-    /// Somebody waits until it has stopped.
+    /// Stop, with a caller waiting for the shutdown to finish.
     Stop,
-    /// Its [`DistributedData`](crate::DistributedData) was dropped.
+    /// Stop because the [`DistributedData`](crate::DistributedData) was dropped.
     End,
 }
 
@@ -52,25 +52,26 @@ pub(crate) enum Order {
 pub(crate) struct Inner {
     pub(crate) node: NodeId,
     pub(crate) replica: RwLock<Replica>,
-    /// The replica's stale view.
+    /// The view that reads use while a long operation holds the replica lock.
     pub(crate) stale_views: StaleViews,
-    /// Also asked for inside of closures, which hold the replica's lock.
+    /// A copy of the replica's ID, so that it can be read inside closures, which hold the replica
+    /// lock.
     pub(crate) replica_id: Mutex<ReplicaId>,
     pub(crate) subscribers: Subscribers,
     pub(crate) hands: Hands,
     pub(crate) backlog: Backlog,
     pub(crate) stopped: AtomicBool,
-    /// A call was made through a handle.
+    /// Whether any call has been made through a handle.
     used: AtomicBool,
-    /// Held to write by whoever keeps the replica for long. Tasks that need it wait here before they take its lock, where they
-    /// would stop a thread of the runtime.
+    /// Write-locked during long operations on the replica. Async tasks wait here before they take
+    /// the replica lock, which would otherwise block a runtime thread.
     pub(crate) pause: Arc<tokio::sync::RwLock<()>>,
     /// Wakes the driver.
     pub(crate) work: Notify,
-    /// When the driver wakes next, in nanoseconds since the start; `u64::MAX` while it is awake. Written under the lock of
-    /// the replica.
+    /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
+    /// `sleep` sets it under the replica lock, and `awake` resets it without the lock.
     sleeps_until: AtomicU64,
-    /// Wakes those who wait for other nodes.
+    /// Wakes tasks that are waiting for other nodes.
     pub(crate) progress: Notify,
     pub(crate) deadline: Duration,
     pub(crate) deadlines: Deadlines,
@@ -80,25 +81,25 @@ pub(crate) struct Inner {
     pub(crate) member_log: Mutex<MemberLog>,
     pub(crate) readers: Mutex<Vec<FedReader>>,
     pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
-    /// How many refusals there were in all.
+    /// Total number of refusals.
     pub(crate) refusal_count: AtomicU64,
     pub(crate) barriers: Mutex<BarrierCounts>,
-    /// Barriers that the driver is to end.
+    /// Cancelled barriers that the driver still has to end.
     pub(crate) given_up: Mutex<Vec<Barrier>>,
-    /// Locked before the replica, if both are.
+    /// Lock order: take this before the replica lock.
     pub(crate) conflicts: Mutex<BTreeSet<Name>>,
     pub(crate) round_trips: Mutex<BTreeMap<NodeId, Duration>>,
     pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
-    /// The last time in which this process stood still: its end, and how long it was.
+    /// The end time and duration of the most recent process stall.
     pub(crate) standstill: Mutex<Option<(SystemTime, Duration)>>,
     pub(crate) repairs: Mutex<VecDeque<Repair>>,
     pub(crate) certificate: Certificate,
-    /// Numbers of servers, while these keep them.
+    /// Statistics contributed by servers, available for as long as the server keeps them alive.
     pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
-    /// The disk, if the node has a folder.
+    /// Persistence state, if the node has a data directory.
     pub(crate) disk: Option<Arc<Disk>>,
     pub(crate) memory: Memory,
-    /// How many nodes the cluster should have, if that was said.
+    /// The expected cluster size, if configured.
     pub(crate) expected_nodes: Option<usize>,
     started: Instant,
 }
@@ -158,8 +159,10 @@ impl Inner {
         *self.replica_id.lock()
     }
 
-    /// Wakes the driver if it has something to do after a local write, for whose lock this is called: a frame that
-    /// is due before it would wake, or subscribers to be told. Waking it costs more than most writes.
+    /// Wakes the driver after a local write, if there are subscribers or a frame is due before the
+    /// driver's next wakeup. A wakeup costs more than most writes, so it is skipped otherwise.
+    ///
+    /// Call this while still holding the replica lock for the write.
     pub(crate) fn wake_after(&self, replica: &Replica) {
         let due = nanos(replica.poll_timeout());
         if due < self.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
@@ -167,21 +170,23 @@ impl Inner {
         }
     }
 
-    /// The driver will sleep; says until when. What is written from now on wakes it if it is due before.
+    /// Records and returns the driver's next wakeup time. Later writes wake it if they are due
+    /// sooner.
     pub(crate) fn sleep(&self) -> Time {
-        // Nobody writes meanwhile.
+        // The read lock keeps writes out until the wakeup time is stored.
         let replica = self.replica.read();
         let due = replica.poll_timeout();
         self.sleeps_until.store(nanos(due), Ordering::Relaxed);
         due
     }
 
-    /// The driver is awake.
+    /// Records that the driver is awake.
     pub(crate) fn awake(&self) {
         self.sleeps_until.store(u64::MAX, Ordering::Relaxed);
     }
 
-    /// The driver wakes after it was due for so long: its process was stopped, or its machine, or others kept the processor.
+    /// Records a stall if the driver woke much too late, which happens when the process or machine
+    /// is suspended or starved of CPU.
     pub(crate) fn note_late(&self, late: Duration) {
         if late >= STANDSTILL {
             log!(
@@ -192,7 +197,7 @@ impl Inner {
         }
     }
 
-    /// A number that a server contributes, if one does.
+    /// Returns the current value of a server's statistic, if a server provides it.
     pub(crate) fn contributed(&self, what: Contribution) -> Option<u64> {
         let number = self.contributed.lock().get(&what)?.upgrade()?;
         Some(number.now())
@@ -207,7 +212,7 @@ impl Inner {
     }
 
     pub(crate) fn note_use(&self) {
-        // All threads would wait for a place in memory that each call writes.
+        // Load first, so that threads don't contend on a cache line that every call writes.
         if !self.is_used() {
             self.used.store(true, Ordering::Relaxed);
         }
@@ -222,7 +227,7 @@ impl Inner {
         self.started + time.since_start().min(self.started.elapsed() + far)
     }
 
-    /// The value of one shape under a key: an O(1) snapshot.
+    /// Returns an O(1) snapshot of the value of `shape` at `key`.
     pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
         let of_replica = |replica: &Replica| {
             let over = replica.is_over(key, wall());
@@ -233,7 +238,7 @@ impl Inner {
         self.look(of_replica, of_view)
     }
 
-    /// Looks at the replica; during a long step, at its state before that.
+    /// Reads from the replica, or from its stale view while a long operation holds the lock.
     pub(crate) fn look<R>(
         &self,
         of_replica: impl FnOnce(&Replica) -> R,
@@ -250,7 +255,7 @@ impl Inner {
             if let Some(replica) = self.replica.try_read_for(patience) {
                 return of_replica(&replica);
             }
-            // Each timeout gives up the place in the lock's queue, so the next wait is longer.
+            // Each timeout loses our place in the lock's queue, so wait longer next time.
             patience = (patience * 2).min(MAX_PATIENCE);
         }
     }

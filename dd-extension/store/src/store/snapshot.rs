@@ -1,4 +1,4 @@
-//! Owned values: a snapshot of one value, and the change from one to the next.
+//! Owned snapshots of a value, and the changes between two snapshots.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -8,8 +8,10 @@ use crdt_core::{
     Crdt, Element, GSet, List, LwwMap, LwwRegisterView, OrMap, OrSet, Payload, PayloadError,
 };
 
-/// A value as it was at one moment. Taking one is O(1), whatever its size; it does not hold up
-/// anybody. Memory that the store has replaced since is kept as long as the snapshot is.
+/// A point-in-time copy of a value.
+///
+/// Taking a snapshot is O(1), and holding one blocks no other caller. Data that the store has since
+/// replaced stays in memory until the snapshot is dropped.
 pub struct Snapshot<T> {
     node: Option<Node>,
     value: PhantomData<fn() -> T>,
@@ -23,12 +25,12 @@ impl<T: Crdt> Snapshot<T> {
         }
     }
 
-    /// The value.
+    /// Returns a view of the value.
     pub fn view(&self) -> T::View<'_> {
         T::view(self.node.as_ref().map(Node::as_ref))
     }
 
-    /// Whether the key holds anything of this type.
+    /// Returns true if the key held a value of this type.
     pub fn exists(&self) -> bool {
         self.node.is_some()
     }
@@ -56,7 +58,7 @@ where
     }
 }
 
-/// A change as a subscriber is told it: the value before and after.
+/// A change delivered to a subscriber, with the old and the new value.
 #[derive(Clone)]
 pub struct Change<T> {
     pub(crate) before: Snapshot<T>,
@@ -66,82 +68,82 @@ pub struct Change<T> {
 }
 
 impl<T: Crdt> Change<T> {
-    /// The value before; empty for the first one.
+    /// Returns the old value, which is empty for the initial change.
     pub fn before(&self) -> T::View<'_> {
         self.before.view()
     }
 
-    /// The value now.
+    /// Returns the new value.
     pub fn after(&self) -> T::View<'_> {
         self.after.view()
     }
 
-    /// The value now, to be kept.
+    /// Returns the new value as a snapshot that can be cloned and kept.
     pub fn snapshot(&self) -> &Snapshot<T> {
         &self.after
     }
 
-    /// Whether this is the value at the time of subscribing, not a change.
+    /// Returns true if this is the value at the time of subscribing rather than an actual change.
     pub fn is_initial(&self) -> bool {
         self.initial
     }
 
-    /// Whether the key now holds nothing of this type.
+    /// Returns true if the key no longer holds a value of this type.
     pub fn is_gone(&self) -> bool {
         !self.after.exists()
     }
 
-    /// About how many changes went by untold because the subscriber was slower than they came: one
-    /// may be counted too much or too little where a change comes while the value is read, and where
-    /// too many keys changed to count them it is 1. What is told is always the newest value.
+    /// Returns roughly how many changes were skipped because the subscriber was too slow.
     ///
-    /// Counts the changes that this replica takes in: each of its own updates, and events of other nodes that come in
-    /// one piece. Updates that another node made one after the other and sent together are one change here, and none of
-    /// them is counted as missed: it is no count of what was written.
+    /// The delivered value is always the newest. The count can be off by one if a change arrives
+    /// while the value is being read, and is 1 if too many keys changed to track them.
+    ///
+    /// This counts changes applied by this replica, not writes. Each local update is one change,
+    /// and so is each batch of remote events. Remote updates that were sent together are therefore
+    /// a single change, and none of them counts as missed.
     pub fn missed(&self) -> u64 {
         self.missed
     }
 }
 
 impl<E: Element> Change<OrSet<E>> {
-    /// The elements that were added, in order.
+    /// Returns the added elements, in order.
     pub fn added(&self) -> impl Iterator<Item = E> + '_ {
         self.after().difference(&self.before())
     }
 
-    /// The elements that were removed, in order.
+    /// Returns the removed elements, in order.
     pub fn removed(&self) -> impl Iterator<Item = E> + '_ {
         self.before().difference(&self.after())
     }
 }
 
 impl<E: Element> Change<GSet<E>> {
-    /// The elements that were added, in order.
+    /// Returns the added elements, in order.
     pub fn added(&self) -> impl Iterator<Item = E> + '_ {
         self.after().difference(&self.before())
     }
 
-    /// The elements that a delete of the key removed, in order.
+    /// Returns the elements that were removed by deleting the key, in order.
     pub fn removed(&self) -> impl Iterator<Item = E> + '_ {
         self.before().difference(&self.after())
     }
 }
 
 impl<K: Element, V: Crdt> Change<OrMap<K, V>> {
-    /// The keys that were added, in order.
+    /// Returns the added keys, in order.
     pub fn added(&self) -> impl Iterator<Item = K> + '_ {
         let differences = self.after().differences(&self.before());
         differences.filter_map(|(key, _, before)| before.is_none().then_some(key))
     }
 
-    /// The keys that were removed, in order.
+    /// Returns the removed keys, in order.
     pub fn removed(&self) -> impl Iterator<Item = K> + '_ {
         let differences = self.after().differences(&self.before());
         differences.filter_map(|(key, after, _)| after.is_none().then_some(key))
     }
 
-    /// The keys that were there and still are, and whose value is another one, in order: with the value before and the
-    /// value now.
+    /// Returns `(key, old value, new value)` for each existing key whose value changed, in order.
     ///
     /// ```
     /// use dd_extension::{Change, types::PnCounterMap};
@@ -163,20 +165,20 @@ impl<K: Element, V: Crdt> Change<OrMap<K, V>> {
 }
 
 impl<K: Element, V: Payload> Change<LwwMap<K, V>> {
-    /// The keys that were added, in order.
+    /// Returns the added keys, in order.
     pub fn added(&self) -> impl Iterator<Item = K> + '_ {
         let differences = self.after().differences(&self.before());
         differences.filter_map(|(key, _, before)| before.is_none().then_some(key))
     }
 
-    /// The keys that were removed, in order.
+    /// Returns the removed keys, in order.
     pub fn removed(&self) -> impl Iterator<Item = K> + '_ {
         let differences = self.after().differences(&self.before());
         differences.filter_map(|(key, after, _)| after.is_none().then_some(key))
     }
 
-    /// The keys that were there and still are, and whose value is another one, in order: with the register before and the
-    /// register now, of which [`get`](LwwRegisterView::get) reads the value.
+    /// Returns `(key, old register, new register)` for each existing key whose value changed, in
+    /// order. Use [`get`](LwwRegisterView::get) to read a register's value.
     pub fn changed(
         &self,
     ) -> impl Iterator<Item = (K, LwwRegisterView<'_, V>, LwwRegisterView<'_, V>)> + '_ {
@@ -186,22 +188,22 @@ impl<K: Element, V: Payload> Change<LwwMap<K, V>> {
 }
 
 impl<V: Payload> Change<List<V>> {
-    /// The elements that were inserted, in order.
+    /// Returns the inserted elements, in order.
     pub fn added(&self) -> impl Iterator<Item = Result<V, PayloadError>> + '_ {
         let differences = self.after().differences(&self.before());
         let added = differences.filter_map(|(after, before)| after.filter(|_| before.is_none()));
         added.filter_map(|element| element.get().transpose())
     }
 
-    /// The elements that were removed, in order.
+    /// Returns the removed elements, in order.
     pub fn removed(&self) -> impl Iterator<Item = Result<V, PayloadError>> + '_ {
         let differences = self.after().differences(&self.before());
         let removed = differences.filter_map(|(after, before)| before.filter(|_| after.is_none()));
         removed.filter_map(|element| element.get().transpose())
     }
 
-    /// The elements that were there and still are, and were written meanwhile, in order: with the register before and the
-    /// register now, of which [`get`](LwwRegisterView::get) reads the value.
+    /// Returns `(old register, new register)` for each existing element that was overwritten, in
+    /// order. Use [`get`](LwwRegisterView::get) to read a register's value.
     pub fn changed(
         &self,
     ) -> impl Iterator<Item = (LwwRegisterView<'_, V>, LwwRegisterView<'_, V>)> + '_ {

@@ -1,4 +1,5 @@
-//! The subscribers of a store: wakes those of a changed key, and marks the key for them. They fetch the change in `subscription.rs`.
+//! The subscriber registry, which marks changed keys as dirty and wakes their subscribers. The
+//! subscribers then fetch the changes in `subscription.rs`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -13,23 +14,24 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::store::key::{Keys, behind_node};
 
-/// Keys of one prefix subscription that wait to be told, at most; beyond it all keys of the prefix
-/// are looked through anew.
+/// Maximum number of undelivered keys per prefix subscription. Beyond this, the subscription
+/// rescans the whole prefix.
 pub const MAX_DUE: usize = 65_536;
 
-/// All subscribers of a store. Each is in it until its subscription is dropped.
+/// All subscribers of a store. Each stays registered until its subscription is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers {
     by_key: Mutex<Marks>,
     by_prefix: Mutex<Marks>,
-    /// By the prefix of owned keys, and then by what is behind the name of the node.
+    /// Subscribers to owned keys, indexed by prefix and then by the part after the node name.
     by_rest: Mutex<BTreeMap<Name, Marks>>,
     count: AtomicUsize,
 }
 
 type Marks = BTreeMap<Name, Vec<Arc<Mark>>>;
 
-/// The marks of all prefixes of a key. Looks at few others, however many there are.
+/// Returns the marks registered for any prefix of `key`. Visits few other entries, however large
+/// the map is.
 fn marks_of_prefixes<'a>(by_prefix: &'a Marks, key: &'a [u8]) -> impl Iterator<Item = &'a Mark> {
     let mut rest = Some(key);
     let next = move || loop {
@@ -41,13 +43,13 @@ fn marks_of_prefixes<'a>(by_prefix: &'a Marks, key: &'a [u8]) -> impl Iterator<I
             rest = same.checked_sub(1).map(|shorter| &key[..shorter]);
             return Some(marks);
         }
-        // A prefix of the key that is longer than this would stand behind the one that was found.
+        // Any prefix of `key` longer than `same` would sort after `found`, so there is none left.
         rest = Some(&key[..same]);
     };
     std::iter::from_fn(next).flatten().map(|mark| &**mark)
 }
 
-/// The keys that one subscriber is still to be told of.
+/// One subscriber's dirty keys.
 #[derive(Debug, Default)]
 pub(crate) struct Mark {
     pub(crate) due: Mutex<Due>,
@@ -57,7 +59,7 @@ pub(crate) struct Mark {
 pub(crate) struct Due {
     pub(crate) keys: BTreeMap<Name, u64>,
     pub(crate) all: bool,
-    /// Something happened since the subscriber looked last.
+    /// Whether the subscriber has been notified since it last checked.
     pub(crate) news: bool,
     pub(crate) waker: Option<Waker>,
 }
@@ -82,7 +84,7 @@ impl Mark {
         Self::tell(due);
     }
 
-    /// Takes what is due.
+    /// Returns and clears the dirty keys.
     pub(crate) fn take(&self) -> Changed {
         let mut due = self.due.lock();
         due.news = false;
@@ -102,7 +104,7 @@ impl Mark {
         }
     }
 
-    /// Ready when something has happened since it was so last.
+    /// Returns `Ready` if there has been a notification since the last check.
     pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut due = self.due.lock();
         if std::mem::take(&mut due.news) {
@@ -114,7 +116,7 @@ impl Mark {
 }
 
 impl Subscribers {
-    /// Marks everyone whom a change concerns.
+    /// Marks the changed keys as dirty for all matching subscribers.
     pub(crate) fn changed(&self, changed: &Changed) {
         let Changed::Keys(keys) = changed else {
             self.each(Mark::set_all);
@@ -151,7 +153,7 @@ impl Subscribers {
         mark
     }
 
-    /// Adds a mark that may be there for other keys too.
+    /// Registers `mark` for `key`. One mark can be registered for several keys.
     pub(crate) fn mark_key(&self, key: Name, mark: Arc<Mark>) {
         self.add(&mut self.by_key.lock(), key, mark);
     }
@@ -181,7 +183,7 @@ impl Subscribers {
         mark
     }
 
-    /// Adds a mark that may be there for other prefixes too.
+    /// Registers `mark` for `prefix`. One mark can be registered for several prefixes.
     pub(crate) fn mark_prefix(&self, prefix: Name, mark: Arc<Mark>) {
         self.add(&mut self.by_prefix.lock(), prefix, mark);
     }
@@ -215,22 +217,22 @@ impl Subscribers {
         }
     }
 
-    /// Tells everyone that the store was stopped.
+    /// Wakes all subscribers so that they notice that the store has stopped.
     pub(crate) fn close(&self) {
         self.each(|mark| Mark::tell(mark.due.lock()));
     }
 
-    /// Whether there is nobody to be told.
+    /// Returns true if there are no subscribers.
     pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Number of subscriptions.
+    /// Returns the number of subscriptions.
     pub(crate) fn len(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Number of subscriptions that have changes to look at, and have not. O(subscriptions).
+    /// Returns the number of subscriptions with unprocessed changes. O(subscriptions).
     pub(crate) fn behind(&self) -> usize {
         let behind = Cell::new(0);
         self.each(|mark| {

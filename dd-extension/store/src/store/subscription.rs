@@ -1,8 +1,8 @@
-//! Subscriptions: level-triggered, so that nothing is lost and nothing piles up.
+//! Level-triggered subscriptions, which neither lose the latest value nor queue up changes.
 //!
-//! A subscriber is marked as due when a key of its changes; what it is told is the difference
-//! between what it was told last and the value when it asks. A slow one thus skips values, is told
-//! how many, and costs a mark.
+//! A change only marks the key as dirty for its subscribers. When polled, a subscription yields the
+//! difference between the last delivered value and the current one. A slow subscriber therefore
+//! skips values, learns how many it skipped, and costs only a dirty mark.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -21,19 +21,20 @@ use crate::store::snapshot::{Change, Snapshot};
 use crate::store::subscribers::Mark;
 use crate::turns::Turns;
 
-/// Keys that one step of looking through a prefix reads at most, so that no lock is held for long.
+/// Maximum number of keys read per step of a prefix scan, so that no lock is held for long.
 const PAGE: usize = 256;
 
-/// The number of changes of a key when there were too many to count: the one that is told, and at least one that was
-/// missed.
+/// The change count assumed for a key after dirty tracking overflowed: the delivered change, plus
+/// at least one missed change.
 const UNCOUNTED: u64 = 2;
 
-/// The store, until it is stopped.
+/// Returns the store, unless it has stopped or been dropped.
 fn running(store: &Weak<Inner>) -> Option<Arc<Inner>> {
     store.upgrade().filter(|store| !store.is_stopped())
 }
 
-/// The changes of one key; see [`Store::subscribe`](crate::Store::subscribe). Dropping it ends it.
+/// A stream of changes to one key. See [`Store::subscribe`](crate::Store::subscribe). Drop it to
+/// unsubscribe.
 pub struct Subscription<T> {
     store: Weak<Inner>,
     key: Key<T>,
@@ -59,21 +60,23 @@ impl<T: Crdt> Subscription<T> {
         }
     }
 
-    /// The current value first, then what changed since it was told last, as soon as something did. What arrived
-    /// meanwhile, or together, is one change: see [`Change::missed`]. `None` when the store was stopped, or the
-    /// subscription [closed](Self::closer). Cancel-safe. It is a [`Stream`] too.
+    /// Waits for the next change. The first call returns the current value.
+    ///
+    /// Changes that arrive together or between calls are coalesced; see [`Change::missed`]. Returns
+    /// `None` once the store has stopped or the subscription is [closed](Self::closer).
+    /// Cancel-safe. Also available through [`Stream`].
     pub async fn next(&mut self) -> Option<Change<T>> {
         poll_fn(|cx| self.poll_change(cx)).await
     }
 
-    /// Ends the subscription from elsewhere, as where a service stops.
+    /// Returns a handle that closes the subscription from another task, for example at shutdown.
     pub fn closer(&self) -> Closer {
         self.end.closer()
     }
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
         loop {
-            // Nobody would wake it for a store that was stopped already.
+            // Check before waiting: a store that has already stopped would never wake us.
             if self.end.has_come(cx) || running(&self.store).is_none() {
                 return Poll::Ready(None);
             }
@@ -109,13 +112,13 @@ impl<T: Crdt> Subscription<T> {
         }
     }
 
-    /// The key.
+    /// Returns the subscribed key.
     pub fn key(&self) -> &Key<T> {
         &self.key
     }
 }
 
-/// As [`next`](Subscription::next).
+/// Yields the same items as [`next`](Subscription::next).
 impl<T: Crdt> Stream for Subscription<T> {
     type Item = Change<T>;
 
@@ -124,8 +127,10 @@ impl<T: Crdt> Stream for Subscription<T> {
     }
 }
 
-/// The changes of all keys of a family; see [`Store::subscribe_all`](crate::Store::subscribe_all).
-/// Keeps an O(1) snapshot of every value that it told. Dropping it ends it.
+/// A stream of changes to all keys under a prefix. See
+/// [`Store::subscribe_all`](crate::Store::subscribe_all).
+///
+/// Keeps an O(1) snapshot of the last delivered value of each key. Drop it to unsubscribe.
 pub struct SubscriptionAll<T> {
     store: Weak<Inner>,
     keys: Keys<T>,
@@ -139,12 +144,12 @@ pub struct SubscriptionAll<T> {
     turns: Turns,
 }
 
-/// The place where looking through the keys goes on: behind one, or at the first.
+/// The phase of a full key scan, and the key to resume after (`None` to start from the first).
 #[derive(Debug)]
 enum Scan {
-    /// Those that are there.
+    /// Scanning the keys in the store.
     There(Option<Name>),
-    /// Those that were told, for what went away while all were due.
+    /// Scanning previously delivered keys, to find any that were deleted while all keys were dirty.
     Told(Option<Name>),
     Done,
 }
@@ -166,14 +171,16 @@ impl<T: Crdt> SubscriptionAll<T> {
         }
     }
 
-    /// The current value of each key first, in order, then what changed of a key since it was told last, as soon as
-    /// something did. What arrived meanwhile, or together, is one change: see [`Change::missed`]. `None` when the store
-    /// was stopped, or the subscription [closed](Self::closer). Cancel-safe. It is a [`Stream`] too.
+    /// Waits for the next change. The first calls return the current value of each key, in order.
+    ///
+    /// Changes to a key that arrive together or between deliveries are coalesced; see
+    /// [`Change::missed`]. Returns `None` once the store has stopped or the subscription is
+    /// [closed](Self::closer). Cancel-safe. Also available through [`Stream`].
     pub async fn next(&mut self) -> Option<(Key<T>, Change<T>)> {
         poll_fn(|cx| self.poll_change(cx)).await
     }
 
-    /// Ends the subscription from elsewhere, as where a service stops.
+    /// Returns a handle that closes the subscription from another task, for example at shutdown.
     pub fn closer(&self) -> Closer {
         self.end.closer()
     }
@@ -198,7 +205,7 @@ impl<T: Crdt> SubscriptionAll<T> {
     }
 
     fn tell(&mut self, store: &Inner, name: Name, changes: u64) -> Option<(Key<T>, Change<T>)> {
-        // Keys marked by now have their changes in the value that is read below.
+        // Clear the key's dirty mark: the value read below includes all changes marked so far.
         let more = self.mark.due.lock().keys.remove(&name).unwrap_or_default();
         let after = Snapshot::new(store.value(&name, &self.shape));
         let before = self
@@ -232,7 +239,7 @@ impl<T: Crdt> SubscriptionAll<T> {
         ))
     }
 
-    /// Goes on looking through the keys. Returns whether it did.
+    /// Advances the scan by one page. Returns false if no scan is in progress.
     fn next_page(&mut self, store: &Inner) -> bool {
         match std::mem::replace(&mut self.scan, Scan::Done) {
             Scan::There(after) => {
@@ -275,7 +282,7 @@ impl<T: Crdt> SubscriptionAll<T> {
     }
 }
 
-/// As [`next`](SubscriptionAll::next).
+/// Yields the same items as [`next`](SubscriptionAll::next).
 impl<T: Crdt> Stream for SubscriptionAll<T> {
     type Item = (Key<T>, Change<T>);
 

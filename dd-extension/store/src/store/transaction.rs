@@ -1,4 +1,4 @@
-//! Transactions: updates of several keys as one.
+//! Transactions: atomic updates of several keys.
 
 use std::convert::Infallible;
 
@@ -10,43 +10,46 @@ use crate::store::key::Key;
 use crate::store::reentrancy;
 use crate::wall_clock::wall;
 
-/// The changes of a transaction so far; see [`Store::update_together`] and [`Store::transaction`].
+/// A transaction in progress. See [`Store::update_together`] and [`Store::transaction`].
 #[derive(Debug)]
 pub struct Transaction<'a> {
     pub(crate) changes: dd_gossip::Transaction<'a>,
-    /// It has edited values, and not only deleted keys.
+    /// Whether the transaction has edited a value, as opposed to only deleting keys.
     edits: bool,
 }
 
 impl Transaction<'_> {
-    /// An edit of the value under a key, as [`Store::update`] gives to its closure. A key that is refused
-    /// makes the whole transaction fail when its closure returns.
+    /// Returns an editor for the value at `key`, like the one that [`Store::update`] passes to its
+    /// closure. If the key is rejected, the whole transaction fails when its closure returns.
     pub fn edit<T: Crdt>(&mut self, key: &Key<T>) -> T::Edit<'_> {
         self.edits = true;
         self.changes.edit::<T>(key.as_bytes())
     }
 
-    /// The value under a key, with what this transaction did so far; of a key that is not there the empty
-    /// value. So it is of one that is refused, which makes the whole transaction fail as of [`edit`](Self::edit).
+    /// Returns the value at `key`, including this transaction's changes so far.
+    ///
+    /// A missing key reads as the empty value. So does a rejected key, which also fails the whole
+    /// transaction, as in [`edit`](Self::edit).
     pub fn view<T: Crdt>(&self, key: &Key<T>) -> T::View<'_> {
         self.changes.view::<T>(key.as_bytes())
     }
 
-    /// As [`view`](Self::view), in the manner of [`Store::read`].
+    /// Like [`view`](Self::view), but takes a closure as [`Store::read`] does.
     pub fn read<T: Crdt, R>(&self, key: &Key<T>, read: impl FnOnce(T::View<'_>) -> R) -> R {
         read(self.view(key))
     }
 
-    /// Deletes what was seen under a key, of every type. Returns whether there was anything.
+    /// Deletes the observed values of all types at `key`. Returns true if there were any.
     pub fn delete<T>(&mut self, key: &Key<T>) -> bool {
         self.changes.delete(key.as_bytes())
     }
 }
 
 impl Store {
-    /// Changes the values under several keys, or several elements under one, as one, at once and locally: a
-    /// [`transaction`](Self::transaction) that never gives up, as [`update`](Self::update) is for one key. What is promised
-    /// and what it costs is said there.
+    /// Atomically updates several keys, or several elements of one key, on the local replica.
+    ///
+    /// This is a [`transaction`](Self::transaction) whose closure cannot fail, the multi-key
+    /// equivalent of [`update`](Self::update). See `transaction` for the guarantees and costs.
     ///
     /// ```
     /// # use dd_extension::{Key, Store, StoreError, types::{OrSet, PnCounter}};
@@ -65,7 +68,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; nothing was changed then, nor if the closure panics.
+    /// Returns a [`StoreError`] if the store has stopped or rejects a write. Nothing is changed on
+    /// error, or if the closure panics.
     pub fn update_together<R>(
         &self,
         run: impl FnOnce(&mut Transaction<'_>) -> R,
@@ -77,9 +81,10 @@ impl Store {
         })
     }
 
-    /// Changes the values under several keys, or several elements under one, as one, at once and locally. All writes have
-    /// one timestamp. The closure may give up, with an error of any type; for one that never does
-    /// [`update_together`](Self::update_together) needs no such type.
+    /// Atomically updates several keys, or several elements of one key, on the local replica.
+    ///
+    /// All writes share one timestamp. The closure can abort with an error of any type. If it never
+    /// fails, use [`update_together`](Self::update_together), which needs no error type.
     ///
     /// ```
     /// # use dd_extension::{Key, Store, TryUpdateError, types::OrSet};
@@ -100,33 +105,37 @@ impl Store {
     /// }
     /// ```
     ///
-    /// # What is promised
+    /// # Guarantees
     ///
-    /// *All, or something newer at each key.* No node ever shows a part of a transaction: its writes
-    /// become visible together, on this node, on every other, and to their subscribers, also where they
-    /// arrive through third nodes, after a connection that broke, or in a reconciliation. At a key
-    /// where somebody has written since, what that one wrote may come in the place of the transaction's.
-    /// Who reads several keys one after the other may find the transaction between two of the reads; the
-    /// reads of one transaction, which need not write anything, are all of one moment.
+    /// No node ever exposes part of a transaction. Its writes become visible together on every node
+    /// and to subscribers, even if they arrive through a third node, after a broken connection, or
+    /// in a reconciliation. At each key, a newer write may take the place of the transaction's
+    /// write.
     ///
-    /// # What is not
+    /// A transaction can still take effect between two separate reads. To read several keys from
+    /// one snapshot, read them in a transaction, which does not have to write anything.
     ///
-    /// * No isolation, no lock, no compare-and-set: two nodes that take the same job both succeed, and the
-    ///   transactions merge write by write.
-    /// * No order among transactions beyond that of updates: of two, a node that is catching up
-    ///   may show the later one first, whole.
-    /// * Not that it was stored elsewhere: [`confirmed`](Self::confirmed) waits for that.
+    /// # Limitations
     ///
-    /// # What it costs
+    /// * There is no isolation, locking or compare-and-set. If two nodes take the same job, both
+    ///   succeed, and the transactions merge write by write.
+    /// * Transactions are no more ordered than updates are. A node that is catching up may apply
+    ///   the later of two transactions first, though always in full.
+    /// * The writes are not yet replicated on return. Use [`confirmed`](Self::confirmed) to wait
+    ///   for that.
     ///
-    /// Until all members have its events, its paths, on each of them. A member that lacks some of it is sent what there is
-    /// at all of its places as one, which both hold as one: to load much, take updates. Of more than 8 MiB that are tied
-    /// together so that member gets a reconciliation.
+    /// # Costs
+    ///
+    /// Each member stores the transaction's paths until all members have its events. A member that
+    /// is missing part of a transaction receives the data at all of its paths as one unit, which
+    /// both sides must hold in full. Use plain updates for bulk loading. If more than 8 MiB is
+    /// linked together in this way, the member gets a reconciliation instead.
     ///
     /// # Errors
     ///
-    /// [`TryUpdateError::Closure`] with the closure's error, or [`TryUpdateError::Store`]. Nothing was
-    /// changed then, nor if the closure panics.
+    /// Returns [`TryUpdateError::Closure`] if the closure fails, and [`TryUpdateError::Store`] if
+    /// the store has stopped or rejects a write. Nothing is changed on error, or if the closure
+    /// panics.
     pub fn transaction<R, E>(
         &self,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
@@ -141,7 +150,7 @@ impl Store {
                     edits: false,
                 };
                 let value = run(&mut transaction).map_err(TryUpdateError::Closure)?;
-                // Deletes are never refused for lack of memory.
+                // The memory limit never rejects deletes.
                 if transaction.edits {
                     self.0.check_memory(now)?;
                 }

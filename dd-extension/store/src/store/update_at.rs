@@ -1,4 +1,4 @@
-//! Updates with a barrier of their own.
+//! Updates that wait for their own write quorum.
 
 use std::fmt;
 use std::future::Future;
@@ -13,7 +13,7 @@ use crate::store::Store;
 use crate::store::key::Key;
 use crate::store::quorum::BarrierError;
 
-/// An update that was made here, and is waited for elsewhere: see [`Store::update_at`].
+/// A future that waits for a local update to replicate. See [`Store::update_at`].
 #[must_use = "the update is made, and only waiting says when others have it"]
 pub struct UpdateAt<R> {
     value: Option<R>,
@@ -21,7 +21,7 @@ pub struct UpdateAt<R> {
 }
 
 impl<R> UpdateAt<R> {
-    /// The closure's result. `None` once the future has given it out.
+    /// Returns the closure's result, or `None` once the future has yielded it.
     pub fn value(&self) -> Option<&R> {
         self.value.as_ref()
     }
@@ -34,7 +34,7 @@ impl<R: Unpin> Future for UpdateAt<R> {
         match self.confirmed.as_mut().poll(cx) {
             Poll::Ready(Ok(())) => match self.value.take() {
                 Some(value) => Poll::Ready(Ok(value)),
-                None => Poll::Pending, // polled again after its end
+                None => Poll::Pending, // polled after completion
             },
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             Poll::Pending => Poll::Pending,
@@ -51,9 +51,11 @@ impl<R: fmt::Debug> fmt::Debug for UpdateAt<R> {
 }
 
 impl Store {
-    /// As [`update`](Self::update), at once and locally; and a future that is ready when as many nodes as
-    /// `consistency` says have it. Of many updates it costs less to make them all and to wait for one
-    /// [`confirmed`](Self::confirmed).
+    /// Applies a local [`update`](Self::update) immediately, and returns a future that completes
+    /// when the update is on the number of nodes that `consistency` requires.
+    ///
+    /// For many updates, it is cheaper to apply them all and then await
+    /// [`confirmed`](Self::confirmed) once.
     ///
     /// ```no_run
     /// use dd_extension::{Consistency, Key, Store, types::PnCounter};
@@ -68,8 +70,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`StoreError`]; nothing was changed then. The future's is a [`BarrierError`]: the update stands all
-    /// the same. Dropping the future ends the waiting and nothing else.
+    /// Returns a [`StoreError`] if the update fails, in which case nothing is changed. If the
+    /// future fails with a [`BarrierError`], the update is not rolled back. Dropping the future
+    /// only stops waiting.
     pub fn update_at<T: Crdt, R>(
         &self,
         consistency: Consistency,

@@ -1,4 +1,4 @@
-//! The address at which the other nodes reach this one.
+//! Determines the address at which other nodes can reach this one.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -9,12 +9,13 @@ use tokio::time::timeout;
 
 use crate::error::JoinError;
 
-/// How long the names of seeds may take to be looked up, all together.
+/// Total timeout for resolving the seeds' host names.
 const LOOKUP: Duration = Duration::from_secs(2);
-/// Addresses for documentation (RFC 5737 and 3849): the way to them is the way out. Nothing is sent there.
+/// Documentation addresses (RFC 5737 and 3849), used to find the default route. Nothing is sent to
+/// them.
 const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 
-/// Checks an address that others are to be told.
+/// Validates an address that will be advertised to other nodes.
 pub(crate) fn check(address: &str) -> Result<(), AddressError> {
     QuicTransport::check_address(address)?;
     let parsed = address.parse::<SocketAddr>();
@@ -27,9 +28,11 @@ pub(crate) fn check(address: &str) -> Result<(), AddressError> {
     Ok(())
 }
 
-/// Finds it. A transport that listens at all addresses of the machine is reached at the one from which it reaches its
-/// seeds, or else the outside. A seed may be this node itself or another process beside it, to which the way is loopback:
-/// that is the address only if there is no other.
+/// Determines the address to advertise.
+///
+/// If the transport listens on all interfaces, this uses the source address of the route to a seed,
+/// or else of the default route. Loopback is a last resort, because a seed may be this node or
+/// another process on the same machine.
 pub(crate) async fn find(transport: &QuicTransport, seeds: &[String]) -> Result<String, JoinError> {
     let local = transport.local_addr();
     if !local.ip().is_unspecified() {

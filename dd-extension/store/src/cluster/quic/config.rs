@@ -1,4 +1,4 @@
-//! The settings with which a node joins a cluster.
+//! Configuration for joining a cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +8,8 @@ use dd_gossip::{Region, SwimTiming};
 use dd_transport_quic::{Identity, QuicConfig};
 use tokio::sync::watch;
 
-/// How to join: where to listen, as whom, and where other nodes are.
+/// Configuration for joining a cluster: the listen address, the identity and how to find other
+/// nodes.
 ///
 /// ```no_run
 /// use dd_extension::{Cluster, ClusterConfig, Identity};
@@ -32,9 +33,9 @@ pub struct ClusterConfig {
     pub(crate) join_timeout: Duration,
     pub(crate) membership: SwimTiming,
     pub(crate) nodes: Option<usize>,
-    /// Nodes that look for a cluster begin one together.
+    /// Whether nodes that are looking for a cluster may bootstrap one together.
     pub(crate) together: bool,
-    /// The node only reads.
+    /// Whether the node is a read replica.
     pub(crate) reads: bool,
     pub(crate) region: Option<Region>,
     pub(crate) data: Option<PathBuf>,
@@ -42,7 +43,7 @@ pub struct ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Listens at this UDP address; port 0 takes a free one.
+    /// Creates a configuration that listens on the UDP address `listen`. Port 0 picks a free port.
     pub fn new(listen: SocketAddr) -> Self {
         Self {
             quic: QuicConfig::new(listen),
@@ -61,100 +62,119 @@ impl ClusterConfig {
         }
     }
 
-    /// The identity of this node: its certificate also names its cluster. When that runs out, the connections that
-    /// stand go on, and peers refuse new ones, until [`Cluster::renew`](crate::Cluster::renew) is called with another;
-    /// [`Cluster::valid_until`](crate::Cluster::valid_until) says when.
+    /// Sets this node's identity. Its certificate also names the cluster.
+    ///
+    /// When the certificate expires, established connections stay open, but peers reject new ones
+    /// until you call [`Cluster::renew`](crate::Cluster::renew).
+    /// [`Cluster::valid_until`](crate::Cluster::valid_until) returns the expiry time.
     #[must_use]
     pub fn identity(mut self, identity: Identity) -> Self {
         self.identity = Some(identity);
         self
     }
 
-    /// An address, as `host:port`, where some node of the cluster is; one that answers is enough to learn of
-    /// all others. A name may stand for the addresses of several nodes. All nodes may be given the same
-    /// seeds: the own address among them is passed over.
+    /// Adds a seed: the `host:port` address of any node in the cluster.
+    ///
+    /// One responding seed is enough to discover all other nodes. A host name may resolve to
+    /// several nodes. All nodes can use the same seeds, because a node skips its own address.
     #[must_use]
     pub fn seed(mut self, address: impl Into<String>) -> Self {
         self.seeds.push(address.into());
         self
     }
 
-    /// How many nodes the cluster has, for [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap); the same
-    /// number on each of them.
+    /// Sets the cluster size for [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap).
+    /// Use the same number on every node.
     ///
-    /// It also lets nodes take the places of lost ones: while so many answer, two at least, a member that is down is
-    /// removed at once and counts in majorities no more. Otherwise it counts until somebody
-    /// [removes](crate::Cluster::remove) it, and pods that come back under new names would leave majorities that nobody can
-    /// reach. A cluster that grows needs the greater number first: with too small a one a node that is only cut off is
-    /// removed too, and what it writes alone is lost if it does not return within a day ([`SwimTiming::remove_after`]).
+    /// This also lets new nodes replace lost ones. While at least `nodes` nodes respond, and at
+    /// least two, a member that is down is removed immediately and no longer counts towards
+    /// majorities. Otherwise it counts until it is [removed](crate::Cluster::remove) manually, so
+    /// pods that come back under new names would eventually make a majority unreachable.
+    ///
+    /// Raise the number before growing the cluster. If it is too low, a node that is only
+    /// partitioned is removed too, and its unreplicated writes are lost unless it returns within a
+    /// day ([`SwimTiming::remove_after`]).
     #[must_use]
     pub fn nodes(mut self, nodes: usize) -> Self {
         self.nodes = Some(nodes);
         self
     }
 
-    /// Says here, in words for people, for whom [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap) waits, for as long
-    /// as it does.
+    /// Sets a channel on which [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap)
+    /// publishes a human-readable description of what it is waiting for.
     #[must_use]
     pub fn tell_waiting(mut self, told: watch::Sender<String>) -> Self {
         self.waiting = Some(told);
         self
     }
 
-    /// Instead of seeds: another node of a cluster whose members are a list, by its name and its address as
-    /// `host:port`. Each node is to be given all others, and may be among them itself; nobody joins or leaves later, and a node
-    /// is up while it is connected.
+    /// Adds a node to the static peer list, with its `host:port` address. Use this instead of
+    /// seeds.
+    ///
+    /// Each node must list all the others, and may list itself. Nodes cannot join or leave later,
+    /// and a node counts as up while it is connected.
     #[must_use]
     pub fn peer(mut self, node: impl Into<String>, address: impl Into<String>) -> Self {
         self.peers.push((node.into(), address.into()));
         self
     }
 
-    /// Where this node is, in a cluster whose nodes are far apart: each change crosses between two regions once, and spreads in
-    /// each. Give one to all nodes. It has no effect in a cluster whose members are a list.
+    /// Sets this node's region in a geographically distributed cluster.
     ///
-    /// [`StoreConfig::wan`](crate::StoreConfig::wan) has the settings for such a cluster.
+    /// Each change crosses between two regions once, and then spreads within the region. Set a
+    /// region on every node. This has no effect with a static peer list.
+    ///
+    /// See [`StoreConfig::wan`](crate::StoreConfig::wan) for suitable store settings.
     #[must_use]
     pub fn region(mut self, region: Region) -> Self {
         self.region = Some(region);
         self
     }
 
-    /// The address, as `host:port`, at which the other nodes reach this one. By default that it listens at,
-    /// or, if it listens at all of the machine's, the one from which it reaches its first seed.
+    /// Sets the `host:port` address at which other nodes reach this one.
+    ///
+    /// Defaults to the listen address. If the node listens on all interfaces, the default is the
+    /// source address of the route to its first non-loopback seed, or else of the default route.
     #[must_use]
     pub fn advertise(mut self, address: impl Into<String>) -> Self {
         self.advertise = Some(address.into());
         self
     }
 
-    /// Keeps the store in this folder, which is made if it is not there: when all nodes stop, and start again, everything is
-    /// there. Each node needs a folder of its own, and no other process may use it meanwhile.
+    /// Persists the store in the data directory `folder`, so that data survives a restart of all
+    /// nodes.
     ///
-    /// Changes are written every second ([`StoreConfig::durability`](crate::StoreConfig::durability)), and
-    /// [`Store::persisted`](crate::Store::persisted) waits until they are there. A node that has a folder goes on with the
-    /// members that it knew: `join`, `bootstrap` and `join_or_bootstrap` return at once then, whoever answers.
+    /// The directory is created if necessary. Each node needs its own, and no other process may use
+    /// it at the same time.
+    ///
+    /// By default, changes are written every second
+    /// ([`StoreConfig::durability`](crate::StoreConfig::durability)), and
+    /// [`Store::persisted`](crate::Store::persisted) waits until they are on disk. A restarted node
+    /// resumes with its saved member list, so `join`, `bootstrap` and `join_or_bootstrap` return
+    /// immediately, whether or not other nodes respond.
     #[must_use]
     pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
         self.data = Some(folder.into());
         self
     }
 
-    /// How long [`Cluster::join`](crate::Cluster::join) waits for a member to answer. Default 10 s.
+    /// Sets how long [`Cluster::join`](crate::Cluster::join) waits for a member to respond.
+    /// Defaults to 10 s.
     #[must_use]
     pub fn join_timeout(mut self, timeout: Duration) -> Self {
         self.join_timeout = timeout;
         self
     }
 
-    /// When members are probed and given up; see [`SwimTiming::validate`] for what makes sense.
+    /// Sets the failure detector's probe intervals and timeouts. See [`SwimTiming::validate`] for
+    /// the constraints.
     #[must_use]
     pub fn membership(mut self, timing: SwimTiming) -> Self {
         self.membership = timing;
         self
     }
 
-    /// Changes settings of the transport.
+    /// Modifies the QUIC transport settings.
     #[must_use]
     pub fn transport(mut self, change: impl FnOnce(&mut QuicConfig)) -> Self {
         change(&mut self.quic);

@@ -1,4 +1,4 @@
-//! How a node joins a cluster over QUIC, or begins one.
+//! Joining or bootstrapping a cluster over QUIC.
 
 mod advertise;
 pub(crate) mod config;
@@ -25,31 +25,31 @@ use crate::cluster::quic::config::ClusterConfig;
 use crate::error::{JoinError, RenewError};
 use crate::folder::DataFolder;
 
-/// How long [`Cluster::bootstrap`] listens whether a cluster answers at its seeds.
+/// How long [`Cluster::bootstrap`] waits for an existing cluster to respond at the seeds.
 const LISTEN: Duration = Duration::from_secs(2);
-/// The reason why a seed does not answer, if it leads here.
+/// The failure reason reported for a seed that points to this node.
 const OWN_ADDRESS: &str = "it is this node's own address";
-/// How long the name of a seed may take to be looked up once it is clear that nobody answers there.
+/// Timeout for resolving the host name of a seed that has not responded.
 const LOOKUP: Duration = Duration::from_millis(200);
-/// How long a cluster's only node listens whether there is one already.
+/// How long the node of a single-node cluster waits for an existing cluster to respond.
 const ALONE: Duration = Duration::from_secs(1);
-/// How often [`Cluster::join_or_bootstrap`] says for whom it waits.
+/// Interval at which [`Cluster::join_or_bootstrap`] reports what it is waiting for.
 const SAY: Duration = Duration::from_secs(10);
 
-/// The settings and the identity to join again with after a stop.
+/// The configuration and identity needed to rejoin after a stop.
 pub(crate) struct Rejoin {
     quic: QuicConfig,
     identity: Mutex<Identity>,
     members: Members,
-    /// Renews the transport that runs.
+    /// Handle for renewing the running transport's certificate.
     renewal: Mutex<Renewal>,
 }
 
-/// How the members of a cluster over QUIC are known.
+/// How a QUIC cluster discovers its members.
 #[derive(Clone)]
 enum Members {
     Listed(Vec<(NodeId, String)>),
-    /// This node only reads.
+    /// This node is a read replica.
     Read {
         seeds: Vec<String>,
         advertise: String,
@@ -59,18 +59,18 @@ enum Members {
         seeds: Vec<String>,
         advertise: String,
         timing: SwimTiming,
-        /// How many nodes the cluster has, if that was said.
+        /// The expected cluster size, if configured.
         nodes: Option<usize>,
-        /// Whether those that look for it may begin it.
+        /// Whether nodes that are looking for the cluster may bootstrap it together.
         together: bool,
         region: Option<Region>,
     },
 }
 
 impl Rejoin {
-    /// Binds the same address as the same node, which was a member of a cluster with these.
+    /// Rebinds the same address as the same node, resuming with the member list `before`.
     pub(crate) fn again(&self, node: &NodeId, before: &[Member]) -> Result<Parts, JoinError> {
-        // Held, so that it is not renewed in between.
+        // Hold the lock so that the identity cannot be renewed while we replace the transport.
         let identity = self.identity.lock();
         let transport = QuicTransport::bind(identity.clone(), self.quic.clone())?;
         *self.renewal.lock() = transport.renewal();
@@ -79,7 +79,7 @@ impl Rejoin {
         self.members.over(Box::new(transport), node, begins)
     }
 
-    /// How many nodes the cluster should have, if that was said.
+    /// Returns the expected cluster size, if configured.
     pub(crate) fn nodes(&self) -> Option<usize> {
         match &self.members {
             Members::Found { nodes, .. } => *nodes,
@@ -89,14 +89,16 @@ impl Rejoin {
 }
 
 impl Cluster {
-    /// Joins the cluster, or begins it together with the other nodes: one call that is right for every start of every
-    /// node, the first one and any later one, also when all start together. It takes the number of
-    /// [nodes](ClusterConfig::nodes) that the cluster has, and seeds that lead to some of them; both may be the same for
-    /// all nodes, and the own address may be among the seeds.
+    /// Joins the cluster, or bootstraps it together with the other nodes.
     ///
-    /// If a member answers, the node joins. Otherwise those that wait begin the cluster: when all are there after 1 s, and
-    /// when most of them are after 10 s. It waits for that as long as it takes, and logs for whom; put a timeout around
-    /// it, or drop it, to give up.
+    /// This call is correct for every start of every node, even if all nodes start at once. It
+    /// needs the number of [nodes](ClusterConfig::nodes) in the cluster, and seeds that point to
+    /// some of them. All nodes can use the same settings, and the seeds may include the node's own
+    /// address.
+    ///
+    /// If a member responds, the node joins. Otherwise the waiting nodes bootstrap the cluster:
+    /// after 1 s if all are present, or after 10 s if a majority is. The call waits indefinitely
+    /// and logs what it is waiting for. To give up, drop the future or wrap it in a timeout.
     ///
     /// ```no_run
     /// use dd_extension::{Cluster, ClusterConfig, Identity};
@@ -116,7 +118,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`JoinError`] says what is wrong with the configuration, or why the address can't be bound.
+    /// Returns a [`JoinError`] if the configuration is invalid or the address cannot be bound.
     pub async fn join_or_bootstrap(mut config: ClusterConfig) -> Result<Self, JoinError> {
         config.together = true;
         let nodes = config.nodes.ok_or(JoinError::Nodes)?;
@@ -126,11 +128,11 @@ impl Cluster {
         }
         let cluster = Self::begin(config, false).await?;
         let mut joined = cluster.shared().joined.subscribe();
-        // Somebody who asks is told soon, and the log only if it lasts.
+        // Update the status channel early, but only log if the wait drags on.
         let (mut wait, mut said) = (ALONE, Instant::now());
         while !is_joined(&mut joined, wait).await {
             if nodes == 1 && is_among(cluster.local_addr(), &seeds).await {
-                // Whether it began one is seen below, as where others did.
+                // Ignore the result: the `begun` check below covers this case too.
                 let _ = cluster.shared().found().await;
                 continue;
             }
@@ -152,18 +154,20 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Joins a cluster over QUIC: waits until a node that belongs to it has answered and told who the members are; one
-    /// that looks for a cluster itself is none. It never begins one of its own. If [peers](ClusterConfig::peer) are given
-    /// instead of seeds there is nothing to wait for. Must be called inside of a tokio runtime.
+    /// Joins an existing cluster over QUIC. Must be called within a tokio runtime.
     ///
-    /// A name is that of one process at a time. Of two the later one takes the place of the former at each peer, and that
-    /// the other's: what the node owns comes and goes, and the peers' [`refusals`](crate::StoreStatus::refusals) say that
-    /// two processes are that node.
+    /// Waits until a member responds with the member list. A node that is itself looking for a
+    /// cluster does not count, and this never bootstraps one. With static
+    /// [peers](ClusterConfig::peer) instead of seeds, it returns without waiting.
+    ///
+    /// Only one process may use a node name at a time. Two processes with the same name keep
+    /// displacing each other at every peer. The node's owned keys then appear and disappear, and
+    /// the peers' [`refusals`](crate::StoreStatus::refusals) report the duplicate.
     ///
     /// # Errors
     ///
-    /// [`JoinError`] says what is wrong with the configuration, why the address can't be bound, or what the
-    /// seeds answered.
+    /// Returns a [`JoinError`] if the configuration is invalid, the address cannot be bound, or no
+    /// member responds. The error includes the seeds' responses.
     pub async fn join(config: ClusterConfig) -> Result<Self, JoinError> {
         let limit = config.join_timeout;
         let seeds = config.seeds.clone();
@@ -178,19 +182,22 @@ impl Cluster {
             newcomers: cluster.others(),
         };
         if !cluster.others().is_empty() {
-            // They would count it until somebody removes it, once one of them has joined.
+            // Once one of these nodes joins, they would otherwise count us as a member until
+            // removed.
             cluster.leave().await;
         }
         cluster.end().await;
         Err(error)
     }
 
-    /// Takes part as a reader: the node holds the whole store, serves reads and subscriptions, and writes nothing. It is no
-    /// member, so there may be thousands, and no member ever waits for one. It takes everything from one node, a member or
-    /// another reader, and finds another one by itself when that is gone. Any node may be a seed.
+    /// Joins as a read replica, which holds the whole store and serves reads and subscriptions.
     ///
-    /// Writes are refused with [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
-    /// [`Store::caught_up_to`](crate::Store::caught_up_to) waits for what a member has written.
+    /// Read replicas are not members, so there can be thousands, and members never wait for them.
+    /// Each replicates from one node, either a member or another read replica, and fails over
+    /// automatically if that node goes away. Any node can be a seed.
+    ///
+    /// Writes fail with [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly). Use
+    /// [`Store::caught_up_to`](crate::Store::caught_up_to) to wait for a member's writes.
     ///
     /// ```no_run
     /// use dd_extension::{Cluster, ClusterConfig, Identity};
@@ -207,7 +214,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// [`JoinError`], as of [`join`](Self::join), and [`JoinError::NoSource`] if no node feeds this one.
+    /// Fails like [`join`](Self::join), and with [`JoinError::NoSource`] if no node feeds this one.
     pub async fn read(mut config: ClusterConfig) -> Result<Self, JoinError> {
         if !config.peers.is_empty() {
             return Err(JoinError::ReaderWithPeers);
@@ -229,16 +236,20 @@ impl Cluster {
         })
     }
 
-    /// Begins a new cluster over QUIC, with this node as its first member: to be called once, by one node,
-    /// when there is no cluster yet. Everybody else joins it, and so does this node when it is started again.
-    /// (Of a cluster whose members are a [list](ClusterConfig::peer), every node begins it at its first start.)
+    /// Creates a new cluster over QUIC, with this node as its first member.
     ///
-    /// If seeds are given they are listened to for 2 s first, so that a second cluster is not begun by
-    /// mistake. Nodes that wait at the seeds for a cluster to join are none, and join this one.
+    /// Call this once, on one node, when no cluster exists yet. All other nodes join, and so does
+    /// this node after a restart. The exception is a [static peer list](ClusterConfig::peer), where
+    /// every node bootstraps on its first start.
+    ///
+    /// If seeds are configured, the node first waits 2 s for them to respond, to avoid creating a
+    /// second cluster by mistake. Seed nodes that are themselves waiting to join do not count as a
+    /// cluster, and will join this one.
     ///
     /// # Errors
     ///
-    /// [`JoinError`]: as [`join`](Self::join), and if a cluster answers.
+    /// Fails like [`join`](Self::join), and with [`JoinError::Exists`] if an existing cluster
+    /// responds.
     pub async fn bootstrap(config: ClusterConfig) -> Result<Self, JoinError> {
         if config.seeds.is_empty() {
             return Self::begin(config, true).await;
@@ -248,10 +259,10 @@ impl Cluster {
             return Ok(cluster);
         }
         let met = is_joined(&mut cluster.shared().joined.subscribe(), LISTEN).await;
-        // One may have answered just now.
+        // A member may have responded just after the timeout.
         if met || !matches!(cluster.shared().found().await, Ok(true)) {
             let nodes = cluster.others();
-            // They met this node too, and would count it until somebody removes it.
+            // The members have met us too, and would count us until an operator removed us.
             cluster.leave().await;
             cluster.end().await;
             return Err(JoinError::Exists { nodes });
@@ -295,11 +306,11 @@ impl Cluster {
             Some(folder) => folder.members()?,
             None => Vec::new(),
         };
-        // Also of one that has left: with what a reader leaves there it could not come back.
+        // This includes members that have left, which could not rejoin from a read replica's data.
         if reads && !former.is_empty() {
             return Err(JoinError::WasMember { node });
         }
-        // One that left, or was removed, joins anew.
+        // A node that left or was removed joins as a new member.
         let was_member = |member: &Member| member.node == node && member.state.is_member();
         let former = Some(former).filter(|former| former.iter().any(was_member));
         let transport = QuicTransport::bind(identity.clone(), quic.clone())?;
@@ -323,7 +334,8 @@ impl Cluster {
                     advertise,
                     timing,
                     nodes,
-                    // A single node does so only where it is a seed of its own: it is asked for that as long as it waits.
+                    // A single node only bootstraps if it is its own seed, which
+                    // `join_or_bootstrap` checks while it waits.
                     together: together && nodes != Some(1),
                     region,
                 }
@@ -367,18 +379,23 @@ impl Cluster {
         })
     }
 
-    /// Replaces the certificate of this node, before it expires: new connections are made with this one. Over QUIC; nothing
-    /// has to be stopped. An authority can be replaced so too: by identities that trust both, then by those that the new one
-    /// has issued, then by those that trust it alone. Connections go on, except with nodes whose certificate is of an
-    /// authority that is not trusted any more. While nothing runs, the identity is kept for the next start and checked
-    /// there.
+    /// Replaces this node's QUIC certificate without a restart. Call this before it expires.
+    ///
+    /// New connections use the new identity. Established connections stay open, unless the peer's
+    /// certificate comes from an authority that is no longer trusted. If no transport is running,
+    /// the identity is saved for the next start and checked then.
+    ///
+    /// To rotate the certificate authority, renew in three rounds: with identities that trust both
+    /// authorities, then with identities issued by the new one, then with identities that trust
+    /// only the new one.
     ///
     /// # Errors
     ///
-    /// [`RenewError`]: it goes on with the identity that it has.
+    /// Returns a [`RenewError`] if the identity is rejected or the cluster uses a custom transport.
+    /// The node keeps its current identity.
     pub fn renew(&self, identity: Identity) -> Result<(), RenewError> {
         let rejoin = self.rejoin().ok_or(RenewError::OwnTransport)?;
-        // Held, so that a store that starts meanwhile takes the new one.
+        // Hold the lock so that a store that starts concurrently uses the new identity.
         let mut present = rejoin.identity.lock();
         rejoin.renewal.lock().renew(&identity)?;
         self.certify(&identity);
@@ -386,15 +403,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// A certificate is taken into use.
+    /// Starts tracking the expiry of the certificate in `identity`.
     fn certify(&self, identity: &Identity) {
         let (ends_soon, until) = (identity.renew_from(), identity.valid_until());
         let validity = Validity::new(self.node().clone(), ends_soon, until);
         *self.shared().certificate.lock() = Some(validity);
     }
 
-    /// The last refusals and failures, each with its reason; also for seeds of which the transport had nothing to say
-    /// by now.
+    /// Returns recent refusals and connection failures with their reasons, including entries for
+    /// seeds that the transport has not reported on yet.
     async fn reasons(&self, seeds: &[String]) -> Vec<(String, String)> {
         let refusals = self.shared().refusals.lock().clone();
         let mut reasons: Vec<_> = refusals.into();
@@ -418,7 +435,7 @@ impl Cluster {
     }
 }
 
-/// The state of a node that waits for a cluster, for people.
+/// Formats a human-readable status for a node that is waiting for a cluster.
 fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
     let mut text = format!(
         "this node waits: {met} of {nodes} nodes have met, this one included, and most of them begin the cluster"
@@ -429,18 +446,18 @@ fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
     text
 }
 
-/// How a membership begins.
+/// How the membership protocol starts.
 enum Begins<'m> {
-    /// It looks for a cluster.
+    /// Look for an existing cluster.
     Looking,
-    /// It begins one.
+    /// Bootstrap a new cluster.
     Cluster,
-    /// It was a member of one with these.
+    /// Resume with these previously known members.
     Again(&'m [Member]),
 }
 
 impl Members {
-    /// Sets a transport to work, and makes the membership that goes with it.
+    /// Starts dialling on `transport`, and creates the matching membership protocol.
     fn over(
         &self,
         mut transport: Box<dyn Transport>,
@@ -484,7 +501,7 @@ impl Members {
                     getrandom::u64().map_err(|error| JoinError::Random(error.to_string()))?;
                 let generation = incarnation::now(random);
                 let address = advertise.clone();
-                // The own address is among what is dialled already, so that it never is.
+                // Record our own address as already dialled, so that we never dial it.
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
                 let founds = matches!(begins, Begins::Cluster);
                 let own = own.clone();
@@ -512,8 +529,10 @@ impl Members {
     }
 }
 
-/// Whether a member answers within the time. What it waits for comes with a guard, which must not be held at the next
-/// await: futures with one can't be spawned.
+/// Returns true if the node joins within `limit`.
+///
+/// This drops the guard that `wait_for` returns. Holding it across an await would make the caller's
+/// future impossible to spawn.
 async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool {
     matches!(
         timeout(limit, joined.wait_for(|joined| *joined)).await,
@@ -521,7 +540,7 @@ async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool 
     )
 }
 
-/// Whether an own address is among these.
+/// Returns true if one of `seeds` points to this node.
 async fn is_among(local: Option<SocketAddr>, seeds: &[String]) -> bool {
     let Some(local) = local else { return false };
     for seed in seeds {

@@ -1,4 +1,4 @@
-//! Checks of a configuration before there is an identity.
+//! Validates a cluster configuration before the node has an identity.
 
 use std::net::UdpSocket;
 
@@ -11,9 +11,11 @@ use crate::error::{FolderError, JoinError};
 use crate::folder::{DataFolder, read_members};
 
 impl ClusterConfig {
-    /// Checks all that can be checked before there is an identity: settings, names, addresses, that the socket can be bound,
-    /// and that the folder can be used, which is made if it is not there. Call it before a token that is good for once is used up by
-    /// [`Identity::enrol`](crate::Identity::enrol).
+    /// Checks everything that does not need an identity.
+    ///
+    /// This validates the settings, names and addresses, and checks that the socket can be bound
+    /// and the data directory is usable. The directory is created if necessary. Call this before
+    /// [`Identity::enrol`](crate::Identity::enrol) consumes a single-use token.
     ///
     /// ```
     /// use dd_extension::ClusterConfig;
@@ -26,7 +28,7 @@ impl ClusterConfig {
     ///
     /// # Errors
     ///
-    /// [`JoinError`], as [`Cluster::join`](crate::Cluster::join) would say it.
+    /// Returns the [`JoinError`] that [`Cluster::join`](crate::Cluster::join) would return.
     pub fn validate(&self) -> Result<(), JoinError> {
         self.membership.validate()?;
         self.quic.validate()?;
@@ -49,7 +51,7 @@ impl ClusterConfig {
         if let Some(path) = &self.data {
             let _folder = DataFolder::open(path)?;
             match read_members(path) {
-                // It may be a reader.
+                // The node may be started as a read replica.
                 Ok(_) | Err(FolderError::OfReader { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
