@@ -1,26 +1,28 @@
-//! The atomic groups among the events that a peer lacks.
+//! Finds which of a peer's missing events must be sent together to keep transactions atomic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::kernel::{AtomicGroup, DotStore, UnitBuilder};
 use crdt_core::{Context, Path, holds};
 
-/// Most bytes, about, that transactions may tie together in a sync; beyond it the peer gets a
-/// reconciliation, which takes effect as one whatever its size. What is tied together is one message: it is
-/// held as a whole by both sides, and read and applied in one go. So small that it also stays within
+/// Approximate maximum number of bytes that transactions may link together in a sync.
+///
+/// Beyond this the peer gets a reconciliation, which is applied atomically whatever its size.
+/// Linked data forms one message, which both sides hold in full and the receiver decodes and
+/// applies in one step. The limit is low enough to also stay within
 /// [`MAX_ITEMS`](crdt_core::kernel::MAX_ITEMS) paths.
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
 
-/// Something is tied together that is larger than [`MAX_LINKED`], or more than was asked for.
+/// The linked data exceeds [`MAX_LINKED`], or the search exceeded its [`Effort`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
-/// How much is looked at, at most, to find what is tied together.
+/// A work budget for finding linked data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Effort {
-    /// Atomic groups, and paths of theirs.
+    /// Maximum combined number of atomic groups and their paths.
     pub(crate) paths: usize,
-    /// Events at and under the paths.
+    /// Maximum number of events at or under those paths.
     pub(crate) events: usize,
 }
 
@@ -36,11 +38,11 @@ impl Effort {
     }
 }
 
-/// The parts of a key space that can't be sent apart from each other. Each is all that the peer lacks at
-/// and under some paths.
+/// The parts of the key space that must each be sent atomically. A part consists of all events that
+/// the peer is missing at or under a set of paths.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ConnectedGroups {
-    /// Which part each path belongs to; none of them is under another.
+    /// Maps each path to the index of its part. No path is under another.
     by_path: BTreeMap<Path, usize>,
     parts: Vec<Part>,
 }
@@ -53,15 +55,16 @@ struct Part {
 }
 
 impl ConnectedGroups {
-    /// Those of which a peer with this context lacks anything.
+    /// Computes the parts in which a peer with context `peer` is missing events.
     ///
-    /// A transaction of which it lacks one event ties its paths, even if that event was superseded: what replaced
-    /// it stands there or above. Whoever shares a path, or a tombstone above, is tied in turn.
+    /// If the peer is missing any event of a transaction, all of its paths are linked. This holds
+    /// even if the event was superseded, because its replacement is at the same path or above.
+    /// Transactions that share a path, or a tombstone above their paths, are linked transitively.
     pub(crate) fn of(store: &DotStore, peer: &Context) -> Result<Self, TooLarge> {
         Self::with(Effort::ANY, store, peer)
     }
 
-    /// As [`of`](Self::of), unless that takes more.
+    /// Like [`of`](Self::of), but fails if the search exceeds `effort`.
     pub(crate) fn with(
         mut effort: Effort,
         store: &DotStore,
@@ -112,24 +115,24 @@ impl ConnectedGroups {
         Ok(Self { by_path, parts })
     }
 
-    /// The part that the piece of a path belongs to.
+    /// Returns the index of the part that contains `path`, if any.
     pub(crate) fn part_of(&self, path: &Path) -> Option<usize> {
         let (above, part) = self.by_path.range::<Path, _>(..=path).next_back()?;
-        // Readers would otherwise see one half of a transaction.
+        // Otherwise readers would see half of a transaction.
         (holds!("txn") && path.starts_with(above)).then_some(*part)
     }
 
-    /// Adds a part to a unit, unless it was sent before.
+    /// Adds `part` to `unit`, unless it has already been sent.
     pub(crate) fn send(&mut self, part: usize, unit: &mut UnitBuilder<'_>) {
         let part = &mut self.parts[part];
         if !std::mem::replace(&mut part.sent, true) {
-            // It was found to be small enough.
+            // The size was checked on construction.
             let _ = part.collect(unit, usize::MAX);
         }
     }
 
-    /// The atomic groups of which nothing was sent: their events were all superseded. A receiver needs them before it takes
-    /// over the context with these events.
+    /// Drains the atomic groups of the unsent parts, whose events have all been superseded. The
+    /// receiver needs these groups before it adopts a context that contains their events.
     pub(crate) fn rest(&mut self) -> impl Iterator<Item = AtomicGroup> + '_ {
         let rest = self.parts.iter_mut().filter(|part| !part.sent);
         rest.flat_map(|part| {
@@ -149,7 +152,7 @@ impl Part {
         }
         let (store, peer) = (unit.store(), unit.peer());
         for path in &self.paths {
-            // A path with dots and tombstones is named more than once.
+            // Deduplicate: a path that has both dots and tombstones is listed more than once.
             let lacking: BTreeSet<Path> = store.lacking_under(path, peer).into_iter().collect();
             for path in &lacking {
                 unit.piece(path);
@@ -162,12 +165,12 @@ impl Part {
     }
 }
 
-/// The topmost path at or above this one where the peer lacks a tombstone: whatever it lacks under that
-/// is sent along with the tombstone, and the tombstone tells of this path.
+/// Returns the highest ancestor of `path` with a tombstone that the peer is missing, or else
+/// `path`. The tombstone affects `path`, and all missing events under it are sent along with it.
 fn below_tombstones(store: &DotStore, path: &Path, peer: &Context) -> Path {
     let lacks = |depth: &usize| {
         let tombstones = store.tombstones_at(&path[..*depth]);
-        // A removal would otherwise come without the write of the same transaction under it.
+        // Otherwise a removal would arrive without the same transaction's write under it.
         holds!("txnabove")
             && tombstones
                 .iter()
@@ -177,7 +180,7 @@ fn below_tombstones(store: &DotStore, path: &Path, peer: &Context) -> Path {
     path[..depth].into()
 }
 
-/// Numbers in disjoint groups.
+/// A union-find structure over indices.
 struct Groups(Vec<usize>);
 
 impl Groups {
@@ -195,7 +198,7 @@ impl Groups {
 
     fn unite(&mut self, a: usize, b: usize) {
         let (a, b) = (self.find(a), self.find(b));
-        // A transaction would otherwise bring one half of another that wrote the same key.
+        // Otherwise a transaction would carry half of another one that wrote the same key.
         if holds!("txnchain") {
             self.0[a.max(b)] = a.min(b);
         }

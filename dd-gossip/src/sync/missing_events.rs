@@ -1,5 +1,5 @@
-//! The content of a sync: a walk over a snapshot finds the events that a peer lacks, and for a reconciliation the live events
-//! that it has.
+//! Produces the content of a sync by walking a snapshot for the events that a peer is missing. For
+//! a reconciliation, it also lists which of the peer's events are still live.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet, VecDeque};
@@ -13,34 +13,35 @@ use crate::keyspace::event_range::Range;
 use crate::keyspace::snapshot::Snapshot;
 use crate::sync::atomic_groups::ConnectedGroups;
 
-/// Places that are looked at for one message, at most: where a peer has all but a few, between many gaps, nothing may be
-/// found among millions, and nobody is to wait for that.
+/// Maximum number of tree nodes visited per message. If a peer's context has many gaps but few
+/// missing events, a walk could otherwise block the replica for millions of nodes and find nothing.
 const LOOKED: usize = 1024;
 
-/// Places with something that a peer lacks that are listed at one time, at most. A peer that lacks more costs another pass.
+/// Target maximum number of paths listed per pass. If more have missing events, another pass
+/// follows.
 const MAX_LISTED: usize = 256 * 1024;
 
-/// Places that were left out of the list and are freed for each that is taken from it.
+/// Number of discarded paths to free for each path taken from the list.
 const FREED: usize = 4;
 
-/// The places where a context lacks something, each once, in the order of the first event that it lacks there: so its gaps
-/// stay few.
+/// Yields each path at which a context is missing events, once. Paths are ordered by their first
+/// missing event, which keeps the number of gaps in the peer's context low.
 #[derive(Clone, Debug)]
 struct MissingPlaces {
-    /// Those before it were listed in earlier passes.
+    /// Paths whose first missing event precedes this dot were listed in earlier passes.
     from: Dot,
     listed: Listed,
     pass: Option<TreePass>,
-    /// Places that are known without a pass, the next one last.
+    /// Paths that are known without a tree pass, in reverse order.
     recent: Vec<(Dot, Path)>,
 }
 
-/// A pass over the tree.
+/// The state of one pass over the tree.
 #[derive(Clone, Debug, Default)]
 struct TreePass {
-    /// Behind which path it goes on.
+    /// The path after which the pass resumes.
     behind: Option<Path>,
-    /// Before which event it looks, as there were too many.
+    /// Exclusive upper bound on the events in this pass, if there are too many for one.
     before: Option<Dot>,
 }
 
@@ -54,12 +55,13 @@ impl MissingPlaces {
         }
     }
 
-    /// The places of events that came lately, in the order of the last update of each. Some may have nothing new any more. `None`
-    /// if a context lacks older events too.
+    /// Lists the paths of recent events, ordered by their last update. Some may no longer have
+    /// anything new. Returns `None` if `seen` is also missing older events.
     fn recent(store: &DotStore, seen: &Context) -> Option<Self> {
         let mut places = store.recent_places(seen)?;
         if places.len() > 1 {
-            // A client could choose names with equal hashes, and there are too few places for that to hurt.
+            // A client could pick names with colliding hashes, but the list is too short for that
+            // to matter.
             let mut once = HashSet::with_capacity_and_hasher(places.len(), FxBuildHasher);
             places.retain(|(_, path)| once.insert(path));
         }
@@ -70,7 +72,7 @@ impl MissingPlaces {
         })
     }
 
-    /// The next place. None as well once no more `looks` are left.
+    /// Returns the next path. Returns `None` at the end, or when the `looks` budget is exhausted.
     fn next(&mut self, store: &DotStore, seen: &Context, looks: &mut usize) -> Option<(Dot, Path)> {
         loop {
             if let Some(next) = self.recent.pop().or_else(|| self.listed.next()) {
@@ -80,7 +82,7 @@ impl MissingPlaces {
         }
     }
 
-    /// Whether there is another place, or may be one.
+    /// Returns true if there is, or may be, another path.
     fn has_next(&mut self, store: &DotStore, seen: &Context) -> bool {
         let mut looks = LOOKED;
         while self.recent.is_empty() && self.listed.firsts.is_empty() {
@@ -91,7 +93,7 @@ impl MissingPlaces {
         true
     }
 
-    /// Goes on with the pass. None if there is none, or it looked long enough.
+    /// Continues the current pass. Returns `None` if there is no pass or `looks` is exhausted.
     fn go_on(&mut self, store: &DotStore, seen: &Context, looks: &mut usize) -> Option<()> {
         let pass = self.pass.as_mut()?;
         if pass.behind.is_none() {
@@ -121,14 +123,14 @@ impl MissingPlaces {
     }
 }
 
-/// The event before which a pass from one on finds about as many places as are listed, if events are spread evenly. None if
-/// there are no more.
+/// Estimates where a pass that starts at `from` should end to roughly fill the list, assuming that
+/// events are spread evenly. Returns `None` if one pass covers all remaining events.
 fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
     let lacking = store.context().without(seen);
     let lacking = lacking.fold(0_u64, |all, (_, first, last)| {
         all.saturating_add(last - first + 1)
     });
-    // Events that are dead by now take no place.
+    // Dead events have no path, so scale by the number of missing events per live dot.
     let for_each = (lacking / (store.dot_count() as u64).max(1)).max(1);
     let mut left = (MAX_LISTED as u64 * 3 / 2).saturating_mul(for_each);
     if lacking <= left {
@@ -148,15 +150,16 @@ fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
     None
 }
 
-/// Places, each with an event. They are sorted a step at a time, because nobody is to wait until all are.
+/// Paths ordered by their first missing event. Each step's batch is sorted separately and merged
+/// lazily, to avoid blocking on one large sort.
 #[derive(Clone, Debug, Default)]
 struct Listed {
-    /// Those that one step found, the first one last.
+    /// The paths found by each step, in descending order.
     steps: Vec<Vec<(Dot, Path)>>,
     len: usize,
-    /// The first event of each step, once all are here.
+    /// A min-heap of each batch's first event, built once the pass is complete.
     firsts: BinaryHeap<Reverse<(Dot, usize)>>,
-    /// To be freed, a step at a time.
+    /// Discarded entries, which are freed incrementally.
     gone: Vec<Vec<(Dot, Path)>>,
 }
 
@@ -170,7 +173,7 @@ impl Listed {
         }
     }
 
-    /// Leaves about the later half out. Returns the first event that is left out.
+    /// Discards roughly the later half of the entries. Returns the first discarded event.
     fn halve(&mut self) -> Option<Dot> {
         let steps = self.steps.iter();
         let middles = steps.filter_map(|step| step.get(step.len() / 2));
@@ -209,29 +212,30 @@ impl Listed {
         self.len -= 1;
         match self.steps[at].last() {
             Some((first, _)) => self.firsts.push(Reverse((*first, at))),
-            // All at once would take long at the end.
+            // Free each batch when it empties. Freeing them all at the end would take too long.
             None => self.steps[at] = Vec::new(),
         }
         next
     }
 }
 
-/// Walks the events of a frozen key space that a context lacks.
+/// A walk over the events in a snapshot that a peer's context is missing.
 #[derive(Clone, Debug)]
 pub(crate) struct MissingEvents {
     places: MissingPlaces,
-    /// Atomic groups that go before everything else.
+    /// Atomic groups to send before anything else.
     first: VecDeque<AtomicGroup>,
     connected: ConnectedGroups,
-    /// The context of the first snapshot, if this is a later one: events beyond it are news.
+    /// The first snapshot's context, if the walk has been rebased. Events outside it are sent as
+    /// news.
     old: Option<Context>,
-    /// The changes since the snapshot before this one, until they are sent.
+    /// The unsent changes since the previous snapshot.
     news: Option<News>,
-    /// It looked for what comes next long enough, and goes on from there.
+    /// Whether the last call exhausted its budget, so that the search must be resumed.
     is_looking: bool,
 }
 
-/// The events that a later view has over the one before.
+/// The events that a newer snapshot added to the previous one.
 #[derive(Clone, Debug)]
 struct News {
     before: Context,
@@ -239,7 +243,8 @@ struct News {
 }
 
 impl MissingEvents {
-    /// A walk whose pieces take effect as they come, but for those that are connected.
+    /// Creates a walk whose pieces are applied as they arrive, except for those linked in
+    /// `connected`.
     pub(crate) fn connected(connected: ConnectedGroups) -> Self {
         Self {
             places: MissingPlaces::from(Range::ALL.first()),
@@ -251,7 +256,7 @@ impl MissingEvents {
         }
     }
 
-    /// A walk all of which takes effect as one.
+    /// Creates a walk whose whole output is applied atomically.
     pub(crate) fn as_one(atomic_groups: VecDeque<AtomicGroup>) -> Self {
         Self {
             first: atomic_groups,
@@ -259,7 +264,8 @@ impl MissingEvents {
         }
     }
 
-    /// As [`as_one`](Self::as_one), for a push or a commit: these mostly have the newest events, whose places are known.
+    /// Like [`as_one`](Self::as_one), for a push or a commit. These usually contain only the newest
+    /// events, whose paths are known without a tree pass.
     pub(crate) fn of_newest(
         atomic_groups: VecDeque<AtomicGroup>,
         store: &DotStore,
@@ -272,22 +278,23 @@ impl MissingEvents {
         walk
     }
 
-    /// Goes on in a later view of the same key space; `before` is what the former had seen, `connected` what the peer lacks
-    /// by now.
+    /// Rebases the walk on a newer snapshot. `before` is the previous snapshot's context, and
+    /// `connected` holds the linked parts that the peer is now missing.
     pub(crate) fn renew(&mut self, before: Context, connected: ConnectedGroups) {
         self.old.get_or_insert_with(|| before.clone());
         let places = MissingPlaces::from(Range::ALL.first());
-        // Events since the former view would otherwise count as seen and never come.
+        // Otherwise events since the previous snapshot would count as seen but never be sent.
         self.news = holds!("news").then_some(News { before, places });
         self.connected = connected;
     }
 
-    /// Whether something that changed was not sent yet.
+    /// Returns true if changes since the previous snapshot remain to be sent.
     pub(crate) fn has_news(&self) -> bool {
         self.news.is_some()
     }
 
-    /// Complete pieces of what changed since the view before, of about `weight` bytes. `None` when all was sent.
+    /// Returns about `weight` bytes of complete pieces that changed since the previous snapshot, or
+    /// `None` once all have been sent.
     pub(crate) fn news(
         &mut self,
         snapshot: &Snapshot,
@@ -309,18 +316,23 @@ impl MissingEvents {
         (!unit.is_empty()).then_some(unit)
     }
 
-    /// Whether there are more [`pieces`](Self::pieces), or may be, of a walk [as one](Self::as_one).
+    /// Returns true if an [atomic](Self::as_one) walk has, or may have, more
+    /// [`pieces`](Self::pieces).
     pub(crate) fn has_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
         !self.first.is_empty() || self.places.has_next(&snapshot.store, peer)
     }
 
-    /// Whether it goes on, though there was little or nothing now.
+    /// Returns true if the last call ran out of budget, so that little or no output does not mean
+    /// that the walk is finished.
     pub(crate) fn is_looking(&self) -> bool {
         self.is_looking
     }
 
-    /// Complete pieces of what `peer` lacks, of about `weight` bytes and more where transactions tie
-    /// more together; less, or nothing, if there is little among many events. `None` at the end.
+    /// Returns about `weight` bytes of complete pieces that `peer` is missing, or `None` at the
+    /// end.
+    ///
+    /// The unit can be larger if transactions link more data, and smaller or empty if the missing
+    /// events are sparse.
     pub(crate) fn pieces(
         &mut self,
         snapshot: &Snapshot,
@@ -337,7 +349,7 @@ impl MissingEvents {
                 if self.is_looking {
                     break;
                 }
-                // Events of one atomic group may all be news.
+                // Send the news before the remaining groups: all events of a group may be news.
                 if self.news.is_some() {
                     break;
                 }
@@ -348,7 +360,8 @@ impl MissingEvents {
                 break;
             };
             if self.old.as_ref().is_none_or(|old| old.contains(dot)) {
-                // Readers would otherwise see neither the former value nor the one that replaced it.
+                // Send whole pieces. Otherwise readers could see neither the old value nor its
+                // replacement.
                 if !holds!("piece") && self.connected.part_of(&path).is_none() {
                     let mut unit = builder.finish();
                     add_live(&snapshot.store, &path, |other| other == dot, &mut unit);
@@ -362,8 +375,8 @@ impl MissingEvents {
         (self.is_looking || !unit.is_empty()).then_some(unit)
     }
 
-    /// Adds what a reconciliation brings of the next events to a part of about `weight` bytes. Returns how
-    /// many that were.
+    /// Adds about `weight` bytes of missing events to the reconciliation message `part`. Returns
+    /// the approximate number of bytes added.
     pub(crate) fn add_lacking(
         &mut self,
         snapshot: &Snapshot,
@@ -394,7 +407,7 @@ impl MissingEvents {
     }
 }
 
-/// Adds the piece of a path, or what that is tied to.
+/// Adds the piece at `path`, or the whole linked part that contains it.
 fn add(connected: &mut ConnectedGroups, path: &Path, builder: &mut UnitBuilder<'_>) {
     match connected.part_of(path) {
         Some(part) => connected.send(part, builder),
@@ -402,11 +415,11 @@ fn add(connected: &mut ConnectedGroups, path: &Path, builder: &mut UnitBuilder<'
     }
 }
 
-/// Says which dots of some ranges are live, of those that a peer has.
+/// Lists which of the peer's dots are still live, within a queue of ranges.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Statement {
     ranges: VecDeque<Range>,
-    /// Behind the last dot of the first range that was named.
+    /// Where to resume in the first range: just after the last dot listed.
     next: Option<Dot>,
 }
 
@@ -415,7 +428,7 @@ impl Statement {
         self.ranges.push_back(range);
     }
 
-    /// Adds what is said of the next ones to a part of about `weight` bytes.
+    /// Adds the next live dots to `part`, up to about `weight` bytes.
     pub(crate) fn add_kept(
         &mut self,
         snapshot: &Snapshot,
@@ -436,7 +449,8 @@ impl Statement {
             self.next = Some(Dot::new(dot.replica, dot.seq + 1));
             done += 8;
             part.kept.insert(dot);
-            // The peer may not know of the cut.
+            // If the dot is a counter run with a cut, resend it: the peer may not know about the
+            // cut.
             let mut cuts = snapshot.live().cuts().iter_from(Bound::Included(&(dot, 0)));
             let cut = cuts.next().filter(|((cut, _), _)| *cut == dot);
             if let Some((_, path)) = cut
@@ -449,7 +463,7 @@ impl Statement {
     }
 }
 
-/// Adds some of the live dots of a path to a unit. Returns how many bytes that are, about.
+/// Adds the live dots at `path` that match `is` to `unit`. Returns their approximate size in bytes.
 fn add_live(store: &DotStore, path: &Path, is: impl Fn(Dot) -> bool, unit: &mut Unit) -> usize {
     let names: usize = path.iter().map(|name| name.len()).sum();
     let entries = store.root().get(path).into_iter();
@@ -465,7 +479,8 @@ fn add_live(store: &DotStore, path: &Path, is: impl Fn(Dot) -> bool, unit: &mut 
     bytes
 }
 
-/// Adds some of the tombstones of a path to a unit. Returns how many bytes that are, about.
+/// Adds the tombstones at `path` that match `is` to `unit`. Returns their approximate size in
+/// bytes.
 fn add_tombstones(
     store: &DotStore,
     path: &Path,
@@ -490,7 +505,8 @@ mod tests {
     use crate::keyspace::fingerprint::Hashes;
     use crate::keyspace::key_space::KeySpace;
 
-    /// Every second of many events is dead, and a peer has all that are live but the last.
+    /// Builds a snapshot in which every second event is dead, and a peer context that has all live
+    /// events except the last.
     fn all_but_the_last(events: u64) -> (Snapshot, Context) {
         let cluster = "shop".parse().unwrap();
         let mut keys = KeySpace::restore(DotStore::new(), Hashes::new(&cluster));
@@ -523,7 +539,7 @@ mod tests {
         while let Some(unit) = walk.pieces(&snapshot, &peer, 4096) {
             calls.push(unit.events());
         }
-        // Half of them are live, each at a place under a key.
+        // Half of the events are live, and each takes two tree nodes: the key and the value.
         assert_eq!(calls.concat(), [last]);
         assert!((6..=8).contains(&calls.len()), "{calls:?}");
         let mut walk = MissingEvents::as_one(VecDeque::new());
@@ -560,7 +576,7 @@ mod tests {
         write(&mut keys, "here", false);
         let snapshot = keys.freeze();
         assert_eq!(snapshot.store.tombstone_count(), 100);
-        // A part of so little weight would be full of nothing but those tombstones.
+        // With this low a weight, the tombstones alone would fill a part if they were counted.
         let mut walk = MissingEvents::as_one(VecDeque::new());
         let mut part = ComparisonPart::default();
         while walk.add_lacking(&snapshot, &peer, 48, &mut part) > 0 {}

@@ -1,9 +1,10 @@
-//! The sending side of a reconciliation: finds the ranges of events in which the peer has other live events, and names the live
-//! events there.
+//! The sending side of a reconciliation: finds the event ranges in which the peer's live events
+//! differ from ours, and lists our live events in those ranges.
 //!
-//! The live events of a short range are named at once. For a longer range the peer gets a fingerprint, and answers whether that
-//! is enough: it has the same live events, or can tell which one or two differ. Otherwise the range is split. There are at
-//! first as many ranges as events that the peer lacks, because each of those may have removed one of its events.
+//! A short range is listed directly. For a longer range we send a fingerprint, and the peer replies
+//! whether that is sufficient: either its live events match, or it can identify the one or two that
+//! differ. Otherwise the range is split. We start with one range per event that the peer is
+//! missing, because each of those may have removed one of the peer's events.
 
 use std::collections::VecDeque;
 
@@ -14,43 +15,47 @@ use crate::keyspace::live_events::LiveEvents;
 use crate::sync::missing_events::Statement;
 use crate::time::Time;
 
-/// Into how many a range that differs is taken apart: if most of a question do, they differ in many events, and if few
-/// do, mostly in two or three.
+/// Number of subranges into which a differing range is split. If most ranges in a request differ,
+/// each has many differences, and we use `PARTS`. Otherwise each usually has two or three, and we
+/// use `FEW_PARTS`.
 const PARTS: u64 = 16;
 const FEW_PARTS: u64 = 4;
-/// As many numbers as take about the bytes of a fingerprint to be stated.
+/// Number of sequence numbers that take about as many bytes as one fingerprint.
 const NUMBERS: u64 = 6;
-/// Ranges to begin with, at most.
+/// Maximum number of initial ranges.
 const MAX_PARTS: u64 = 4 * MAX_COMPARED as u64;
 
-/// Bytes that are sent behind a question before its answer has come, at most by a message more.
+/// Maximum number of bytes sent while a request is unanswered. One message may overshoot this.
 const MAX_AHEAD: usize = 256 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reconciliation {
     ask: VecDeque<Range>,
-    /// The last question.
+    /// The number of the most recent request.
     number: u64,
     open: Option<(Time, Vec<Range>)>,
-    /// Bytes that were sent since.
+    /// Bytes sent since that request.
     ahead: usize,
-    /// A range that takes no more numbers than this to be stated is not compared.
+    /// A range that can be listed in at most this many numbers is listed without being compared.
     outright: u64,
     statement: Statement,
 }
 
 impl Reconciliation {
-    /// `seen`: what the peer has seen; `lacking`: of how many events about it may not know what they removed; `chunk`:
-    /// bytes of a frame.
+    /// Starts a reconciliation with a peer whose context is `seen`.
+    ///
+    /// `lacking` estimates the number of events whose removals the peer may have missed. `chunk` is
+    /// the frame size in bytes.
     pub(crate) fn new(index: &LiveEvents, seen: &Context, lacking: u64, chunk: usize) -> Self {
-        // Statements that fit a frame go at once: to ask would take a round trip.
+        // Send a list that fits in one frame directly, since comparing would cost a round trip.
         let outright = chunk as u64 / 8;
         let all = Range::ALL;
         let mut reconciliation = Self {
             outright,
             ..Self::default()
         };
-        // With two fingerprints for each event it is mostly told.
+        // Comparing usually costs about two fingerprints per missing event. List all if that is
+        // cheaper.
         if all.weight(index, seen) <= outright.max(lacking.saturating_mul(2 * NUMBERS)) {
             reconciliation.statement.push(all);
         } else {
@@ -64,8 +69,8 @@ impl Reconciliation {
         self.open.as_ref().map(|(since, _)| *since)
     }
 
-    /// Something was sent. The peer gets to know of a question when all before it has arrived, so its time begins
-    /// anew.
+    /// Records that `bytes` bytes were sent. This restarts the response timer, because the peer
+    /// only sees a request after all earlier data has arrived.
     pub(crate) fn note_sent(&mut self, now: Time, bytes: usize) {
         if let Some((since, _)) = &mut self.open {
             *since = now;
@@ -73,13 +78,13 @@ impl Reconciliation {
         }
     }
 
-    /// Whether there is so much on its way since the question that the answer is to be waited for: what the peer
-    /// has not got yet is in the way of the next question.
+    /// Returns true if we must wait for the response before sending more, because data in flight
+    /// would delay the next request.
     pub(crate) fn is_ahead(&self) -> bool {
         self.open.is_some() && self.ahead >= MAX_AHEAD
     }
 
-    /// The next question, unless one is open: ranges with their fingerprints.
+    /// Returns the ranges and fingerprints of the next request, unless one is still pending.
     pub(crate) fn next_question(
         &mut self,
         now: Time,
@@ -91,7 +96,8 @@ impl Reconciliation {
         }
         let next = self.ask.len().min(MAX_COMPARED);
         let mut ranges: Vec<Range> = self.ask.drain(..next).collect();
-        // Parts of the first ones of a level come behind the last ones of it, if these are many.
+        // If a level spans several requests, subranges of its first ranges are queued after its
+        // last.
         ranges.sort_unstable_by_key(Range::first);
         let print = |range: &Range| (*range, range.print(index, seen));
         let question = ranges.iter().map(print).collect();
@@ -101,7 +107,8 @@ impl Reconciliation {
         Some(question)
     }
 
-    /// Which ranges of a question differ. Returns whether that can be; what is late is passed over.
+    /// Handles the response to request `number`, where `which` flags the differing ranges. Ignores
+    /// stale responses, and returns false if the response is invalid.
     pub(crate) fn answered(
         &mut self,
         number: u64,
@@ -136,7 +143,7 @@ impl Reconciliation {
         true
     }
 
-    /// The statement about live events.
+    /// Returns the queue of ranges whose live events are to be listed.
     pub(crate) fn statement(&mut self) -> &mut Statement {
         &mut self.statement
     }
@@ -165,7 +172,7 @@ mod tests {
             encode(&question, &mut w);
             let bytes = w.finish();
             assert_eq!(decode(&mut Reader::new(&bytes)).as_ref(), Ok(&question));
-            // All but the first differ, until there are more parts of one level than a question has.
+            // All ranges but the first differ, until one level no longer fits in a single request.
             let differs: Vec<bool> = (0..question.len())
                 .map(|at| at > 0 && number <= 4)
                 .collect();

@@ -1,11 +1,11 @@
-//! The sending side of a sync: what a peer lacks, from a snapshot, frame by frame.
+//! The sending side of a sync: streams the events that a peer is missing from a snapshot.
 //!
-//! The view is frozen when the sync begins, so that the pieces, the tombstones and the context at
-//! the end are those of one moment, whatever is written, received or forgotten meanwhile. Frames are
-//! made when they are asked for; only one message is held as bytes.
+//! The snapshot is taken when the sync starts, so the pieces, tombstones and final context are
+//! consistent regardless of concurrent writes, merges and garbage collection. Frames are produced
+//! on demand, and only one encoded message is buffered.
 //!
-//! A sync can be rebased on a newer snapshot. New and old events then take turns, even between the chunks of a large
-//! message.
+//! A sync can be rebased on a newer snapshot. It then alternates between the new events ("news")
+//! and the old ones, even between the chunks of a large message.
 
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -25,37 +25,40 @@ use crate::wire::frame::{Data, Ends, SyncKind};
 use crate::wire::message::{Brought, Message, News, PushEnd};
 use crate::wire::moved::Moved;
 
-/// A sync with larger connected atomic groups is not rebased, because each rebase searches for them again.
+/// Budget for finding connected atomic groups in a rebase. A sync that exceeds it is not rebased,
+/// because every rebase repeats the search.
 const REBASED_GROUPS: Effort = Effort {
     paths: 256,
     events: 1024,
 };
 
-/// The pause between two rebases is at least 1/1024 of the sync's age. Each rebase may leave a gap in the peer's
-/// context.
+/// The interval between rebases is at least 1/1024 of the sync's age, because each rebase may leave
+/// a gap in the peer's context.
 const REBASE_SHARE: u32 = 1024;
 
-/// Bytes of a push that is kept for other peers, at most.
+/// Maximum size in bytes of a push that is cached for other peers.
 const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
 
-/// The weight of the first unit of a push: mostly it has all, and one message serves all peers. Later units are made under the
-/// replica's lock, and are small.
+/// Target size in bytes of a push's first unit. It usually holds the whole push, so that one
+/// message serves all peers. Later units are built under the replica lock and are kept small.
 const PUSH_WEIGHT: usize = 512 * 1024;
 
-/// A push of so many events is worth making without the replica's lock, and worth sending when there are newer ones.
+/// Number of events from which a push is worth building outside the replica lock, and worth sending
+/// even if newer events exist.
 pub(crate) const LARGE_PUSH: u64 = 64;
 
-/// How what is sent is cut.
+/// Size limits for splitting outgoing data.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
-    /// Bytes of data in a frame.
+    /// Maximum number of data bytes per frame.
     pub(crate) chunk: usize,
-    /// Bytes of a unit that go in one message.
+    /// Maximum number of bytes of a unit per message.
     pub(crate) part: usize,
 }
 
 impl Sizes {
-    /// The weight of a unit: three quarters of a frame mostly fit one, with the bytes around them.
+    /// Returns the target size of a unit. Three quarters of a frame usually leaves room for
+    /// overhead.
     fn weight(self) -> usize {
         self.chunk / 4 * 3
     }
@@ -67,12 +70,13 @@ pub(crate) struct OutgoingSync {
     plan: Plan,
     snapshot: Snapshot,
     against: Context,
-    /// The floor of a sync was stated, or the context of a reconciliation.
+    /// Whether we have sent the floor (in a sync) or the context (in a reconciliation).
     begun: bool,
     walk: MissingEvents,
-    /// The rest of a unit that was cut.
+    /// The remaining parts of a unit that was split.
     parts: VecDeque<Unit>,
-    /// Events of the unit under way. They count as sent only after its last chunk, because news may overtake it.
+    /// The events of the unit being sent. They count as sent only after its last chunk, because
+    /// news may overtake it.
     under_way: Vec<Dot>,
     turns: Turns,
     message: Bytes,
@@ -80,34 +84,35 @@ pub(crate) struct OutgoingSync {
     ended: bool,
 }
 
-/// The purpose of a sync, and the state that it alone needs.
+/// The kind of sync, with any state specific to it.
 #[derive(Clone, Debug)]
 enum Plan {
-    /// The events since the sync before.
+    /// Sends the events since the previous sync.
     Push(PushEnd),
-    /// Everything that the peer lacks.
+    /// Sends all events that the peer is missing.
     Everything,
-    /// Everything that the peer lacks, and the ranges whose live events differ.
+    /// Sends all missing events, and also the ranges whose live events differ.
     Reconciliation(Box<Reconciliation>),
 }
 
-/// How the old and the new events of a rebased sync take turns.
+/// State for alternating between the old and new events of a rebased sync.
 #[derive(Clone, Debug, Default)]
 struct Turns {
-    /// The first and the last check for a newer snapshot.
+    /// The times of the first and the most recent check for a newer snapshot.
     checked: Option<(Time, Time)>,
-    /// The sync is not rebased any more: its original events are sent, or a rebase is impossible.
+    /// Whether rebasing has stopped, because the original events are sent or a rebase is
+    /// impossible.
     is_last: bool,
-    /// The last message had old events, so that new ones have their turn.
+    /// Whether news goes next, because the last message carried old events.
     is_for_news: bool,
-    /// The message is news.
+    /// Whether the current message carries news.
     is_news: bool,
-    /// News that does not fit a frame, and waits for the end of what is under way.
+    /// News that does not fit in one frame and must wait until the current unit is sent.
     waiting: Option<Unit>,
 }
 
-/// A push that was made for one peer. Others whose last sync ended alike get the same bytes: where many nodes write, what a
-/// push names takes longer than what it brings.
+/// A push that was built for one peer and can be reused for peers with the same base. With many
+/// writers, listing the events that a push depends on takes longer than encoding its data.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedPush {
     base: Base,
@@ -115,7 +120,7 @@ pub(crate) struct SharedPush {
     push: OutgoingSync,
 }
 
-/// A push of many events that is due; see [`Replica::large_push`](crate::Replica::large_push).
+/// A large push that is due to be built. See [`Replica::large_push`](crate::Replica::large_push).
 #[derive(Debug)]
 pub struct DuePush {
     pub(crate) snapshot: Snapshot,
@@ -125,30 +130,31 @@ pub struct DuePush {
     pub(crate) hashes: Hashes,
 }
 
-/// A push that was [made](DuePush::make), for [`Replica::begin_push`](crate::Replica::begin_push).
+/// The result of [`DuePush::make`], to pass to [`Replica::begin_push`](crate::Replica::begin_push).
 #[derive(Debug)]
 pub struct MadePush(pub(crate) Option<SharedPush>);
 
 impl DuePush {
-    /// Looks up its events and encodes them, which takes a microsecond or two for each.
+    /// Looks up and encodes the push's events, which takes one or two microseconds per event.
     pub fn make(self) -> MadePush {
         MadePush(OutgoingSync::push(self))
     }
 }
 
-/// The origins of which a push brings the events. It names the others on which it builds.
+/// The origins whose events a push carries. Events from other origins are only listed as
+/// dependencies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Brings {
-    /// This replica.
+    /// Only this replica.
     Own(ReplicaId),
-    /// Some, in order: to the nodes of a region.
+    /// A sorted list of origins, for pushes to the nodes of a region.
     Some(Vec<ReplicaId>),
-    /// All, to a reader.
+    /// All origins, for pushes to a read replica.
     All,
 }
 
 impl Brings {
-    /// The origins, unless it is all.
+    /// Returns the listed origins, or an empty slice for `All`.
     fn origins(&self) -> &[ReplicaId] {
         match self {
             Self::Own(own) => std::slice::from_ref(own),
@@ -157,7 +163,7 @@ impl Brings {
         }
     }
 
-    /// The same as the receiver is told, for this news.
+    /// Converts to the wire representation, relative to the origins in `news`.
     fn of(&self, news: &Context) -> Brought {
         let is_one = |(origin, _): (ReplicaId, _)| self.origins().binary_search(&origin).is_ok();
         match self {
@@ -168,37 +174,40 @@ impl Brings {
     }
 }
 
-/// The state that a push builds on.
+/// The state that a push is relative to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// This replica's context at the end of the sync before, or when both were equal since.
+    /// Our context at the end of the previous sync, or at a later time when the peer's was equal to
+    /// it.
     pub(crate) context: Context,
     pub(crate) floor: VersionVector,
-    /// The context at the end of the sync before, if the peer takes [`News::Moved`]. That both were equal since they learn at
-    /// different times, so they don't count from there.
+    /// Our context at the end of the previous sync, if the peer supports [`News::Moved`]. A later
+    /// point of equality cannot serve as the baseline, because the two sides learn of it at
+    /// different times.
     pub(crate) last_end: Option<Context>,
-    /// The peer takes a hash with a sum of the seals.
+    /// Whether the peer supports context hashes that use a sum of the seals.
     pub(crate) sums_seals: bool,
 }
 
 impl SharedPush {
-    /// A copy for other peers. `None` if the push has more than a message, or a large one: these would hold much that is gone by
-    /// then.
+    /// Returns a copy to cache for other peers. Returns `None` if the push has several messages or
+    /// a large one, because caching it would retain a lot of obsolete data.
     pub(crate) fn for_others(&self) -> Option<Self> {
         let is_small = self.push.ended && self.push.message.len() <= MAX_SHARED;
         is_small.then(|| self.clone())
     }
 
-    /// Returns true if it is a push for a peer that is to get these origins on this base.
+    /// Returns true if this push suits a peer that needs the origins `brings` on top of `base`.
     pub(crate) fn fits(&self, brings: &Brings, base: &Base) -> bool {
         self.brings == *brings && self.base == *base
     }
 
-    /// Returns true if it has all that it is to bring, or much of it; `here` is the present context.
+    /// Returns true if the push is up to date with our current context `here`, or is large enough
+    /// to be worth sending anyway.
     pub(crate) fn is_current(&self, here: &Context) -> bool {
         let then = self.push.context();
         match self.brings {
-            // Events that came from others meanwhile do not matter. Newer own ones go with the next push.
+            // Events from other origins do not matter, and newer local events go in the next push.
             Brings::Own(own) => {
                 let newest = then.max(own);
                 newest == here.max(own) || newest >= self.base.context.max(own) + LARGE_PUSH
@@ -207,14 +216,15 @@ impl SharedPush {
         }
     }
 
-    /// The push as the sync `id` of a peer.
+    /// Converts the push into an outgoing sync with the given `id`.
     pub(crate) fn into_sync(self, id: u64) -> OutgoingSync {
         OutgoingSync { id, ..self.push }
     }
 }
 
 impl OutgoingSync {
-    /// Everything that a peer with context `against` lacks, in frames with `chunk` bytes of data.
+    /// Starts a sync of all events missing from `against`, with `chunk` data bytes per frame. Falls
+    /// back to a reconciliation if the peer is behind the floor or too much data is linked.
     pub(crate) fn ordinary(id: u64, snapshot: Snapshot, against: Context, chunk: usize) -> Self {
         let store = &snapshot.store;
         let connected = ConnectedGroups::of(store, &against);
@@ -224,9 +234,9 @@ impl OutgoingSync {
             let walk = MissingEvents::connected(connected);
             return Self::new(id, Plan::Everything, snapshot, against, walk);
         }
-        // A reconciliation is committed as one, so atomic groups need no connecting.
+        // A reconciliation is committed atomically, so its atomic groups need not be connected.
         let atomic_groups = store.atomic_groups_lacked_by(&against).cloned();
-        // The peer would otherwise pass the events of a transaction on one by one.
+        // Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("txncompare"));
         let walk = MissingEvents::as_one(atomic_groups.collect());
         let lacking = store.context().difference(&against).len();
@@ -235,7 +245,7 @@ impl OutgoingSync {
         Self::new(id, plan, snapshot, against, walk)
     }
 
-    /// Makes a push of the newest events, and its first message.
+    /// Builds a push of the newest events and encodes its first message.
     fn push(due: DuePush) -> Option<SharedPush> {
         let DuePush {
             snapshot,
@@ -258,7 +268,7 @@ impl OutgoingSync {
             return None;
         }
         let atomic_groups = snapshot.store.atomic_groups_lacked_by(&against);
-        // The peer would otherwise pass one half of a transaction on.
+        // Otherwise the peer would forward half of a transaction.
         let atomic_groups =
             atomic_groups.filter(|group| holds!("txnpush") && group.is_news(context, &against));
         let atomic_groups = atomic_groups.cloned().collect();
@@ -323,18 +333,18 @@ impl OutgoingSync {
         }
     }
 
-    /// Whether any frame of it was made.
+    /// Returns true if at least one frame has been produced.
     pub(crate) fn has_begun(&self) -> bool {
         self.number > 0
     }
 
-    /// Whether its last message is made, so that each further frame takes little time.
+    /// Returns true if the last message has been encoded, so that the remaining frames are cheap.
     pub(crate) fn is_made(&self) -> bool {
         self.ended
     }
 
-    /// Returns true if the sync should be rebased, at most once per `interval`. `context` is this replica's; `has` says
-    /// whether the peer is known to have some events.
+    /// Returns true if the sync should be rebased, at most once per `interval`. `context` is our
+    /// current context, and `has` checks whether the peer is known to have a set of events.
     pub(crate) fn is_outdated(
         &mut self,
         now: Time,
@@ -355,11 +365,11 @@ impl OutgoingSync {
         !context.is_subset(self.context()) && !has(&context.difference(self.context()))
     }
 
-    /// Rebases the sync on a newer snapshot. Returns false, and stops trying, if the floor or seals forbid it or atomic
-    /// groups connect too much.
+    /// Rebases the sync on a newer snapshot. Returns false, and disables rebasing, if the floor or
+    /// the seals prevent it or atomic groups link too much data.
     pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
-        // The peer would otherwise keep values of which the tombstones were forgotten meanwhile.
+        // Otherwise the peer would keep values whose tombstones have since been collected.
         self.turns.is_last = holds!("behind") && later.is_behind_floor(&self.against)
             || later.context().seals() != store.context().seals();
         let connected = ConnectedGroups::with(REBASED_GROUPS, later, &self.against);
@@ -377,17 +387,17 @@ impl OutgoingSync {
         self.walk.has_news() || self.turns.waiting.is_some()
     }
 
-    /// The context that the peer takes over at the end.
+    /// Returns the context that the peer adopts when the sync ends.
     pub(crate) fn context(&self) -> &Context {
         self.snapshot.store.context()
     }
 
-    /// The floor that the peer knows of at the end.
+    /// Returns the floor that the peer knows when the sync ends.
     pub(crate) fn floor(&self) -> &VersionVector {
         self.snapshot.store.floor()
     }
 
-    /// Since when the peer has been owing an answer without which the sync can't go on.
+    /// Returns when we started waiting for a response that the sync needs in order to continue.
     pub(crate) fn waits_since(&self) -> Option<Time> {
         match &self.plan {
             Plan::Reconciliation(ranges) => ranges.waits_since(),
@@ -395,7 +405,8 @@ impl OutgoingSync {
         }
     }
 
-    /// The peer says which of the ranges of a question differ. Returns whether that can be.
+    /// Handles the peer's response on which ranges differ. Returns false if the response is
+    /// invalid.
     pub(crate) fn answered(&mut self, number: u64, which: &[bool]) -> bool {
         match &mut self.plan {
             Plan::Reconciliation(ranges) => {
@@ -405,7 +416,7 @@ impl OutgoingSync {
         }
     }
 
-    /// The next frame; `None` when the sync is over, or waits for the peer.
+    /// Returns the next frame, or `None` if the sync is finished or waiting for the peer.
     pub(crate) fn next_frame(&mut self, now: Time, sizes: Sizes) -> Option<Data> {
         let is_under_way = !self.message.is_empty() || !self.parts.is_empty();
         if is_under_way && let Some(chunk) = self.next_aside(sizes) {
@@ -422,7 +433,8 @@ impl OutgoingSync {
             self.message = self.next_message(now, sizes)?.encode();
         }
         let chunk = self.message.split_to(self.message.len().min(sizes.chunk));
-        // A message that is larger than a frame counts as old.
+        // A message that spans several frames counts as old, so that news can be interleaved with
+        // it.
         self.turns.is_for_news = !self.turns.is_news || !self.message.is_empty();
         if let Plan::Reconciliation(ranges) = &mut self.plan {
             ranges.note_sent(now, chunk.len());
@@ -448,15 +460,16 @@ impl OutgoingSync {
     }
 
     fn next_message(&mut self, now: Time, sizes: Sizes) -> Option<Message> {
-        // State the floor before the first piece. A tombstone covers only what its maker knew, so the receiver must
-        // learn which tombstones the maker had collected.
+        // Send the floor before the first piece. A tombstone only covers events that its creator
+        // knew, so the receiver must learn which tombstones the creator had collected.
         if self.states_floor() {
             self.begun = true;
             let floor = self.floor().clone();
             return Some(Message::Begin { floor });
         }
         let next = match self.plan {
-            // A sync that breaks off would otherwise leave events that count as seen and never come.
+            // Send all events before the context. Otherwise an interrupted sync would leave events
+            // that count as seen but never arrive.
             Plan::Everything if !holds!("takeover") && self.number > 0 => None,
             Plan::Everything => self.next_old_or_new(sizes),
             Plan::Reconciliation(_) => match self.next_comparison(now, sizes.weight()) {
@@ -485,7 +498,8 @@ impl OutgoingSync {
         }
     }
 
-    /// The next message of a reconciliation, `None` after the last. It may have to wait for the peer.
+    /// Returns the next reconciliation message, `None` after the last one, or `Pending` while
+    /// waiting for the peer.
     fn next_comparison(&mut self, now: Time, weight: usize) -> Poll<Option<Message>> {
         let Plan::Reconciliation(reconciliation) = &mut self.plan else {
             return Poll::Ready(None);
@@ -497,7 +511,7 @@ impl OutgoingSync {
             let context = context.unwrap_or_default();
             return Poll::Ready(Some(Message::Ranges { context, ranges }));
         }
-        // Missing events go while the ranges are compared.
+        // Send missing events while the ranges are being compared.
         if reconciliation.is_ahead() {
             return Poll::Pending;
         }
@@ -518,7 +532,7 @@ impl OutgoingSync {
         Poll::Ready(is_some.then_some(Message::Part(part)))
     }
 
-    /// Sends old and new events of a sync in turn, and the rest of either when there is no more of the other.
+    /// Alternates between old and new events. When one kind runs out, sends the rest of the other.
     fn next_old_or_new(&mut self, sizes: Sizes) -> Option<Message> {
         let news = self.turns.is_for_news && self.parts.is_empty();
         let first = news.then(|| self.next_news(sizes)).flatten();
@@ -528,7 +542,7 @@ impl OutgoingSync {
         }
         let last = self.next_news(sizes);
         self.turns.is_news = last.is_some();
-        // Ask again: atomic groups whose events are all dead go last, after the news.
+        // Try again: atomic groups whose events are all dead are sent last, after the news.
         last.or_else(|| self.next_unit(sizes))
     }
 
@@ -544,7 +558,8 @@ impl OutgoingSync {
         self.walk.news(snapshot, against, sizes.weight())
     }
 
-    /// A message in the middle of what is under way, if there is news, its turn, and room for it in one frame.
+    /// Returns a news message to interleave with the unit being sent, if news is due and fits in
+    /// one frame.
     fn next_aside(&mut self, sizes: Sizes) -> Option<Bytes> {
         if !self.turns.is_for_news || self.turns.waiting.is_some() || !self.walk.has_news() {
             return None;
@@ -570,13 +585,13 @@ impl OutgoingSync {
         None
     }
 
-    /// Returns true if a sync has to state the floor before any piece.
+    /// Returns true if the floor must be sent before the next piece.
     fn states_floor(&self) -> bool {
         let is_sync = self.kind() == SyncKind::Ordinary;
         holds!("floorfirst") && is_sync && !self.begun && !self.floor().is_empty()
     }
 
-    /// The next unit, or the next part of one that is too large for a message.
+    /// Returns the next unit, or the next part of a unit that is too large for one message.
     fn next_unit(&mut self, sizes: Sizes) -> Option<Message> {
         if self.parts.is_empty() {
             let (snapshot, against) = (&self.snapshot, &self.against);
@@ -585,13 +600,14 @@ impl OutgoingSync {
                 _ => sizes.weight(),
             };
             let unit = self.walk.pieces(snapshot, against, weight);
-            // A sync would otherwise not end while anything is written.
+            // Stop rebasing. Otherwise the sync would never end under continuous writes.
             self.turns.is_last |= holds!("endless") && unit.is_none();
             let unit = unit?;
             if self.kind() == SyncKind::Ordinary && !unit.atomic_groups.is_empty() {
-                // So that what is tied together is not sent again from a later view.
+                // Remember the events, so that linked data is not resent from a newer snapshot.
                 self.under_way = unit.events();
-                // News would otherwise be sent as if the unit under way had arrived, and be seen before that.
+                // The events must not count as sent yet. Otherwise news would assume that this unit
+                // had arrived, and become visible before it.
                 if !holds!("overtake") {
                     self.against.extend_sorted(&self.under_way);
                 }
@@ -619,7 +635,8 @@ impl OutgoingSync {
         };
         let end = end.clone();
         self.ended = true;
-        // Writers would copy each block that they share with it, for as long as its frames wait.
+        // Release the values. Otherwise writers would have to copy every block that they share with
+        // the snapshot while its frames are queued.
         self.snapshot = self.snapshot.without_values();
         Some(Message::Push { end, unit })
     }

@@ -1,4 +1,4 @@
-//! Splits a context that is too long for one frame.
+//! Splits a context that is too large for one frame.
 
 use std::collections::VecDeque;
 
@@ -6,17 +6,20 @@ use crdt_core::{Context, Seqs};
 
 use crate::wire::frame::MAX_CONTEXT;
 
-/// Frames in which a context is stated, at most: some million ranges. What goes beyond them is left out, which costs
-/// bytes and is never wrong.
+/// Maximum number of frames used to send a context, enough for a few million ranges. The excess is
+/// omitted, which wastes bandwidth but is always safe.
 pub const MAX_STATEMENT: usize = 64;
 
-/// Most bytes of an origin in an encoded context, beside those of its ranges.
+/// Maximum encoded size of an origin in bytes, excluding its ranges.
 const ORIGIN: usize = 40;
-/// Bytes of a seal.
+/// Encoded size of a seal in bytes.
 const SEAL: usize = 28;
 
-/// Splits the part of a context that a peer was not told yet into chunks that fit a frame each; none is left if it was
-/// told all. Together with `told` they are the context, unless that is too long.
+/// Splits the part of `context` that is not in `told`, the context already sent to the peer, into
+/// chunks of one frame each.
+///
+/// The union of the chunks and `told` is `context`, unless that takes more than [`MAX_STATEMENT`]
+/// chunks. If there is nothing new, the result is a single empty chunk.
 pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
     let untold = context.untold(told);
     let seals = SEAL * untold.seals().len();
@@ -24,7 +27,7 @@ pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
         return VecDeque::from([untold]);
     }
     let (mut parts, mut part, mut left) = (VecDeque::new(), Context::new(), MAX_CONTEXT);
-    // All seals come first: without them nobody could tell that the rest is a part.
+    // Send all seals first. Without them, the receiver cannot tell that the rest is a subset.
     for (last, digest) in untold.seals().iter() {
         if left < SEAL {
             parts.push_back(std::mem::take(&mut part));
@@ -59,7 +62,7 @@ pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
     parts
 }
 
-/// Bytes of a number, encoded.
+/// Returns the size of `n` as a varint, in bytes.
 fn len(n: u64) -> usize {
     (64 - n.leading_zeros() as usize).div_ceil(7).max(1)
 }

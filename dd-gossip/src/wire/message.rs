@@ -1,23 +1,36 @@
-//! Messages: what a sync says, cut over its frames.
+//! Sync messages, each of which is split across one or more frames.
 //!
 //! ```text
-//! begin     = 4 floor                      before the pieces of a sync, if tombstones were collected
-//! unit      = 0 unit                       pieces with their atomic groups, in a sync or a push
-//! staged    = 7 unit                       a part of the next unit: one larger than `MAX_PART` goes in several messages,
-//!                                          and takes effect as one
-//! part      = 1 kept unit                  in a reconciliation: events that live, and those that the receiver lacks
-//! ranges    = 5 context ranges             in a reconciliation: fingerprints of live events, to be answered. The first such
-//!                                          message has the sender's context, the others an empty one
-//! end       = 2 floor context              last message of a sync or a reconciliation
-//! push      = 3 context hash floor unit    last message of a push: the events that the sender has seen since its sync
-//!                                          before, a hash of its whole context, how its floor has risen, and a unit.
-//!                                          For a peer that takes it, the hash has a sum of the seals, not each of them
-//! short     = 8 moved hash floor unit      the same, for a peer that takes it: see `moved.rs`
-//! feed      = 9 moved hash floor unit      the same for a reader, with the events of all origins
-//!           | 10 context hash floor unit
-//! regional  = 11 moved origins hash floor unit      the same with the events of some origins: a bit for each that has any,
-//!           | 12 context origins hash floor unit    whether they are brought or only named
+//! begin    = 4 floor
+//! unit     = 0 unit
+//! staged   = 7 unit
+//! part     = 1 kept unit
+//! ranges   = 5 context ranges
+//! end      = 2 floor context
+//! push     = 3 context hash floor unit
+//! short    = 8 moved hash floor unit
+//! feed     = 9 moved hash floor unit
+//!          | 10 context hash floor unit
+//! regional = 11 moved origins hash floor unit
+//!          | 12 context origins hash floor unit
 //! ```
+//!
+//! * `begin` precedes the pieces of a sync if tombstones have been collected.
+//! * `unit` carries pieces and their atomic groups, in a sync or a push.
+//! * `staged` carries part of the next unit. A unit larger than `MAX_PART` is sent in several
+//!   messages and applied atomically.
+//! * `part` lists live events and carries the events that the receiver is missing, in a
+//!   reconciliation.
+//! * `ranges` carries fingerprints of live events in a reconciliation, and requires a response. The
+//!   first one contains the sender's context, and later ones an empty context.
+//! * `end` is the last message of a sync or reconciliation.
+//! * `push` is the last message of a push. It contains the events that the sender has seen since
+//!   its previous sync, a hash of its whole context, the increase of its floor, and a unit. If the
+//!   peer supports it, the hash covers a sum of the seals instead of each seal.
+//! * `short` is a compact `push`, for peers that support it. See `moved.rs`.
+//! * `feed` is a push to a read replica, and carries the events of all origins.
+//! * `regional` is a push that carries the events of some origins. `origins` has one bit per origin
+//!   with new events, which indicates whether they are carried or only listed.
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -28,12 +41,13 @@ use crate::keyspace::event_range::{self, Print, Range};
 use crate::wire::frame::{FrameError, read_bits, write_bits};
 use crate::wire::moved::{MAX_STEPS, Moved};
 
-/// Most bytes of a message beside a payload: one goes by itself if it is larger than
-/// [`MAX_PART`](crate::MAX_PART), and so does what a removal says of counters.
+/// Maximum size of a message in bytes, excluding a payload. A payload larger than
+/// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter cuts of a
+/// removal.
 const MAX_BESIDE: usize = 64 * 1024 * 1024;
 
-/// Largest message that is put together from chunks: a payload of the largest size, and 64 MiB for everything
-/// beside it.
+/// Returns the maximum size of a reassembled message: the largest allowed payload, plus 64 MiB for
+/// everything else.
 pub const fn max_message(limits: &Limits) -> usize {
     limits.payload.saturating_add(MAX_BESIDE)
 }
@@ -51,14 +65,14 @@ const NAMED_FEED: u8 = 10;
 const REGIONAL: u8 = 11;
 const NAMED_REGIONAL: u8 = 12;
 
-/// A message of a sync.
+/// A sync message. See the module documentation for the variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
     Begin {
         floor: VersionVector,
     },
     Unit(Unit),
-    /// A part of the unit that comes next.
+    /// A part of the next unit.
     Staged(Unit),
     Part(ComparisonPart),
     Ranges {
@@ -75,36 +89,36 @@ pub(crate) enum Message {
     },
 }
 
-/// The statement at the end of a push.
+/// The metadata in the last message of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PushEnd {
     pub(crate) news: News,
     pub(crate) brought: Brought,
-    /// The hash of the sender's whole context.
+    /// A hash of the sender's whole context.
     pub(crate) hash: u64,
-    /// How the sender's floor has risen.
+    /// The entries of the sender's floor that have increased.
     pub(crate) floor: VersionVector,
 }
 
-/// The origins of which a push brings the events. It names those of the others.
+/// The origins whose events a push carries. Events from other origins are only listed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Brought {
-    /// The sender's own ones.
+    /// Only the sender.
     Own,
     All,
-    /// For each origin of the news, in order, whether it is one.
+    /// One flag per origin in the news, in order, set if that origin's events are carried.
     Some(Vec<bool>),
 }
 
-/// The events that the sender of a push has seen since its sync before.
+/// The events that the sender of a push has seen since its previous sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum News {
     Named(Context),
-    /// As far as each origin moved since the context at the end of that sync.
+    /// Encoded as per-origin increments over the context at the end of that sync.
     Moved(Moved),
 }
 
-/// Bytes for which a message has room from the start: most bring few writes.
+/// Initial capacity of the encoding buffer in bytes. Most messages carry only a few writes.
 const ROOM: usize = 256;
 
 impl Message {

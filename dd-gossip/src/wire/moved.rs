@@ -1,26 +1,26 @@
-//! The events of a push, as how far each origin has moved since the sync before.
+//! A compact encoding of a push's events, as per-origin increments since the previous sync.
 //!
-//! Where many nodes write, a push names most of them. Both sides know the context at the end of the sync before, so an origin
-//! takes a byte instead of its id.
+//! When many nodes write, a push lists most of them. Both sides know the context at the end of the
+//! previous sync, so an origin can be encoded in one byte instead of by its ID.
 //!
 //! ```text
-//! moved = count step* context      the context has everything else: new origins, and gaps
-//! step  = 8 * skipped + more - 1   `skipped` origins of that context did not move; the next one has `more` new events
-//!                                  behind its last, 7 at most
-//!       | 8 * skipped + 7, more    or any number
+//! moved = count step* context      the context holds the rest: new origins and gaps
+//! step  = 8 * skipped + more - 1   skip `skipped` origins of the previous context; the next
+//!                                  origin has `more` new events (1 to 7) after its last
+//!       | 8 * skipped + 7, more    the same, for more than 7 events
 //! ```
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, MAX_SEQ, Seqs};
 
-/// New events of an origin that fit the first number of a step.
+/// Maximum number of new events that fit in the first varint of a step.
 const FEW: u64 = 7;
 
-/// Most origins that a push names so: many more than a cluster has nodes. Each takes 16 bytes of memory for one of the
-/// message.
+/// Maximum number of steps in a push, far more than a cluster has nodes. The limit is needed
+/// because one byte on the wire decodes to 16 bytes in memory.
 pub(crate) const MAX_STEPS: usize = 65_536;
 
-/// The events that a context has beyond a former one.
+/// The events that a context has gained since an earlier context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Moved {
     steps: Vec<(u64, u64)>,
@@ -28,8 +28,8 @@ pub(crate) struct Moved {
 }
 
 impl Moved {
-    /// Events that come after a former context, which has none of them. `None` if there are seals, which have no numbers, or
-    /// too many origins.
+    /// Encodes `news` relative to `former`, which must contain none of its events. Returns `None`
+    /// if there are too many origins, or if `news` has seals, which have no sequence numbers.
     pub(crate) fn of(news: &Context, former: &Context) -> Option<Self> {
         if !news.seals().is_empty() {
             return None;
@@ -41,7 +41,8 @@ impl Moved {
                 skipped += 1;
             }
             let before = origins.next_if(|(known, _)| *known == origin);
-            // Without gaps, and right behind its last.
+            // A step requires that neither side has gaps and that the new events directly follow
+            // the old.
             let follows = before.is_some_and(|(_, before)| {
                 let last = before.max();
                 before.len() == last && seqs.max() - last == seqs.len()
@@ -57,7 +58,8 @@ impl Moved {
         (steps.len() <= MAX_STEPS).then_some(Self { steps, rest })
     }
 
-    /// The same former context with these events, for its receiver. `None` if there are no such events.
+    /// Reconstructs the new context by adding these events to `former`, the context that the sender
+    /// used. Returns `None` if the delta is invalid for `former`.
     pub(crate) fn added_to(&self, former: &Context) -> Option<Context> {
         let mut context = former.clone();
         let mut origins = context.iter_mut();
@@ -73,7 +75,7 @@ impl Moved {
             seqs.insert_range(last + 1, newest);
         }
         drop(origins);
-        // An origin is named once.
+        // An origin must not appear in both `steps` and `rest`.
         let mut rest = self.rest.iter();
         let is_new = |(origin, _): (_, &Seqs)| context.get(origin) == former.get(origin);
         rest.all(is_new).then(|| {
@@ -82,7 +84,7 @@ impl Moved {
         })
     }
 
-    /// Most bytes that it takes.
+    /// Returns the encoded size in bytes.
     pub(crate) fn size(&self) -> usize {
         let mut w = Writer::new();
         self.encode(&mut w);
@@ -159,7 +161,7 @@ mod tests {
             (6, &[4, 5]),
         ]);
         let moved = Moved::of(&news, &former).unwrap();
-        // Those with a gap, before or now, and the new one are written out.
+        // The new origin, and origins with a gap before or after, are encoded in full.
         assert_eq!(moved.steps, [(0, 1), (3, 2)]);
         assert_eq!(moved.rest.origins(), 3);
         let mut w = Writer::new();
@@ -179,7 +181,7 @@ mod tests {
         let mut w = Writer::new();
         Moved::of(&news, &former).unwrap().encode(&mut w);
         assert_eq!(w.len(), 2 + 500 + 1);
-        // And more if it wrote more.
+        // An origin with more than seven new events takes an extra byte.
         let many = (1..=20).flat_map(|node| {
             let dot = move |seq| Dot::new(ReplicaId::new(node, 1), seq);
             (2..2 + node).map(dot)
@@ -202,7 +204,7 @@ mod tests {
             let is_made = Moved::of(&news, &former)
                 .map(|moved| moved.encode(&mut w))
                 .is_some();
-            // One that was made all the same.
+            // Build the oversized delta by hand, to test the decoder.
             if !is_made {
                 let steps = vec![(0, 1); nodes];
                 Moved {
