@@ -57,7 +57,8 @@ pub struct Updated<R, T> {
 /// for a replica that has them. The value is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the delta leaves out events that are missing here: merge the sender's whole value instead"
+    "the delta depends on events that this replica is missing; merge the sender's full state \
+     instead"
 )]
 pub struct Behind;
 

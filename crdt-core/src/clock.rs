@@ -111,7 +111,8 @@ pub struct HybridClock {
 /// An observed timestamp is ahead of the time source by more than the clock's drift limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a timestamp {ahead:?} ahead of this clock: look at the clock of the node that made it, and at this one"
+    "timestamp is {ahead:?} ahead of the local clock; check the clocks of this node and of the \
+     node that created it"
 )]
 pub struct Ahead {
     /// How far the timestamp is ahead of the time source.

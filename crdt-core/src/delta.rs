@@ -30,7 +30,7 @@ pub struct Delta<T> {
 #[derive(Clone)]
 #[expect(
     clippy::large_enum_variant,
-    reason = "each update makes one and uses it at once: a box would cost more than its bytes"
+    reason = "each update creates one and uses it immediately, so boxing would cost more than it saves"
 )]
 enum Source {
     Parts(Parts),

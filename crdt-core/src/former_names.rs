@@ -1,5 +1,5 @@
 //! Deprecated aliases that keep code written against earlier releases compiling.
-#![allow(missing_docs, reason = "each note says what it is")]
+#![allow(missing_docs, reason = "the deprecation notes name the replacements")]
 
 use core::ops::Bound;
 
@@ -7,38 +7,38 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::{AtomicGroup, DotStore, Tombstone, Transaction};
 use crate::{Context, Dot};
 
-#[deprecated(note = "its name is `Tombstone`")]
+#[deprecated(note = "renamed to `Tombstone`")]
 pub type Record = Tombstone;
 
-#[deprecated(note = "its name is `AtomicGroup`")]
+#[deprecated(note = "renamed to `AtomicGroup`")]
 pub type Link = AtomicGroup;
 
-#[deprecated(note = "its name is `MAX_TOMBSTONES`")]
+#[deprecated(note = "renamed to `MAX_TOMBSTONES`")]
 pub const MAX_RECORDS: usize = crate::MAX_TOMBSTONES;
 
 #[doc(hidden)]
 impl DotStore {
-    #[deprecated(note = "its name is `tombstone_count`")]
+    #[deprecated(note = "renamed to `tombstone_count`")]
     pub fn record_count(&self) -> usize {
         self.tombstone_count()
     }
 
-    #[deprecated(note = "its name is `next_tombstone`")]
+    #[deprecated(note = "renamed to `next_tombstone`")]
     pub fn next_record(&self, from: Bound<&[Name]>) -> Option<Path> {
         self.next_tombstone(from)
     }
 
-    #[deprecated(note = "its name is `atomic_groups`")]
+    #[deprecated(note = "renamed to `atomic_groups`")]
     pub fn links(&self) -> impl Iterator<Item = &AtomicGroup> {
         self.atomic_groups()
     }
 
-    #[deprecated(note = "its name is `atomic_group_count`")]
+    #[deprecated(note = "renamed to `atomic_group_count`")]
     pub fn link_count(&self) -> usize {
         self.atomic_group_count()
     }
 
-    #[deprecated(note = "its name is `atomic_groups_lacked_by`")]
+    #[deprecated(note = "renamed to `atomic_groups_lacked_by`")]
     pub fn links_lacked_by<'a>(
         &'a self,
         peer: &'a Context,
@@ -46,12 +46,12 @@ impl DotStore {
         self.atomic_groups_lacked_by(peer)
     }
 
-    #[deprecated(note = "its name is `forget_atomic_groups`")]
+    #[deprecated(note = "renamed to `forget_atomic_groups`")]
     pub fn forget_links(&mut self, stable: impl FnMut(&AtomicGroup) -> bool) -> usize {
         self.forget_atomic_groups(stable)
     }
 
-    #[deprecated(note = "its name is `forget_some_atomic_groups`")]
+    #[deprecated(note = "renamed to `forget_some_atomic_groups`")]
     pub fn forget_some_links(
         &mut self,
         from: Option<Dot>,
@@ -64,7 +64,7 @@ impl DotStore {
 
 #[doc(hidden)]
 impl Transaction<'_> {
-    #[deprecated(note = "its name is `make_atomic`")]
+    #[deprecated(note = "renamed to `make_atomic`")]
     pub fn link_keys(&mut self) {
         self.make_atomic();
     }

@@ -12,7 +12,8 @@ const FORMAT: u8 = 1;
 /// The failed operation changed nothing. See [Replica ids](crate#replica-ids).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "replica id {0} wrote to this value elsewhere: each takes the other's events for its own, so take a new id"
+    "replica id {0} has already written to this value elsewhere; use a new id, or each replica \
+     will mistake the other's events for its own"
 )]
 pub struct UsedId(pub ReplicaId);
 
@@ -21,13 +22,13 @@ pub struct UsedId(pub ReplicaId);
 #[non_exhaustive]
 pub enum LoadError {
     /// The data is corrupt, or was not produced by this library.
-    #[error("damaged: {0}")]
+    #[error("corrupt data: {0}")]
     Decode(#[from] DecodeError),
     /// The data uses an unknown format, from a later version of this library.
-    #[error("format {0} is not known: it was written by a later version")]
+    #[error("unknown format {0}: the data was written by a later version")]
     Format(u8),
     /// The data belongs to a different CRDT type.
-    #[error("it holds another type of value than the one asked for")]
+    #[error("the data holds a different type of value than the one requested")]
     Shape,
     /// The given replica id has already written to this value.
     #[error(transparent)]

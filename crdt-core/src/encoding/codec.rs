@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 #[non_exhaustive]
 pub enum DecodeError {
     /// The input ended in the middle of a value.
-    #[error("the input ends too early")]
+    #[error("unexpected end of input")]
     Truncated,
     /// There are unread bytes after the value.
-    #[error("bytes are left over behind the value")]
+    #[error("trailing bytes after the value")]
     TrailingBytes,
     /// The input is not in canonical form, for example because items are out of order.
     #[error("the encoding is not canonical")]
@@ -22,7 +22,7 @@ pub enum DecodeError {
     #[error("a field is out of range: {0}")]
     Invalid(&'static str),
     /// A count or length exceeds its limit.
-    #[error("beyond the limit: {0}")]
+    #[error("limit exceeded: {0}")]
     Limit(&'static str),
 }
 

@@ -95,10 +95,12 @@ use alloc::vec::Vec;
 /// # Ok::<(), crdt_core::EditError>(())
 /// ```
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no element of a set and no key of a map",
+    message = "`{Self}` cannot be used as a set element or map key",
     label = "not an `Element`",
-    note = "elements are integers of fixed width, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]` and tuples of up to four of them",
-    note = "a type of your own implements `Element` by the methods of such a tuple: its documentation has an example"
+    note = "elements can be fixed-width integers, `bool`, `char`, `String`, `Vec<u8>`, `[u8; N]` and \
+         tuples of up to four of these",
+    note = "to implement `Element` for your own type, delegate to the methods of such a tuple; see \
+         the example in the `Element` documentation"
 )]
 pub trait Element: Sized + Ord + 'static {
     /// Appends the name that identifies this type in shapes. Types with different encodings must
@@ -132,9 +134,10 @@ pub trait Element: Sized + Ord + 'static {
 /// Lookups accept any `Q: EncodesAs<E>`. `Borrow` would not be enough, because a type and its
 /// borrowed form may encode differently. Tuples have no borrowed form.
 #[diagnostic::on_unimplemented(
-    message = "the element `{E}` is not written from `{Self}`",
+    message = "`{Self}` cannot be encoded as the element type `{E}`",
     label = "neither the element nor a borrowed form of it",
-    note = "pass a reference to the element itself, or `str` for `String`; in a tuple text is a `String` too: `&(name.to_owned(), 7)`"
+    note = "pass a reference to the element itself, or `str` for `String`; strings inside a tuple \
+         must be `String`: `&(name.to_owned(), 7)`"
 )]
 pub trait EncodesAs<E> {
     /// Appends the encoding of the equivalent element to `out`.

@@ -109,9 +109,10 @@ impl<V: Serialize + DeserializeOwned + 'static> Payload for V {}
 // `Self` is the payload rather than the borrowed form. This lets the compiler infer `Q` for
 // payloads that have only one form, as in `set(&text.parse()?)`.
 #[diagnostic::on_unimplemented(
-    message = "the payload `{Self}` is not written from `{Q}`",
+    message = "`{Q}` cannot be encoded as the payload type `{Self}`",
     label = "neither the payload nor a borrowed form of it",
-    note = "pass a reference to the payload; to one that is behind an `Arc`, a `Box` or a second reference `&*value`"
+    note = "pass a reference to the payload; use `&*value` if it is behind an `Arc`, a `Box` or \
+         another reference"
 )]
 pub trait WrittenFrom<Q: ?Sized> {
     /// Serializes `form` exactly like the equivalent payload.
@@ -168,7 +169,7 @@ pub enum PayloadError {
     Postcard(#[from] postcard::Error),
     /// Decoding left this number of bytes unread. The value was written as a different type, or the
     /// type has since changed, for example by removing a field.
-    #[error("the stored payload can't be read as this type: {0} bytes are left over. {CHANGED}")]
+    #[error("cannot decode the stored payload as this type: {0} bytes are left over. {CHANGED}")]
     LeftOver(usize),
     /// The stored bytes are missing the header that this kind of register writes.
     #[error("the stored payload was not written by this kind of register")]
@@ -176,32 +177,35 @@ pub enum PayloadError {
     /// The encoded value cannot be decoded again. The type depends on field names or on knowing
     /// which fields are present, and postcard records neither.
     #[error(
-        "nobody could read the payload ({0}): serde's untagged, tag, flatten and \
-         skip_serializing_if don't go with postcard"
+        "the payload could not be decoded after encoding ({0}): postcard does not support serde's \
+         untagged, tag, flatten and skip_serializing_if"
     )]
     Unreadable(postcard::Error),
     /// The encoded value decodes to a different value.
     #[error(
-        "the payload would be read as another value: serde's skip_serializing_if and one-sided \
-         serialize_with don't go with postcard"
+        "the payload would decode to a different value: postcard does not support serde's \
+         skip_serializing_if, or serialize_with without a matching deserializer"
     )]
     ReadsDifferently,
     /// The value's encoding has no deterministic order, but the register compares values by their
     /// bytes.
-    #[error("equal values of this payload have different bytes: take BTreeMap for HashMap")]
+    #[error(
+        "equal values of this payload encode to different bytes; use BTreeMap instead of HashMap"
+    )]
     NoFixedOrder,
     /// The payload is nested deeper than [`MAX_NESTING`](crate::MAX_NESTING). Decoding it could
     /// overflow the stack.
     #[error(
-        "the payload is nested more than {MAX_NESTING} levels deep: keep its parts in a list, and in each the \
-         places of others, or take an OrMap of them"
+        "the payload is nested more than {MAX_NESTING} levels deep; store its parts in a list and \
+         refer to them by index, or use an OrMap"
     )]
     TooDeep,
 }
 
 /// Error message suffix that gives the likely cause of a decoding failure and how to fix it.
-const CHANGED: &str = "Most likely the type has changed since it was written: read the value as the type that it was \
-    written as, write it anew, and make the payload an enum of versions (see `Payload`, \"Types that evolve\")";
+const CHANGED: &str = "Most likely the type has changed since it was written: read the value as its original type, \
+     write it again, and make the payload an enum of versions (see `Payload`, \"Types that \
+     evolve\")";
 
 fn explained(error: &postcard::Error) -> String {
     use postcard::Error as E;
@@ -211,8 +215,8 @@ fn explained(error: &postcard::Error) -> String {
         | E::SerializeBufferFull
         | E::SerializeSeqLengthUnknown
         | E::SerdeSerCustom
-        | E::CollectStrError => format!("the payload can't be written: {error}"),
-        _ => format!("the stored payload can't be read as this type ({error}). {CHANGED}"),
+        | E::CollectStrError => format!("failed to serialize the payload: {error}"),
+        _ => format!("cannot decode the stored payload as this type ({error}). {CHANGED}"),
     }
 }
 

@@ -8,7 +8,7 @@ use crate::limits::Limits;
 #[non_exhaustive]
 pub enum EditError {
     /// A set element or map key is too long.
-    #[error("an element or map key of {len} bytes; at most {max} are allowed")]
+    #[error("element or map key is too long: {len} bytes, the maximum is {max}")]
     ElementTooLong {
         /// Encoded length of the element or key, in bytes.
         len: usize,
@@ -17,7 +17,8 @@ pub enum EditError {
     },
     /// A payload is too long.
     #[error(
-        "a payload of {len} bytes; at most {max} are allowed: split the value over several keys"
+        "payload is too large: {len} bytes, the maximum is {max}; split the value over several \
+         keys"
     )]
     PayloadTooLong {
         /// Encoded length of the payload, in bytes.
@@ -26,7 +27,10 @@ pub enum EditError {
         max: usize,
     },
     /// A removal covers more counter shares than one tombstone can list.
-    #[error("a removal of {count} shares of counters; at most {max}: remove them in parts")]
+    #[error(
+        "removal covers too many counter shares: {count}, the maximum is {max}; remove the \
+         counters in smaller batches"
+    )]
     TooManyCounters {
         /// Number of shares at and below the removed path. A counter has one share for each replica
         /// that changed it.
@@ -36,7 +40,8 @@ pub enum EditError {
     },
     /// The names of the counters that a removal covers do not fit in one tombstone.
     #[error(
-        "a removal of counters whose names have {bytes} bytes; at most {max}: remove them in parts"
+        "the names of the removed counters total {bytes} bytes, the maximum is {max}; remove the \
+         counters in smaller batches"
     )]
     CounterNamesTooLong {
         /// Total length in bytes of the counters' names below the removed path, counted once for
@@ -47,7 +52,7 @@ pub enum EditError {
     },
     /// A transaction writes to too many keys.
     #[error(
-        "a transaction over {count} keys; at most {max}: what has to be seen together must be fewer"
+        "transaction writes to {count} keys, the maximum is {max}; update fewer keys atomically"
     )]
     TooManyKeys {
         /// Number of keys that the transaction writes to.
@@ -56,10 +61,12 @@ pub enum EditError {
         max: usize,
     },
     /// This replica id has run out of sequence numbers, or merged state claims that it has.
-    #[error("no sequence numbers are left for this replica id: load the value under a new one")]
+    #[error(
+        "this replica id has run out of sequence numbers; load the value with a new replica id"
+    )]
     Exhausted,
     /// Maps are nested too deeply.
-    #[error("nested {depth} deep; at most {max} levels are allowed")]
+    #[error("nesting is too deep: {depth} levels, the maximum is {max}")]
     TooDeep {
         /// The requested nesting depth.
         depth: usize,
@@ -67,7 +74,7 @@ pub enum EditError {
         max: usize,
     },
     /// A payload could not be encoded.
-    #[error("the payload can't be encoded: {0}")]
+    #[error("cannot encode the payload: {0}")]
     Payload(#[from] crate::encoding::payload::PayloadError),
 }
 

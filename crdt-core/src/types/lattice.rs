@@ -93,7 +93,7 @@ impl<L: Lattice> Joined<L> {
     /// Compile-time check that `L::NAME` is valid in a shape.
     const NAME_IS_A_WORD: () = assert!(
         is_word(L::NAME.as_bytes()),
-        "Lattice::NAME must be 1 to 64 of a-z, 0-9 and _"
+        "Lattice::NAME must be 1 to 64 characters of a-z, 0-9 and _"
     );
 }
 

@@ -47,9 +47,10 @@ pub use set::{GSet, GSetEdit, OrSet, OrSetEdit, SetIter, SetView};
 /// Implementors are marker types. The data itself lives in a [`Causal`](crate::Causal) or in a
 /// store. Views borrow the tree and decode lazily, and edits generate events.
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` is no CRDT",
+    message = "`{Self}` is not a CRDT",
     label = "not a `Crdt`",
-    note = "a plain value stands in a register, as in `LwwRegister<{Self}>`; for numbers that are added up there is `PnCounter`, for sets `OrSet`, for maps `OrMap`, for structs `record!`"
+    note = "wrap a plain value in a register, such as `LwwRegister<{Self}>`; use `PnCounter` for \
+         counters, `OrSet` for sets, `OrMap` for maps and `record!` for structs"
 )]
 pub trait Crdt: Sized + 'static {
     /// A read-only view of a value.

@@ -93,7 +93,7 @@ macro_rules! record {
             }
         }
 
-        #[allow(dead_code, reason = "not every field is read by everyone")]
+        #[allow(dead_code, reason = "callers may not read every field")]
         impl<'a> $view<'a> {
             $(
                 $(#[$about_field])*
@@ -103,7 +103,7 @@ macro_rules! record {
             )*
         }
 
-        #[allow(dead_code, reason = "not every field is changed by everyone")]
+        #[allow(dead_code, reason = "callers may not change every field")]
         impl $edit<'_> {
             /// Returns a view of the record that includes this update's changes so far.
             $vis fn view(&self) -> $view<'_> {
@@ -185,7 +185,7 @@ impl<'a> RecordView<'a> {
     pub const fn check_name(name: &str) {
         assert!(
             is_word(name.as_bytes()),
-            "a record's name in shapes must be 1 to 64 of a-z, 0-9 and _"
+            "a record's shape name must be 1 to 64 characters of a-z, 0-9 and _"
         );
     }
 

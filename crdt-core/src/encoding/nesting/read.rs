@@ -26,7 +26,7 @@ macro_rules! nested {
     ($($read:ident($($arg:ident: $type:ty),*))*) => {$(
         fn $read<V: Visitor<'de>>(self, $($arg: $type,)* visitor: V) -> Result<V::Value, D::Error> {
             let Self(inner, levels) = self;
-            let _level = levels.enter().ok_or_else(|| D::Error::custom("nested too deep"))?;
+            let _level = levels.enter().ok_or_else(|| D::Error::custom("nested too deeply"))?;
             inner.$read($($arg,)* Reading(visitor, levels))
         }
     )*};

@@ -21,7 +21,7 @@ pub(crate) struct Open<'l, T> {
 }
 
 fn enter<E: Error>(levels: &Levels) -> Result<Level<'_>, E> {
-    levels.enter().ok_or_else(|| E::custom("nested too deep"))
+    levels.enter().ok_or_else(|| E::custom("nested too deeply"))
 }
 
 impl<T: Serialize + ?Sized> Serialize for Writing<'_, &T> {

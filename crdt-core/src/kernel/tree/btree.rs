@@ -170,7 +170,10 @@ impl Tree {
 
     /// Returns the root if it is a block with at most `most` subtrees, or `Some(None)` if the tree
     /// is empty.
-    #[allow(clippy::option_option, reason = "nothing at all is few, too")]
+    #[allow(
+        clippy::option_option,
+        reason = "`Some(None)` means that the tree is empty"
+    )]
     pub(in crate::kernel) fn only_block(&self, most: usize) -> Option<Option<&Block>> {
         if self.is_nothing() {
             return Some(None);
