@@ -65,8 +65,8 @@ pub struct Region(Arc<str>);
 /// The error returned for an invalid node, cluster or region name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{name:?} can't name a node, cluster or region: use 1 to 63 characters of a-z, 0-9 and '-', \
-     not beginning or ending with '-'"
+    "{name:?} is not a valid node, cluster or region name: use 1 to 63 characters of a-z, 0-9 and \
+     '-', not beginning or ending with '-'"
 )]
 pub struct NameError {
     name: String,

@@ -61,7 +61,7 @@ pub trait Transport: Send + Debug {
     fn seed(&mut self, address: &str) -> Result<(), AddressError> {
         Err(AddressError {
             address: address.to_owned(),
-            reason: "this transport reaches nodes by their names only".to_owned(),
+            reason: "this transport can only reach nodes by name".to_owned(),
         })
     }
 
@@ -171,13 +171,13 @@ pub enum SendError {
     #[error("the peer is not connected")]
     NotConnected,
     /// The frame is empty or larger than [`MAX_FRAME`].
-    #[error("a frame of {0} bytes; frames have 1 to {MAX_FRAME}")]
+    #[error("invalid frame length of {0} bytes; must be 1 to {MAX_FRAME}")]
     Size(usize),
 }
 
 /// The error returned for an address that a transport cannot use.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("address {address:?} can't be used: {reason}")]
+#[error("cannot use address {address:?}: {reason}")]
 pub struct AddressError {
     /// The rejected address.
     pub address: String,

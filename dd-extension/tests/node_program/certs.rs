@@ -65,7 +65,7 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
     // Existing files are never overwritten silently.
     for (arguments, why) in [
         (&["c", "ca"][..], "can't be called ca"),
-        (&["c", "No Name"], "can't name a node"),
+        (&["c", "No Name"], "is not a valid node"),
         (&["c", "a"], "--replace"),
     ] {
         let (success, stderr) = certs(&folder, arguments);
@@ -127,8 +127,8 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
             &["--seed", &seed, "--status", &served],
             "the status page at",
         ),
-        (&["--seed", &seed, "--node", "B!"], "can't name a node"),
-        (&["--peer", "C!=127.0.0.1:1"], "can't name a node"),
+        (&["--seed", &seed, "--node", "B!"], "is not a valid node"),
+        (&["--peer", "C!=127.0.0.1:1"], "is not a valid node"),
     ] {
         // Omit `--identity`, whose stored certificate would hide a consumed token. If the node
         // starts unexpectedly, make it exit instead of serving.

@@ -324,7 +324,7 @@ fn members_leave_and_are_removed() {
         ("remove-member b", "removed already"),
         ("remove-member a", "`leave` leaves"),
         ("remove-member d", "no member"),
-        ("remove-member D!", "can't name a node"),
+        ("remove-member D!", "is not a valid node"),
     ] {
         let answer = a.ask(line);
         assert!(
@@ -437,7 +437,7 @@ fn wrong_arguments_are_said_and_are_a_failure() {
         (&["--dev", "secret"], "--node"),
         (
             &["--dev", "secret", "--node", "No Name"],
-            "can't name a node",
+            "is not a valid node",
         ),
         (
             &["--dev", "s", "--node", "a", "--peer", "b"],

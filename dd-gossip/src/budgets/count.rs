@@ -15,10 +15,10 @@ use crate::time::Time;
 #[non_exhaustive]
 pub enum CountError {
     /// Another count has started since this one.
-    #[error("another node has begun to count this stock: leave it to that one, or count again")]
+    #[error("another node has started counting this stock; let it finish, or count again")]
     Overtaken,
     /// The replica was reset during the count.
-    #[error("this node was repaired during the count: count again")]
+    #[error("this node was repaired during the count; count again")]
     Repaired,
     /// The store rejected the write.
     #[error(transparent)]

@@ -93,7 +93,9 @@ impl Answer {
         let heard = Duration::from_millis(r.varint()?);
         let count = r.varint()?;
         if count > MAX_NAMED as u64 + 1 {
-            return Err(FrameError::Limit("nodes that a reader may ask"));
+            return Err(FrameError::Limit(
+                "number of alternative sources for a read replica",
+            ));
         }
         let mut others = Vec::new();
         for _ in 0..count {
@@ -128,7 +130,7 @@ fn read_fed(bytes: &[u8]) -> Result<(NodeId, Fed), FrameError> {
     let mut r = Reader::new(bytes);
     let (source, count) = (read_node(&mut r)?, r.varint()?);
     if count > MAX_READERS as u64 {
-        return Err(FrameError::Limit("readers of a node"));
+        return Err(FrameError::Limit("number of read replicas per node"));
     }
     let mut fed = Fed::new();
     for _ in 0..count {
@@ -147,7 +149,7 @@ fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
 /// Decodes a name or address of up to `most` bytes.
 pub(super) fn text(bytes: &[u8], most: usize) -> Result<&str, FrameError> {
     if bytes.len() > most {
-        return Err(FrameError::Limit("a name or an address of a member"));
+        return Err(FrameError::Limit("length of a member's name or address"));
     }
     std::str::from_utf8(bytes).map_err(|_| DecodeError::Invalid("text").into())
 }

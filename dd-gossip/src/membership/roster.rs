@@ -241,7 +241,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Told>, FrameError> {
     let mut r = Reader::new(bytes);
     let count = r.varint()?;
     if count > MAX_ENTRIES as u64 {
-        return Err(FrameError::Limit("members in a message"));
+        return Err(FrameError::Limit("number of members in a message"));
     }
     let mut told = Vec::new();
     for _ in 0..count {

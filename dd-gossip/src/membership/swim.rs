@@ -372,16 +372,18 @@ impl Swim {
         let header: foca::Header<SwimId> =
             header.map_err(|_| DecodeError::Invalid("membership packet"))?;
         if header.src.node != *from {
-            return Err(FrameError::Untrue("a membership packet of another node"));
+            return Err(FrameError::Untrue(
+                "membership packet names another node as its sender",
+            ));
         }
         // Other errors are harmless, such as packets for an old generation or a finished probe.
         match self.foca.handle_data(packet, &mut self.runtime) {
             Err(foca::Error::Decode(_) | foca::Error::MalformedPacket) => {
                 Err(DecodeError::Invalid("membership packet").into())
             }
-            Err(foca::Error::IndirectForOurselves) => {
-                Err(FrameError::Untrue("a membership packet by way of itself"))
-            }
+            Err(foca::Error::IndirectForOurselves) => Err(FrameError::Untrue(
+                "indirect membership packet names this node as both relay and endpoint",
+            )),
             other => {
                 debug(other);
                 Ok(())
@@ -453,7 +455,8 @@ impl Swim {
         let is_again = |last: Time| now.since(last) < SUSPICIOUS;
         if self.renewed.is_some_and(is_again) {
             let node = &self.own;
-            tracing::warn!(%node, "others know of a later life of this node again: does another process run under its name?");
+            tracing::warn!(%node, "peers again reported a newer incarnation of this node; check whether another \
+                 process is running under its name");
         }
         self.renewed = Some(now);
         let id = SwimId {

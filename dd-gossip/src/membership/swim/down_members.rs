@@ -92,7 +92,9 @@ impl Swim {
             }
             silence.logged = now;
             let (node, hours) = (&self.own, now.since(silence.since).as_secs() / 3600);
-            tracing::warn!(%node, %member, hours, "a member is down for long and stays one, as it may only be cut off: what it writes is merged when it is back. Remove it if it is gone for good: contexts and tombstones grow until then");
+            tracing::warn!(%node, %member, hours, "member has been down for a long time but stays in the cluster, because it may \
+                 only be partitioned; its writes will be merged when it returns. Remove it if it \
+                 is permanently gone: contexts and tombstones grow until then");
         }
     }
 
