@@ -136,7 +136,7 @@ impl QuicConfig {
     ///
     /// Returns a [`ConfigError`] naming the invalid setting and the rule that it breaks.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let holds_frame = "must hold a frame of 64 KiB";
+        let holds_frame = "must be large enough for a 64 KiB frame";
         ConfigError::unless(
             self.max_connections > 0,
             "max_connections",
@@ -174,7 +174,7 @@ impl QuicConfig {
         ConfigError::unless(
             self.keep_alive < self.idle_timeout,
             "keep_alive",
-            "must be shorter than idle_timeout, best under a third",
+            "must be shorter than idle_timeout, ideally less than a third of it",
         )?;
         ConfigError::unless(
             self.backoff_min <= self.backoff_max,

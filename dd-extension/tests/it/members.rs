@@ -552,7 +552,10 @@ async fn a_certificate_is_renewed_without_a_stop() {
     let a = Cluster::bootstrap(of(&old, "a")).await.unwrap();
     let seed = a.local_addr().unwrap().to_string();
     let error = a.renew(issued(&new, "b")).unwrap_err();
-    assert!(error.to_string().contains("keeps its name"), "{error}");
+    assert!(
+        error.to_string().contains("cannot change its name"),
+        "{error}"
+    );
     let first = Node::start(a.clone(), StoreConfig::local()).await;
     a.renew(issued(&new, "a")).unwrap();
     let b = Cluster::join(of(&new, "b").seed(&seed)).await.unwrap();

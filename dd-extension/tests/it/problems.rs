@@ -163,7 +163,12 @@ async fn a_refusal_is_the_reason_while_its_member_is_away_and_over_when_it_is_co
     assert_eq!(kinds(&refused(Up).await), []);
     // A second process uses the name of a connected member.
     let mut status = beside(&[("b", Up, None)]).await;
-    refuse(&mut status, "b", "two processes are node b", 9 * MINUTE);
+    refuse(
+        &mut status,
+        "b",
+        "two processes are running as node b",
+        9 * MINUTE,
+    );
     assert_eq!(kinds(&status), [ProblemKind::Refused]);
     status.refused_at[0] -= 2 * MINUTE;
     assert_eq!(kinds(&status), []);

@@ -141,11 +141,11 @@ async fn a_node_of_another_name_than_the_one_dialled_is_refused() {
     // The peer list is wrong: the address given for c belongs to a.
     let b = join(issued(&authority, "b"), &[("c", &a)]).await;
     let whom = format!("c at {}", address(&a));
-    refused(&b.store, &whom, "not that of the expected node").await;
+    refused(&b.store, &whom, "does not match the expected node").await;
     refused(
         &a.store,
         "127.0.0.1",
-        "not that of the node that the peer wanted",
+        "does not match the node or cluster that the peer expected",
     )
     .await;
     assert!(!is_up(&a.store, "b"));

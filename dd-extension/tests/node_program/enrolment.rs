@@ -74,7 +74,7 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     assert!(renewed.starts_with("ok valid for "), "{renewed}");
     let refused = other.ask("renew");
     assert!(
-        refused.starts_with("error ") && refused.contains("pod-x is up"),
+        refused.starts_with("error ") && refused.contains("pod-x is already running"),
         "{refused}"
     );
 
@@ -92,13 +92,13 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     let cases = [
         (
             enrol(&chars.iter().collect::<String>()).to_vec(),
-            "was changed on its way",
+            "token was modified",
         ),
         (enrol(&token("*", Duration::ZERO)).to_vec(), "has expired"),
-        (enrol("ddjoin_").to_vec(), "this is no token"),
+        (enrol("ddjoin_").to_vec(), "invalid token"),
         (
             [&enrol(&pods)[..], &["--node".to_owned(), "b".to_owned()]].concat(),
-            "good for pod-*",
+            "valid for pod-*",
         ),
         (
             [
@@ -106,7 +106,7 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
                 &["--node".to_owned(), "pod-x".to_owned()],
             ]
             .concat(),
-            "pod-x is up",
+            "pod-x is already running",
         ),
     ];
     for (arguments, why) in cases {
@@ -122,7 +122,7 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     assert_eq!(b.ask("leave"), "ok left");
     assert!(b.end().success());
     let (success, stderr) = run(&once);
-    assert!(!success && stderr.contains("used already"), "{stderr}");
+    assert!(!success && stderr.contains("already been used"), "{stderr}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use dd_gossip::ConfigError;
 pub enum BindError {
     /// There is no current tokio runtime.
     #[error(
-        "no tokio runtime here; call bind inside one, for example in async code or after \
+        "no tokio runtime is running; call bind inside one, for example in async code or after \
          Runtime::enter, with I/O and time enabled"
     )]
     NoRuntime,
@@ -26,9 +26,9 @@ pub enum BindError {
     },
     /// A development identity was used with a non-loopback address.
     #[error(
-        "a development identity must not listen on {address}, which is beyond this machine: listen \
-         on 127.0.0.1 or ::1, use certificates of an Authority, or, if whoever can reach the \
-         address may be trusted, call Identity::allow_dev_beyond_loopback"
+        "a development identity must not listen on {address}, which is not a loopback address; \
+         listen on 127.0.0.1 or ::1, use certificates issued by an Authority, or, if you trust \
+         everyone who can reach the address, call Identity::allow_dev_beyond_loopback"
     )]
     DevBeyondLoopback {
         /// The requested address.
@@ -49,7 +49,8 @@ pub enum BindError {
 pub enum RenewError {
     /// The new identity names a different node or cluster.
     #[error(
-        "the transport is that of {own}, and the new identity that of {given}: a node keeps its name"
+        "the new identity is for {given}, but the transport runs as {own}; a node cannot change \
+         its name"
     )]
     Another {
         /// The transport's node and cluster.
@@ -58,7 +59,9 @@ pub enum RenewError {
         given: String,
     },
     /// The new authority belongs to a different cluster.
-    #[error("the enrolment is of cluster {own}, and the new authority of {given}")]
+    #[error(
+        "the new authority is for cluster {given}, but the enrolment service is for cluster {own}"
+    )]
     AnotherCluster {
         /// The service's cluster.
         own: String,
@@ -83,7 +86,7 @@ pub enum IdentityError {
         source: io::Error,
     },
     /// An input is not valid PEM of the expected type.
-    #[error("the {what} is not usable PEM: {reason}")]
+    #[error("the {what} is not valid PEM: {reason}")]
     Pem {
         /// Which input is invalid: `"authority"`, `"certificate"` or `"key"`.
         what: &'static str,
@@ -92,21 +95,21 @@ pub enum IdentityError {
     },
     /// The certificate does not name exactly one node and cluster.
     #[error(
-        "the certificate must have exactly one DNS name of the form <node>.<cluster>.dd, and {found}; \
-         issue one with Authority::issue"
+        "the certificate must have exactly one DNS name of the form <node>.<cluster>.dd, but \
+         {found}; issue one with Authority::issue"
     )]
     Name {
         /// A description of what was found instead.
         found: String,
     },
     /// Peers that trust the same authority would reject the certificate.
-    #[error("the certificate can't be used: {0}")]
+    #[error("cannot use the certificate: {0}")]
     Untrusted(String),
     /// The key does not match the certificate, or its type is unsupported.
-    #[error("the key can't be used: {0}; give the one that was issued with the certificate")]
+    #[error("cannot use the key: {0}; provide the key that was issued with the certificate")]
     Key(String),
     /// The development secret is empty.
-    #[error("the development secret is empty; give the same non-empty text to all nodes")]
+    #[error("the development secret is empty; use the same non-empty secret on all nodes")]
     EmptySecret,
     /// A key or certificate could not be generated.
     #[error(transparent)]
@@ -142,16 +145,16 @@ impl IdentityError {
 #[non_exhaustive]
 pub enum AuthorityError {
     /// A key or certificate could not be generated.
-    #[error("key or certificate could not be made: {0}")]
+    #[error("failed to generate a key or certificate: {0}")]
     Generate(#[from] rcgen::Error),
     /// The certificate was not produced by [`Authority::to_pem`](crate::Authority::to_pem).
-    #[error("this is not the certificate of a cluster authority made here: {0}")]
+    #[error("not a cluster authority certificate created by this library: {0}")]
     Certificate(String),
     /// The key does not match the certificate.
-    #[error("the key does not belong to the authority's certificate; give the matching pair")]
+    #[error("the key does not belong to the authority's certificate; provide the matching pair")]
     KeyMismatch,
     /// The key could not be parsed.
-    #[error("the authority's key can't be used: {0}")]
+    #[error("cannot use the authority's key: {0}")]
     Key(String),
     /// A file could not be read.
     #[error("{path} can't be read: {source}")]
@@ -163,8 +166,9 @@ pub enum AuthorityError {
     },
     /// The authority has expired.
     #[error(
-        "the authority of cluster {cluster} ran out on {day}, and nobody accepts what it issues: renew it \
-         (`dd-node certs --renew-authority`, `Authority::renewed`), and give its new certificate to all nodes"
+        "the authority of cluster {cluster} expired on {day}, so nodes reject the certificates it \
+         issues; renew it (`dd-node certs --renew-authority`, `Authority::renewed`) and \
+         distribute its new certificate to all nodes"
     )]
     Expired {
         /// The authority's cluster.
@@ -174,7 +178,7 @@ pub enum AuthorityError {
     },
     /// The authority is not valid yet.
     #[error(
-        "the authority of cluster {cluster} is valid from {day} on; check this machine's clock"
+        "the authority of cluster {cluster} is not valid until {day}; check this machine's clock"
     )]
     NotValidYet {
         /// The authority's cluster.

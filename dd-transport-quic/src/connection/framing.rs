@@ -13,7 +13,7 @@ pub(crate) const PREFIX: usize = 4;
 
 /// Error for a length prefix that is zero or too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a frame of {0} bytes; 1 to {MAX_FRAME} are allowed")]
+#[error("a frame of {0} bytes, but the length must be 1 to {MAX_FRAME}")]
 pub(crate) struct FrameLength(pub(crate) u32);
 
 /// Incrementally splits a byte stream into frames.

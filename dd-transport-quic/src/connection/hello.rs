@@ -38,13 +38,14 @@ pub(crate) struct Hello {
 /// Error for an invalid hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HelloError {
-    #[error("it did not begin with a greeting of this protocol; is it another service?")]
+    #[error("it did not start with this protocol's greeting; is it another service?")]
     Magic,
     #[error(
-        "it greets in version {0}, and this node speaks version {VERSION}; upgrade the older one"
+        "it uses protocol version {0}, but this node uses version {VERSION}; upgrade the older \
+         node"
     )]
     Version(u8),
-    #[error("its greeting of {0} bytes is too long; at most {MAX_BODY} are allowed")]
+    #[error("its greeting is too long: {0} bytes, the maximum is {MAX_BODY}")]
     Length(usize),
     #[error("its greeting is malformed")]
     Body,

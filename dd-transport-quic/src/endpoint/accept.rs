@@ -23,7 +23,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             continue;
         }
         let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
-            warn!(address = %canonical(incoming.remote_address()), limit, "handshake refused: max_handshakes");
+            warn!(address = %canonical(incoming.remote_address()), limit, "handshake refused: max_handshakes reached");
             incoming.refuse();
             continue;
         };
@@ -31,7 +31,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         let loaded = slots.available_permits() < limit / 2;
         if loaded && !incoming.remote_address_validated() && incoming.may_retry() {
             if incoming.retry().is_err() {
-                debug!("retry was not possible");
+                debug!("failed to send a QUIC retry packet");
             }
             continue;
         }
@@ -53,14 +53,14 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
             let reason = connection_error(&error);
             return shared.with(|registry| registry.refuse(address.to_string(), reason));
         }
-        Err(_) => return debug!(%address, "handshake not finished in time"),
+        Err(_) => return debug!(%address, "handshake timed out"),
     };
     let left = limit.saturating_duration_since(tokio::time::Instant::now());
     let result = match timeout(left, handshake::accepted(shared, &connection)).await {
         Ok(result) => result,
         Err(_) => Err(GreetingError::Refused(
             CloseCode::Slow,
-            "the greeting was not finished in time; is it another service?".to_owned(),
+            "the greeting timed out; is it another service?".to_owned(),
         )),
     };
     let Err(error) = result else { return };

@@ -110,7 +110,7 @@ impl Dialler {
     }
 
     fn tell(&mut self, error: DialError) {
-        debug!(node = %self.node, ?error, "not connected");
+        debug!(node = %self.node, ?error, "failed to connect");
         if let Some(reason) = self.complaints.reason(error) {
             let whom = format!("{} at {}", self.node, &*self.address.borrow());
             self.shared.with(|registry| registry.refuse(whom, reason));
@@ -119,7 +119,8 @@ impl Dialler {
 
     async fn attempt(&mut self, known: Confirmation) -> Result<(), DialError> {
         let address = self.address.borrow_and_update().clone();
-        let mut last = DialError::Refused("it has no address; check DNS".to_owned());
+        let mut last =
+            DialError::Refused("the host name resolved to no address; check DNS".to_owned());
         for target in targets(&self.shared, &address, MAX_ADDRESSES).await? {
             debug!(node = %self.node, %target, "dialling");
             match dial(&self.shared, target, Some(&self.node), known).await {
@@ -157,7 +158,7 @@ impl Drop for Handshake {
         if let (Some(connecting), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn(async {
                 if let Ok(connection) = connecting.await {
-                    CloseCode::Bye.close(&connection, "not needed any more");
+                    CloseCode::Bye.close(&connection, "connection no longer needed");
                 }
             });
         }
@@ -172,7 +173,7 @@ pub(crate) async fn targets(
 ) -> Result<Vec<SocketAddr>, DialError> {
     let limit = shared.config.handshake_timeout;
     let found = timeout(limit, address.resolve(shared.local, most)).await;
-    let late = |_| Err("the name was not resolved in time; check DNS".to_owned());
+    let late = |_| Err("name resolution timed out; check DNS".to_owned());
     found.unwrap_or_else(late).map_err(DialError::Refused)
 }
 
@@ -197,7 +198,7 @@ pub(crate) async fn dial(
     let connecting = shared
         .endpoint
         .connect_with(client, target, &name)
-        .map_err(|e| DialError::Refused(format!("it can't be dialled: {e}")))?;
+        .map_err(|e| DialError::Refused(format!("failed to dial: {e}")))?;
     let mut handshake = Handshake(Some(connecting));
     let connection = match tokio::time::timeout_at(limit, &mut handshake).await {
         Ok(Ok(connection)) => connection,
@@ -205,8 +206,8 @@ pub(crate) async fn dial(
         Ok(Err(error)) => return Err(DialError::Refused(connection_error(&error))),
         Err(_) => {
             return Err(DialError::Away(
-                "is its process running, is the address right, and \
-                 does UDP pass between the machines in both directions?"
+                "check that its process is running, that the address is correct, and that UDP \
+                 passes between the machines in both directions"
                     .to_owned(),
             ));
         }
@@ -217,7 +218,7 @@ pub(crate) async fn dial(
         Ok(Err(error)) => error,
         Err(_) => GreetingError::Refused(
             CloseCode::Slow,
-            "the greeting was not finished in time; is the peer overloaded?".to_owned(),
+            "the greeting timed out; is the peer overloaded?".to_owned(),
         ),
     };
     let reason = error.conclude(shared, &connection);

@@ -90,8 +90,8 @@ pub(crate) fn explain(node: &NodeId, standing: SocketAddr, new: SocketAddr) -> S
     // Sort the addresses so that the message is always the same and each process logs it once.
     let (one, other) = (standing.min(new), standing.max(new));
     format!(
-        "two processes are node {node}, one at {one} and one at {other}; stop one, or give it a certificate with a \
-         name of its own"
+        "two processes are running as node {node}, one at {one} and one at {other}; stop one, or \
+         give it a certificate with a unique name"
     )
 }
 

@@ -47,7 +47,7 @@ impl GreetingError {
             Self::Lost(_) => {}
             Self::Refused(code, reason) => code.close(connection, reason),
             Self::Duplicate => {
-                CloseCode::Duplicate.close(connection, "another connection of the pair stands");
+                CloseCode::Duplicate.close(connection, "the nodes are already connected");
             }
             Self::Namesake(reason) => CloseCode::Namesake.close(connection, reason),
             Self::Closed => CloseCode::Bye.close(connection, "shutting down"),
@@ -66,7 +66,7 @@ impl GreetingError {
                     || CloseCode::Bye.is(close.error_code)
                     || close.error_code.into_inner() == 0 =>
             {
-                debug!(address = %remote(connection), "not needed: another stands");
+                debug!(address = %remote(connection), "dropping duplicate connection");
                 None
             }
             Self::Lost(ConnectionError::LocallyClosed) => None,
@@ -93,7 +93,7 @@ pub(crate) async fn dialled(
     // TLS has already verified the server name, but this check is important enough to repeat.
     if let Some(expected) = expected.filter(|expected| **expected != name.node) {
         let reason = format!(
-            "node {expected} was expected at this address, and node {} answered; correct the \
+            "node {expected} was expected at this address, but node {} answered; correct the \
              address or the name in the configuration",
             name.node
         );
@@ -140,13 +140,13 @@ pub(crate) fn certificate_name(
     let refused = |reason| Err(GreetingError::Refused(CloseCode::Refused, reason));
     let chain = peer_chain(connection).unwrap_or_default();
     let Some(certificate) = chain.first() else {
-        return refused("no certificate was shown".to_owned());
+        return refused("no certificate was presented".to_owned());
     };
     let name = match PeerName::of_certificate(certificate) {
         Ok(name) => name,
         Err(found) => {
             return refused(format!(
-                "the certificate must have exactly one DNS name <node>.<cluster>.dd, and {found}; \
+                "the certificate must have exactly one DNS name <node>.<cluster>.dd, but {found}; \
                  issue one with Authority::issue"
             ));
         }
@@ -160,8 +160,8 @@ pub(crate) fn certificate_name(
     }
     if name.node == shared.name.node {
         return refused(format!(
-            "two processes are node {}; give each a certificate with a name of its own, and let no \
-             node dial itself",
+            "two processes are running as node {}; give each a certificate with a unique name, \
+             and make sure that no node dials itself",
             name.node
         ));
     }
@@ -217,7 +217,7 @@ async fn read_hello(
     let mut header = [0; HEADER];
     read_exact(recv, &mut header).await?;
     let violation = |error: crate::connection::hello::HelloError| {
-        let reason = format!("node {} can't be understood: {error}", name.node);
+        let reason = format!("invalid greeting from node {}: {error}", name.node);
         GreetingError::Refused(CloseCode::Violation, reason)
     };
     let length = Hello::body_length(header).map_err(violation)?;
@@ -226,8 +226,8 @@ async fn read_hello(
     let hello = Hello::decode(&body).map_err(violation)?;
     if hello.node != name.node || hello.cluster != shared.name.cluster {
         let reason = format!(
-            "the certificate is of node {} of cluster {}, and its holder claims to be node {} of \
-             cluster {}; give it a certificate of its own",
+            "the certificate is for node {} of cluster {}, but the peer claims to be node {} of \
+             cluster {}; give the peer its own certificate",
             name.node, name.cluster, hello.node, hello.cluster
         );
         return Err(GreetingError::Refused(CloseCode::Refused, reason));
@@ -240,7 +240,7 @@ async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), Gree
         ReadExactError::ReadError(ReadError::ConnectionLost(error)) => GreetingError::Lost(error),
         other => GreetingError::Refused(
             CloseCode::Violation,
-            format!("the greeting was broken off ({other}); is it another service?"),
+            format!("failed to read the greeting ({other}); is it another service?"),
         ),
     })
 }
@@ -264,7 +264,7 @@ impl From<WriteError> for GreetingError {
             WriteError::ConnectionLost(error) => Self::Lost(error),
             other => Self::Refused(
                 CloseCode::Violation,
-                format!("the greeting was not taken ({other}); is it another service?"),
+                format!("failed to send the greeting ({other}); is it another service?"),
             ),
         }
     }

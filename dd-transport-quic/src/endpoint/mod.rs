@@ -201,7 +201,7 @@ impl Transport for QuicTransport {
     fn connect(&mut self, node: &NodeId, address: &str) -> Result<(), AddressError> {
         let parsed = Address::parse(address, self.loopback_only)?;
         if node == self.node() {
-            let reason = "it is the address of this node itself; leave it out".to_owned();
+            let reason = "it is this node's own address; omit it".to_owned();
             return Err(AddressError {
                 address: address.to_owned(),
                 reason,
@@ -336,7 +336,7 @@ impl fmt::Debug for QuicTransport {
 async fn finish(shared: Arc<Shared>, mut writers: mpsc::Receiver<()>) {
     let limit = shared.config.close_timeout;
     if timeout(limit, writers.recv()).await.is_err() {
-        tracing::warn!(node = %shared.name.node, "closing although peers did not take everything");
+        tracing::warn!(node = %shared.name.node, "close timed out before peers received all queued frames");
     }
     shared
         .endpoint
@@ -357,7 +357,7 @@ async fn release(shared: Arc<Shared>) {
         tracing::debug!("connections were still draining");
     }
     if let Err(error) = free_address(&shared.endpoint) {
-        tracing::debug!(%error, "the address is free only when all tasks have ended");
+        tracing::debug!(%error, "failed to release the address; it stays bound until all tasks have ended");
     }
 }
 

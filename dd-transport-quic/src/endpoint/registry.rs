@@ -198,10 +198,10 @@ impl Registry {
     /// Checks that the limits allow a new connection to `peer`.
     pub(crate) fn room_for(&self, peer: &NodeId) -> Result<(), &'static str> {
         if !self.is_standing(peer) && self.standing.len() >= self.config.max_connections {
-            return Err("it has max_connections peers already; raise the setting or connect fewer");
+            return Err("it has reached max_connections; raise the setting or connect fewer peers");
         }
         if self.events.changes() >= WAITING_CHANGES * self.config.max_connections {
-            return Err("its application does not take its events");
+            return Err("its application is not consuming transport events");
         }
         Ok(())
     }
@@ -309,7 +309,7 @@ impl Registry {
         connection: &Connection,
     ) -> (CloseCode, String) {
         let Some(old) = self.links.get(&old).filter(|old| old.process != process) else {
-            let reason = "the peer lost this connection and made a new one";
+            let reason = "the peer lost this connection and reconnected";
             return (CloseCode::Replaced, reason.to_owned());
         };
         if self.namesakes.are_known(peer, old.process, process) {
@@ -358,7 +358,7 @@ impl Registry {
     /// Closes the connection to a node that is no longer a peer.
     pub(crate) fn forget(&mut self, peer: &NodeId) {
         if let Some(&link) = self.standing.get(peer) {
-            self.close_link(link, CloseCode::Bye, "it is no peer any more");
+            self.close_link(link, CloseCode::Bye, "the node is no longer a peer");
         }
     }
 
@@ -382,7 +382,7 @@ impl Registry {
     pub(crate) fn note_namesake(&mut self, error: &ConnectionError, reason: &str) {
         if CloseCode::Namesake.has_closed(error) && self.told_of_namesake.as_deref() != Some(reason)
         {
-            error!(own = %self.own, reason, "another process runs under this node's name");
+            error!(own = %self.own, reason, "another process is running under this node's name");
             self.told_of_namesake = Some(reason.to_owned());
         }
     }

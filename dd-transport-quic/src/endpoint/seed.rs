@@ -27,7 +27,7 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
         match attempt(&shared, &address).await {
             Ok(()) => complaints.connected(),
             Err(error) => {
-                debug!(%address, ?error, "no connection with a seed");
+                debug!(%address, ?error, "failed to connect to a seed");
                 if let Some(reason) = complaints.reason(error) {
                     let whom = format!("seed {address}");
                     shared.with(|registry| registry.refuse(whom, reason));

@@ -16,8 +16,8 @@ use dd_identity::PeerName;
 use dd_identity::network::CloseCode;
 
 /// Close reason for a peer whose authority is no longer trusted. Both sides log it.
-const UNTRUSTED: &str = "the connection was made with a certificate of an authority that is not trusted any more; with a newer \
-                         certificate the node can connect again";
+const UNTRUSTED: &str = "the connection uses a certificate from an authority that is no longer trusted; the node can \
+     reconnect with a newer certificate";
 
 #[derive(Debug)]
 pub(crate) struct Shared {

@@ -67,7 +67,7 @@ impl Link {
         match self.write_all(&mut send, confirm).await {
             Ok(()) | Err(WriteError::ConnectionLost(_)) => {}
             Err(error) => {
-                let reason = format!("node {} stopped taking frames ({error})", self.peer);
+                let reason = format!("node {} stopped accepting frames ({error})", self.peer);
                 self.violation(&reason);
             }
         }
@@ -151,7 +151,7 @@ impl Link {
                         .with(|registry| registry.lost(self.link, &error));
                 }
                 Err(error) => {
-                    let reason = format!("node {} broke off its stream ({error})", self.peer);
+                    let reason = format!("node {} aborted its stream ({error})", self.peer);
                     return self.violation(&reason);
                 }
             };
@@ -203,7 +203,10 @@ impl Link {
     /// receive everything.
     async fn finished(&self, parser: &FrameParser) {
         if parser.is_inside_frame() {
-            return self.violation(&format!("node {} ended inside a frame", self.peer));
+            return self.violation(&format!(
+                "node {} closed its stream in the middle of a frame",
+                self.peer
+            ));
         }
         if self
             .shared

@@ -95,7 +95,7 @@ fn a_node_whose_authority_is_not_valid_does_not_start_and_says_what_to_do() {
     let error = Identity::from_pem(&over.certificate, &certificate, &key).unwrap_err();
     let error = error.to_string();
     assert!(
-        error.contains("the authority that issued it ran out on")
+        error.contains("the authority that issued it expired on")
             && error.contains("--renew-authority"),
         "{error}"
     );
@@ -103,7 +103,7 @@ fn a_node_whose_authority_is_not_valid_does_not_start_and_says_what_to_do() {
     let other = Dated::new("new", 1, 30);
     let both = format!("{}{}", over.certificate, other.certificate);
     let error = Identity::from_pem(&both, &certificate, &key).unwrap_err();
-    assert!(error.to_string().contains("ran out on"), "{error}");
+    assert!(error.to_string().contains("expired on"), "{error}");
 }
 
 #[tokio::test]

@@ -233,7 +233,10 @@ async fn an_authority_is_replaced_while_the_service_runs() {
 
     let other = Authority::new(&"mall".parse().unwrap()).unwrap();
     let error = service.renew(other).unwrap_err();
-    assert!(error.to_string().contains("authority of mall"), "{error}");
+    assert!(
+        error.to_string().contains("authority is for cluster mall"),
+        "{error}"
+    );
     service.renew(again(&new)).unwrap();
     let present = token(&new, "pod-*");
     let pod = soon(Identity::enrol(&address, &present, None)).await;

@@ -51,7 +51,7 @@ async fn addresses_that_make_no_sense_are_refused_at_once() {
     assert!(a.transport.connect(&id("b"), "nowhere").is_err());
     let own = a.address().to_string();
     let error = a.transport.connect(&id("a"), &own).unwrap_err();
-    assert!(error.reason.contains("itself"), "{error}");
+    assert!(error.reason.contains("own address"), "{error}");
 }
 
 #[tokio::test]

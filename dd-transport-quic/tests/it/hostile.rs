@@ -48,7 +48,10 @@ async fn random_bytes_instead_of_a_hello_are_refused() {
         .chain([0xff; 40])
         .collect();
     let cases: [(Vec<u8>, &str); 4] = [
-        (noise.to_vec(), "did not begin with a greeting"),
+        (
+            noise.to_vec(),
+            "did not start with this protocol's greeting",
+        ),
         (other_version, "version 99"),
         (too_long, "too long"),
         (cut, "malformed"),
@@ -75,7 +78,11 @@ async fn an_end_inside_a_frame_is_a_violation() {
     a.connected("b").await;
     link.send.write_all(b"\0\0\0\x09short").await.unwrap();
     link.send.finish().unwrap();
-    assert!(a.disconnected("b").await.contains("ended inside a frame"));
+    assert!(
+        a.disconnected("b")
+            .await
+            .contains("in the middle of a frame")
+    );
     assert_eq!(link.closed().await.0, VIOLATION);
 }
 
@@ -87,7 +94,7 @@ async fn a_broken_off_stream_is_a_violation() {
     let mut link = rogue.greet(a.address(), "a.shop.dd", &hello).await;
     a.connected("b").await;
     link.send.reset(9u32.into()).unwrap();
-    assert!(a.disconnected("b").await.contains("broke off its stream"));
+    assert!(a.disconnected("b").await.contains("aborted its stream"));
     assert_eq!(link.closed().await.0, VIOLATION);
 }
 
@@ -102,7 +109,7 @@ async fn a_peer_that_says_nothing_is_let_go() {
     assert_eq!(crate::rogue::closed(&connection).await.0, SLOW);
     let (whom, reason) = a.refused().await;
     assert!(
-        whom.starts_with("b at ") && reason.contains("in time"),
+        whom.starts_with("b at ") && reason.contains("greeting timed out"),
         "{whom}: {reason}"
     );
 }

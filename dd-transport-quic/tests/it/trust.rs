@@ -59,7 +59,10 @@ async fn an_identity_is_renewed_while_connections_go_on() {
     // Another node's identity is rejected and has no effect.
     let renewal = a.transport.renewal();
     let error = renewal.renew(&issued(&new, "b")).unwrap_err();
-    assert!(error.to_string().contains("that of b of shop"), "{error}");
+    assert!(
+        error.to_string().contains("identity is for b of shop"),
+        "{error}"
+    );
     renewal.renew(&between(&old, &new, "a")).unwrap();
     a.send("b", "over the connection from before").unwrap();
     assert!(matches!(b.event().await, TransportEvent::Frame { .. }));
@@ -113,7 +116,7 @@ async fn connections_end_with_the_trust_in_their_authority() {
         let TransportEvent::Disconnected { reason, .. } = a.event().await else {
             panic!("a connection of the old authority goes on");
         };
-        assert!(reason.contains("not trusted any more"), "{reason}");
+        assert!(reason.contains("no longer trusted"), "{reason}");
     }
     assert!(thief.disconnected("a").await.contains("newer certificate"));
     // The peer with a new certificate reconnects immediately, and the other one is rejected.
@@ -146,10 +149,13 @@ async fn an_address_answered_by_another_node_is_refused() {
     a.dial("c", b.address());
     let (whom, reason) = a.refused().await;
     assert_eq!(whom, format!("c at {}", b.address()));
-    assert!(reason.contains("not that of the expected node"), "{reason}");
+    assert!(
+        reason.contains("does not match the expected node"),
+        "{reason}"
+    );
     let (_, reason) = b.refused().await;
     assert!(
-        reason.contains("not that of the node that the peer wanted"),
+        reason.contains("does not match the node or cluster that the peer expected"),
         "{reason}"
     );
 }
@@ -161,7 +167,10 @@ async fn another_cluster_under_one_authority_is_refused() {
     let mut b = Node::with(common.identity("b.mall.dd"), config());
     a.dial("b", b.address());
     let (_, reason) = a.refused().await;
-    assert!(reason.contains("not that of the expected node"), "{reason}");
+    assert!(
+        reason.contains("does not match the expected node"),
+        "{reason}"
+    );
     assert!(reason.contains("b.shop.dd"), "{reason}");
     b.refused().await;
 }
@@ -229,7 +238,12 @@ async fn two_processes_of_one_name_refuse_each_other() {
         .greet(a.address(), "a.shop.dd", &hello("a", "shop", 1, (0, 0)))
         .await;
     assert_eq!(link.closed().await.0, REFUSED);
-    assert!(a.refused().await.1.contains("two processes are node a"));
+    assert!(
+        a.refused()
+            .await
+            .1
+            .contains("two processes are running as node a")
+    );
 }
 
 #[tokio::test]
@@ -270,7 +284,10 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
             let (code, told) = link.closed().await;
             assert_eq!((code, &told), (NAMESAKE, &reason));
         }
-        assert!(reason.contains("two processes are node b"), "{reason}");
+        assert!(
+            reason.contains("two processes are running as node b"),
+            "{reason}"
+        );
         let address = rogue.endpoint.local_addr().unwrap().to_string();
         assert_eq!(reason.matches(&address).count(), 2, "{reason}");
         node.disconnected("b").await;

@@ -8,7 +8,7 @@ use super::Stage;
 use xtask::cluster::{Patience, make_certificates};
 
 /// Part of the warning that each side must log about the other.
-const WHY: &str = "give both the same authority";
+const WHY: &str = "configure both nodes with the same authority";
 
 pub(super) fn refuse_each_other(stage: &Stage) -> Result<String> {
     let one = make_certificates(&["a", "b"])?;

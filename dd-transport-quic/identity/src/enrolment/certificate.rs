@@ -53,7 +53,7 @@ impl OwnCertificate {
             match Present::new(&self.authority, now) {
                 Ok(next) => *present = next,
                 Err(error) => {
-                    tracing::error!(target: "dd_transport_quic::enrolment::certificate", %error, "the certificate of the enrolment service can't be renewed");
+                    tracing::error!(target: "dd_transport_quic::enrolment::certificate", %error, "failed to renew the enrolment service's certificate");
                     present.until = seconds(now) + PAUSE.as_secs();
                 }
             }
@@ -108,7 +108,7 @@ mod tests {
             panic!("the authority had run out");
         };
         assert!(
-            why.contains("the authority that issued it ran out"),
+            why.contains("the authority that issued it expired"),
             "{why}"
         );
     }

@@ -43,8 +43,9 @@ pub enum EnrolError {
     },
     /// The server does not belong to the authority that issued the token.
     #[error(
-        "what answers at {address} does not have the authority that made this token: give the address of that \
-         authority's service, or a token of this one's. The token was not shown to it"
+        "the server at {address} does not have the authority that issued this token; use the \
+         address of that authority's enrolment service, or a token from this server's authority. \
+         The token was not sent"
     )]
     OtherAuthority {
         /// The address that was dialled.
@@ -52,8 +53,8 @@ pub enum EnrolError {
     },
     /// The server is not the enrolment service of the token's cluster.
     #[error(
-        "what answers at {address} is not the enrolment service of cluster {cluster}: {reason}. The token was \
-         not shown to it"
+        "the server at {address} is not the enrolment service of cluster {cluster}: {reason}. The \
+         token was not sent"
     )]
     OtherService {
         /// The address that was dialled.
@@ -64,11 +65,12 @@ pub enum EnrolError {
         reason: String,
     },
     /// The token has expired.
-    #[error("the token has expired; have a new one made, and check the clocks if it is new")]
+    #[error("the token has expired; request a new one, or check the clocks if it was just issued")]
     Expired,
     /// The token does not allow the requested node name.
     #[error(
-        "the token is good for {allowed} and not for {node}; take such a name, or have a token made for this one"
+        "the token is valid for {allowed}, not for {node}; use a matching name, or request a \
+         token for this name"
     )]
     NameNotAllowed {
         /// The requested name.
@@ -78,27 +80,27 @@ pub enum EnrolError {
     },
     /// The token is single-use and has already been used.
     #[error(
-        "the token was used already: one for a single name is good for once; have a new one made"
+        "the token has already been used, and a token for a single name works only once; request \
+         a new one"
     )]
     Used,
     /// The token was modified, or was signed with a different key.
     #[error(
-        "the token was changed on its way, or another key made it; copy all of it, or have a new one made"
+        "the token was modified or was signed with a different key; copy the whole token, or \
+         request a new one"
     )]
     Tampered,
     /// A member with the requested name is already running.
-    #[error("a node {node} is up; take another name, or stop that node first")]
+    #[error("node {node} is already running; choose another name, or stop that node first")]
     NameTaken {
         /// The requested name.
         node: NodeId,
     },
     /// The service is overloaded.
-    #[error("the enrolment service has too much to do; try again in some seconds")]
+    #[error("the enrolment service is overloaded; try again in a few seconds")]
     Busy,
     /// The service failed to handle the request or sent an unexpected response.
-    #[error(
-        "the enrolment service did not understand or could not do it: {0}; is it of another version?"
-    )]
+    #[error("enrolment failed: {0}; check whether the enrolment service runs a different version")]
     Failed(String),
     /// A node name could not be generated.
     #[error(transparent)]
@@ -107,14 +109,15 @@ pub enum EnrolError {
     #[error(transparent)]
     Key(#[from] AuthorityError),
     /// There is no valid stored identity, and no token was provided.
-    #[error("{path} keeps no identity that is valid, so that a token is needed")]
+    #[error("{path} contains no valid identity, so a token is required")]
     NoToken {
         /// The identity directory.
         path: String,
     },
     /// The stored identity belongs to a different node.
     #[error(
-        "{path} keeps the identity of {kept}, and not that of {node}: give another folder, or leave the name out"
+        "{path} contains the identity of {kept}, not of {node}; use another directory, or omit \
+         the name"
     )]
     KeptName {
         /// The identity directory.
@@ -125,7 +128,7 @@ pub enum EnrolError {
         node: NodeId,
     },
     /// The stored identity could not be read.
-    #[error("{path} can't be used: {reason}; delete it, and another identity is got by token")]
+    #[error("cannot use {path}: {reason}; delete it to enrol again with a token")]
     Kept {
         /// The identity file.
         path: String,
@@ -133,7 +136,7 @@ pub enum EnrolError {
         reason: String,
     },
     /// The identity directory could not be written to.
-    #[error("no identity can be kept in {path}: {source}")]
+    #[error("cannot store an identity in {path}: {source}")]
     Folder {
         /// The identity directory.
         path: String,
@@ -141,7 +144,7 @@ pub enum EnrolError {
         source: std::io::Error,
     },
     /// The issued certificate is unusable.
-    #[error("the certificate that was issued can't be used: {0}")]
+    #[error("the issued certificate is unusable: {0}")]
     Identity(#[from] IdentityError),
 }
 
@@ -158,9 +161,13 @@ impl EnrolError {
                 node,
                 allowed: token.names().to_string(),
             },
-            Refusal::Malformed => Self::Failed("it could not read the question".to_owned()),
-            Refusal::Proof => Self::Failed("it did not accept the proof of the key".to_owned()),
-            Refusal::Failed => Self::Failed("it could not make a certificate".to_owned()),
+            Refusal::Malformed => {
+                Self::Failed("the service could not parse the request".to_owned())
+            }
+            Refusal::Proof => {
+                Self::Failed("the service rejected the proof of key possession".to_owned())
+            }
+            Refusal::Failed => Self::Failed("the service could not issue a certificate".to_owned()),
         }
     }
 }
@@ -190,7 +197,7 @@ impl Identity {
         if is_token(address) {
             return Err(AddressError {
                 address: "a token".to_owned(),
-                reason: "give the address of the enrolment service here, as host:port".to_owned(),
+                reason: "expected the address of the enrolment service, as host:port".to_owned(),
             }
             .into());
         }
@@ -216,7 +223,7 @@ impl Identity {
             joiner.try_all(targets).await
         };
         let attempt = timeout(PATIENCE, attempt).await;
-        attempt.unwrap_or_else(|_| Err(joiner.unreachable("it did not answer in time".to_owned())))
+        attempt.unwrap_or_else(|_| Err(joiner.unreachable("the request timed out".to_owned())))
     }
 }
 
@@ -268,7 +275,8 @@ impl Joiner {
                 failed = Some(error);
             }
         }
-        Err(failed.unwrap_or_else(|| self.unreachable("its name has no address".to_owned())))
+        Err(failed
+            .unwrap_or_else(|| self.unreachable("the host name resolved to no address".to_owned())))
     }
 
     /// Connects to `target` and authenticates the service, without sending the token.
@@ -325,12 +333,13 @@ impl Joiner {
         let mut point = [0; crate::enrolment::proof::POINT];
         let public = self.key.der_bytes();
         if public.len() != point.len() {
-            return Err(failed("the key is of another kind"));
+            return Err(failed("unsupported key type"));
         }
         point.copy_from_slice(public);
         let text = self.token.as_str();
-        let signed = transcript(connection, text, &self.node)
-            .ok_or(failed("the connection has no secret"))?;
+        let signed = transcript(connection, text, &self.node).ok_or(failed(
+            "could not export keying material from the connection",
+        ))?;
         let signature = self.key.sign(&signed).map_err(AuthorityError::from)?;
         let question = Question {
             token: text.to_owned(),
@@ -351,7 +360,7 @@ impl Joiner {
             .read_to_end(MAX_ANSWER)
             .await
             .map_err(|error| broken(error.to_string()))?;
-        Answer::decode(&answer).ok_or(failed("its answer can't be read"))
+        Answer::decode(&answer).ok_or(failed("the service sent a malformed response"))
     }
 
     /// Validates the issued certificate as untrusted input and builds the identity. Any additional
@@ -364,7 +373,7 @@ impl Joiner {
     ) -> Result<Identity, EnrolError> {
         let wrong = |what: &str| EnrolError::Failed(what.to_owned());
         if !met.expected.is_authority(&authority) {
-            return Err(wrong("it answered with another authority"));
+            return Err(wrong("the service returned a different authority"));
         }
         let shown = met.connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -376,7 +385,7 @@ impl Joiner {
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
         let identity = Identity::from_der(authorities, vec![certificate], key)?;
         if *identity.cluster() != self.token.claims.cluster || *identity.node() != self.node {
-            return Err(wrong("it answered with the certificate of another node"));
+            return Err(wrong("the service returned another node's certificate"));
         }
         Ok(identity)
     }

@@ -113,7 +113,7 @@ impl IdentityFolder {
         };
         match (enrolled, valid) {
             (Err(error), Some(identity)) => {
-                tracing::warn!(target: "dd_transport_quic::enrolment::identity_folder", node = %identity.node(), %error, "going on with the identity that was kept");
+                tracing::warn!(target: "dd_transport_quic::enrolment::identity_folder", node = %identity.node(), %error, "enrolment failed; continuing with the stored identity");
                 Ok(identity)
             }
             (enrolled, _) => enrolled,

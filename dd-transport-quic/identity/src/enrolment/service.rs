@@ -150,7 +150,7 @@ impl Enrolment {
         let endpoint = endpoint.map_err(socket_error)?;
         let local = endpoint.local_addr().map_err(socket_error)?;
         let serving = Serving::begin(&runtime, &endpoint, Arc::new(server));
-        tracing::info!(target: "dd_transport_quic::enrolment::service", %local, "serving enrolment");
+        tracing::info!(target: "dd_transport_quic::enrolment::service", %local, "enrolment service started");
         Ok(Self {
             endpoint,
             local,
@@ -184,7 +184,7 @@ impl Enrolment {
         self.endpoint.set_server_config(Some(server.config()?));
         serving.task.abort();
         *serving = Serving::begin(&self.runtime, &self.endpoint, Arc::new(server));
-        tracing::info!(target: "dd_transport_quic::enrolment::service", local = %self.local, "serving enrolment with another authority");
+        tracing::info!(target: "dd_transport_quic::enrolment::service", local = %self.local, "enrolment service switched to a new authority");
         Ok(())
     }
 
@@ -311,7 +311,7 @@ impl Server {
         };
         let answer = match answer {
             Ok((node, answer)) => {
-                tracing::info!(target: "dd_transport_quic::enrolment::service", %address, %node, "a certificate was issued by token");
+                tracing::info!(target: "dd_transport_quic::enrolment::service", %address, %node, "issued a certificate for a token");
                 answer
             }
             Err(refusal) => {
@@ -373,7 +373,7 @@ impl Server {
             .authority
             .certify(&node, &question.key, validity, SystemTime::now())
             .map_err(|error| {
-                tracing::error!(target: "dd_transport_quic::enrolment::service", %error, %node, "a certificate could not be made");
+                tracing::error!(target: "dd_transport_quic::enrolment::service", %error, %node, "failed to issue a certificate");
                 Refusal::Failed
             })?;
         let answer = Answer::Issued {

@@ -98,7 +98,8 @@ impl Expected {
         let wrong = |error: String| Impostor::Certificate(error);
         let trust = Trust::new(vec![authority]).map_err(|error| wrong(error.to_string()))?;
         let name = self.name.as_ref();
-        let name = name.ok_or_else(|| wrong("it has no name".to_owned()))?;
+        let name =
+            name.ok_or_else(|| wrong("no valid server name to verify it against".to_owned()))?;
         let checked = trust.check_server(end_entity, &[], name, now);
         checked.map_err(|distrust| wrong(distrust.to_string()))
     }

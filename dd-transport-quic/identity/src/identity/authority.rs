@@ -27,8 +27,8 @@ const SERVICE_VALIDITY: Duration = NODE_VALIDITY;
 /// How far certificates are backdated, to tolerate nodes with slow clocks.
 pub(crate) const BACKDATE: Duration = Duration::from_secs(60 * 60);
 const DAY: u64 = 24 * 60 * 60;
-const OLDER_FORM: &str = "it is in a form that is older than PKCS#8; `openssl pkey -in FILE -out CONVERTED` converts it, \
-                          into a file that nobody else may read";
+const OLDER_FORM: &str = "its format is older than PKCS#8; convert it with `openssl pkey -in FILE -out CONVERTED`, and \
+     make sure that only you can read the new file";
 /// Prefix of an authority's subject name. The cluster name follows it.
 const SUBJECT: &str = "dd authority of cluster ";
 
@@ -162,7 +162,7 @@ impl Authority {
         }
         // rcgen's error adds no information.
         let key = KeyPair::try_from(&key)
-            .map_err(|_| AuthorityError::Key("it is of an unknown kind".to_owned()))?;
+            .map_err(|_| AuthorityError::Key("unknown key type".to_owned()))?;
         let public = key.subject_public_key_info();
         let is_own = |der: &CertificateDer<'_>| {
             let read = webpki::EndEntityCert::try_from(der);
@@ -171,16 +171,16 @@ impl Authority {
         let at = others.iter().position(is_own);
         let der = others.remove(at.ok_or(AuthorityError::KeyMismatch)?);
         let read = webpki::EndEntityCert::try_from(&der)
-            .map_err(|e| wrong(format!("it can't be read ({e})")))?;
+            .map_err(|e| wrong(format!("it cannot be parsed ({e})")))?;
         let cluster = authority_cluster(&read)?;
         // The issuer name in issued certificates must match the authority's subject exactly, so
         // check that we would generate the same subject.
         let params = authority_params(&cluster);
         let again = params.self_signed(&key)?;
         let again = webpki::EndEntityCert::try_from(again.der())
-            .map_err(|e| wrong(format!("it can't be made again ({e})")))?;
+            .map_err(|e| wrong(format!("it cannot be regenerated ({e})")))?;
         if again.subject() != read.subject() {
-            return Err(wrong("its subject is of another form".to_owned()));
+            return Err(wrong("its subject has an unexpected format".to_owned()));
         }
         let authority = Self {
             cluster,

@@ -46,14 +46,14 @@ pub struct CertificateFolder {
 pub enum CertificateFolderError {
     /// A node name collides with the authority's file names.
     #[error(
-        "a node can't be called {AUTHORITY}: its files would take the place of the authority's, ca.pem and ca.key; \
-         choose another name"
+        "a node can't be called {AUTHORITY}: its files would overwrite the authority's ca.pem and \
+         ca.key; choose another name"
     )]
     Reserved,
     /// A node's certificate or key file already exists.
     #[error(
-        "{path} is there already, and nothing was written: name only new nodes, or have it replaced (`--replace`, \
-         `CertificateFolder::replace`)"
+        "{path} already exists, so nothing was written; list only new nodes, or overwrite it \
+         (`--replace`, `CertificateFolder::replace`)"
     )]
     Exists {
         /// The path of the existing file.
@@ -61,8 +61,8 @@ pub enum CertificateFolderError {
     },
     /// The authority's certificate exists, but its key is missing.
     #[error(
-        "{certificate} is there and its key is not: put that back as {key} to issue more, or choose another folder for \
-         another authority (`--out`)"
+        "{certificate} exists but its key is missing; restore the key as {key} to issue more \
+         certificates, or choose another directory for a new authority (`--out`)"
     )]
     NoKey {
         /// The path of the certificate.
@@ -71,7 +71,7 @@ pub enum CertificateFolderError {
         key: String,
     },
     /// The directory holds the authority of a different cluster.
-    #[error("{path} holds the authority of the cluster {cluster}: choose another folder (`--out`)")]
+    #[error("{path} holds the authority of cluster {cluster}; choose another directory (`--out`)")]
     OtherCluster {
         /// The path of the directory.
         path: String,
@@ -293,7 +293,7 @@ mod tests {
         assert!(error.to_string().contains("--replace"), "{error}");
         let error = folder.issue(&"mall".parse().unwrap(), &ids(&["c"]));
         let error = error.unwrap_err().to_string();
-        assert!(error.contains("choose another folder"), "{error}");
+        assert!(error.contains("choose another directory"), "{error}");
         assert_eq!(files(&path), second, "nothing was written");
 
         let again = folder.clone().replace(true);

@@ -26,7 +26,7 @@ pub(crate) fn dev_authority(cluster: &ClusterId, secret: &str) -> Result<Authori
     derived
         .expand(&[cluster.as_str().as_bytes()], hkdf::HKDF_SHA256)
         .and_then(|seed| seed.fill(&mut pkcs8[16..]))
-        .map_err(|_| IdentityError::Key("the secret can't be stretched to a key".to_owned()))?;
+        .map_err(|_| IdentityError::Key("failed to derive a key from the secret".to_owned()))?;
     let pkcs8 = PrivatePkcs8KeyDer::from(&pkcs8[..]);
     let key = KeyPair::from_pkcs8_der_and_sign_algo(&pkcs8, &PKCS_ED25519)
         .map_err(AuthorityError::Generate)?;

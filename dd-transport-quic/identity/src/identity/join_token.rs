@@ -144,29 +144,30 @@ impl TokenOptions {
 pub enum TokenError {
     /// The requested lifetime is too long.
     #[error(
-        "a token is valid for at most {MAX_TOKEN_VALIDITY:?}; ask for less, and make another one later"
+        "a token can be valid for at most {MAX_TOKEN_VALIDITY:?}; request a shorter lifetime, and \
+         create another token later"
     )]
     TooLong,
     /// The prefix cannot start a valid node name.
     #[error(
-        "no node's name can begin with {0:?} and go on: names have a to z, 0 to 9 and '-' inside, and leave \
-         room for 8 characters more"
+        "invalid node name prefix {0:?}: names consist of a-z, 0-9 and inner '-', and the prefix \
+         must leave room for 8 more characters"
     )]
     Prefix(String),
     /// The node name is invalid.
     #[error(transparent)]
     Name(dd_gossip::NameError),
     /// The string is not a valid token.
-    #[error("this is no token: {0}; copy all of it, or have a new one made")]
+    #[error("invalid token: {0}; copy the whole token, or request a new one")]
     Malformed(&'static str),
     /// The system's random number generator failed.
-    #[error("the system gives no random numbers")]
+    #[error("the system's random number generator failed")]
     Random,
     /// The authority has expired or is not valid yet.
     #[error("{0}")]
     Authority(String),
     /// A token file could not be read.
-    #[error("the token in {path} can't be read: {reason}")]
+    #[error("cannot read the token in {path}: {reason}")]
     File {
         /// The path of the file.
         path: String,
@@ -226,7 +227,7 @@ impl Claims {
         let short = |_| wrong("it is too short");
         let version = bytes.try_get_u8().map_err(short)?;
         if version != VERSION {
-            return Err(wrong("it is of another version"));
+            return Err(wrong("its version is not supported"));
         }
         let mut authority = [0; FINGERPRINT];
         bytes.try_copy_to_slice(&mut authority).map_err(short)?;
@@ -235,14 +236,14 @@ impl Claims {
         bytes.try_copy_to_slice(&mut id).map_err(short)?;
         let cluster = text(&mut bytes)?
             .parse()
-            .map_err(|_| wrong("its cluster has no name"))?;
+            .map_err(|_| wrong("its cluster name is invalid"))?;
         let kind = bytes.try_get_u8().map_err(short)?;
         let name = text(&mut bytes)?;
         let names = match kind {
             0 if name.is_empty() => TokenNames::Any,
             1 => TokenNames::Prefix(name.to_owned()),
             2 => TokenNames::Exact(name.parse().map_err(TokenError::Name)?),
-            _ => return Err(wrong("it is for names of an unknown kind")),
+            _ => return Err(wrong("it has an unknown kind of name restriction")),
         };
         names.check()?;
         if bytes.has_remaining() {
@@ -263,7 +264,8 @@ fn text<'b>(bytes: &mut &'b [u8]) -> Result<&'b str, TokenError> {
     let length = bytes.try_get_u8().map_err(|_| short.clone())?;
     let (text, rest) = bytes.split_at_checked(length.into()).ok_or(short)?;
     *bytes = rest;
-    std::str::from_utf8(text).map_err(|_| TokenError::Malformed("a name in it is no text"))
+    std::str::from_utf8(text)
+        .map_err(|_| TokenError::Malformed("it contains a name that is not valid UTF-8"))
 }
 
 impl JoinToken {
@@ -325,7 +327,7 @@ impl FromStr for JoinToken {
             .ok_or(wrong("it does not begin with ddjoin_"))?;
         let mut bytes = URL_SAFE_NO_PAD
             .decode(body)
-            .map_err(|_| wrong("it is not whole"))?;
+            .map_err(|_| wrong("it is truncated or corrupt"))?;
         let end = bytes.len().checked_sub(MAC);
         let mac = bytes.split_off(end.ok_or(wrong("it is too short"))?);
         let mac = mac.try_into().map_err(|_| wrong("it is too short"))?;

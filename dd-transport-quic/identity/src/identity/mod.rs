@@ -86,7 +86,7 @@ impl Identity {
     ) -> Result<Self, IdentityError> {
         let trust = Trust::new(authorities)?;
         let Some(own) = chain.first() else {
-            let reason = "there is no certificate in it".to_owned();
+            let reason = "it contains no certificate".to_owned();
             return Err(IdentityError::Pem {
                 what: "certificate",
                 reason,

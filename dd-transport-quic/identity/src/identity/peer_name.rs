@@ -33,8 +33,8 @@ impl PeerName {
     ///
     /// This does not verify the certificate, which must be our own or already verified.
     pub fn of_certificate(der: &CertificateDer<'_>) -> Result<Self, String> {
-        let certificate =
-            webpki::EndEntityCert::try_from(der).map_err(|e| format!("it can't be read ({e})"))?;
+        let certificate = webpki::EndEntityCert::try_from(der)
+            .map_err(|e| format!("it cannot be parsed ({e})"))?;
         let mut found = None;
         for name in certificate
             .valid_dns_names()

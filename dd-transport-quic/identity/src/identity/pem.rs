@@ -29,11 +29,11 @@ const END: &str = "-----END ";
 const DASHES: &str = "-----";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-const NO_TEXT: &str = "it is not a text: if it is DER, `openssl x509 -inform der -in FILE -out FILE.pem` makes PEM of a \
-                       certificate, and `openssl pkey -inform der -in FILE -out FILE.pem` of a key";
-const ENCRYPTED: &str = "it is encrypted with a passphrase; `openssl pkey -in FILE -out DECRYPTED` decrypts it, into a file \
-                         that nobody else may read";
-const OPENSSH: &str = "it is a key for SSH; give the one that was issued with the certificate";
+const NO_TEXT: &str = "it is not text; if it is DER, convert a certificate with `openssl x509 -inform der -in FILE \
+     -out FILE.pem`, or a key with `openssl pkey -inform der -in FILE -out FILE.pem`";
+const ENCRYPTED: &str = "it is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE -out DECRYPTED`, \
+     and make sure that only you can read the new file";
+const OPENSSH: &str = "it is an SSH key; provide the key that was issued with the certificate";
 
 /// Reads and decodes the text file at `path`.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
@@ -42,7 +42,7 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     file.read_to_end(&mut bytes)?;
     let wrong = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
     if bytes.len() as u64 > MAX_FILE {
-        return Err(wrong("it has more than 1 MiB; is it the right file?"));
+        return Err(wrong("it is larger than 1 MiB; is it the right file?"));
     }
     decode(&bytes).ok_or_else(|| wrong(NO_TEXT))
 }
@@ -74,10 +74,11 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
     if found.is_empty() {
         return Err(match blocks.first() {
             Some(block) if block.label.ends_with(KEY) => {
-                "it is a private key; give the certificate here, and the key where the key belongs"
+                "it is a private key, but a certificate is expected; check whether the two were \
+                 swapped"
                     .to_owned()
             }
-            Some(block) => format!("there is no certificate in it, but a {}", block.label),
+            Some(block) => format!("it contains no certificate, but a {}", block.label),
             None => no_block(text, "certificate"),
         });
     }
@@ -93,11 +94,11 @@ pub(crate) fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, String> 
     let Some(key) = blocks.iter().find(|block| block.label.ends_with(KEY)) else {
         return Err(match blocks.first() {
             Some(block) if block.label == CERTIFICATE => {
-                "it is a certificate; give the private key here, and the certificate where that \
-                 belongs"
+                "it is a certificate, but a private key is expected; check whether the two were \
+                 swapped"
                     .to_owned()
             }
-            Some(block) => format!("there is no private key in it, but a {}", block.label),
+            Some(block) => format!("it contains no private key, but a {}", block.label),
             None => no_block(text, "private key"),
         });
     };
@@ -114,9 +115,9 @@ fn no_block(text: &str, what: &str) -> String {
     if trim(text).is_empty() {
         "it is empty".to_owned()
     } else if crate::identity::join_token::is_token(text) {
-        format!("it is a token; give the {what} here")
+        format!("it is a token; provide the {what} instead")
     } else {
-        format!("there is no {what} in it: one begins with {BEGIN}")
+        format!("it contains no {what}: expected a line that begins with {BEGIN}")
     }
 }
 
@@ -156,7 +157,7 @@ impl Block<'_> {
     fn read<T: PemObject>(&self) -> Result<T, String> {
         // Discard the parser's error, which could quote the contents.
         T::from_pem_slice(self.text().as_bytes())
-            .map_err(|_| "what stands in it is damaged; copy the whole file again".to_owned())
+            .map_err(|_| "its contents are corrupt; copy the whole file again".to_owned())
     }
 }
 
@@ -164,11 +165,11 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let cut = || "it has a beginning and no end; copy the whole file again".to_owned();
+        let cut = || "it has a BEGIN line but no END line; copy the whole file again".to_owned();
         let (label, begun) = begun.split_once(DASHES).ok_or_else(cut)?;
         let is_label = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ';
         if label.len() > MAX_LABEL || !label.chars().all(is_label) {
-            return Err(format!("a line that begins with {BEGIN} is damaged"));
+            return Err(format!("a line that begins with {BEGIN} is malformed"));
         }
         let (body, ended) = begun.split_once(END).ok_or_else(cut)?;
         let ended = ended.strip_prefix(label).ok_or_else(cut)?;
@@ -259,12 +260,12 @@ mod tests {
             (String::new(), "empty"),
             ("ddjoin_AAAA".to_owned(), "it is a token"),
             ("hello".to_owned(), "begins with -----BEGIN"),
-            (key[..key.len() / 2].to_owned(), "no end"),
+            (key[..key.len() / 2].to_owned(), "no END line"),
             (
                 key.replace("-----BEGIN PRIVATE KEY-----", "-----BEGIN "),
-                "damaged",
+                "malformed",
             ),
-            (key.replacen("M", "?", 1), "damaged"),
+            (key.replacen("M", "?", 1), "corrupt"),
         ];
         for (text, why) in cases {
             let error = private_key(&text).unwrap_err();
@@ -285,6 +286,6 @@ mod tests {
         assert!(error.contains("openssl x509 -inform der"), "{error}");
         std::fs::write(&path, vec![b' '; 2 * 1024 * 1024]).unwrap();
         let error = read(&path).unwrap_err().to_string();
-        assert!(error.contains("more than 1 MiB"), "{error}");
+        assert!(error.contains("larger than 1 MiB"), "{error}");
     }
 }

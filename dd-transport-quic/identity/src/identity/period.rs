@@ -23,7 +23,7 @@ impl Period {
     /// therefore reveals both dates without a second X.509 parser.
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Result<Self, String> {
         let read = EndEntityCert::try_from(certificate)
-            .map_err(|error| format!("it can't be read ({error})"))?;
+            .map_err(|error| format!("it cannot be parsed ({error})"))?;
         let at = |seconds| {
             let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
             read.verify_for_usage(&[], &[], &[], time, KeyUsage::client_auth(), None, None)
@@ -31,7 +31,7 @@ impl Period {
         };
         let ends = match at(AFTER_ALL) {
             Some(Error::CertExpired { not_after, .. }) => not_after.as_secs(),
-            other => return Err(format!("its end is not known ({other:?})")),
+            other => return Err(format!("its expiry date cannot be determined ({other:?})")),
         };
         let begins = match at(0) {
             Some(Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),

@@ -122,8 +122,8 @@ pub(crate) fn certificate_words(error: &rustls::Error) -> String {
         }
         // `BadSignature` occurs when the issuer is a different authority with the same name.
         C::UnknownIssuer | C::BadSignature => {
-            "it was not issued by the authority that was given; issue one with that authority, \
-                             or give the authority that issued it"
+            "it was not issued by the authority that was provided; issue one with that authority, \
+             or provide the authority that issued it"
                 .to_owned()
         }
         other => format!("{other}; issue one with Authority::issue"),

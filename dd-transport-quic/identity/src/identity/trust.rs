@@ -54,7 +54,7 @@ impl Trust {
             all.add(authority.clone())
                 .map_err(|error| IdentityError::Pem {
                     what: "authority",
-                    reason: format!("it is not a certificate of an authority ({error})"),
+                    reason: format!("it is not an authority certificate ({error})"),
                 })?;
         }
         let dated = authorities.into_iter().map(|certificate| {
@@ -179,14 +179,14 @@ impl fmt::Display for OutOfDate {
             let day = day(begins);
             write!(
                 f,
-                "the authority that issued it is valid from {day} on; check this machine's clock"
+                "the authority that issued it is not valid until {day}; check this machine's clock"
             )
         } else {
             let day = day(ends);
             write!(
                 f,
-                "the authority that issued it ran out on {day}; renew it with `dd-node certs --renew-authority`, and \
-                 give its new certificate to all nodes"
+                "the authority that issued it expired on {day}; renew it with `dd-node certs \
+                 --renew-authority` and distribute its new certificate to all nodes"
             )
         }
     }

@@ -14,9 +14,9 @@ pub const MAX_ADDRESSES: usize = 4;
 /// Maximum number of resolved addresses to try per attempt when dialling a seed. Each may belong to
 /// a different node.
 pub const MAX_SEED_ADDRESSES: usize = 16;
-const BEYOND_LOOPBACK: &str = "a development identity must not dial beyond this machine: use \
-    127.0.0.1 or ::1, use certificates of an Authority, or, if whoever can reach the address may be \
-    trusted, call Identity::allow_dev_beyond_loopback";
+const BEYOND_LOOPBACK: &str = "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
+     certificates issued by an Authority, or, if you trust everyone who can reach the address, \
+     call Identity::allow_dev_beyond_loopback";
 
 /// A syntactically valid host and port. DNS names are resolved again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,11 +38,13 @@ impl Address {
         };
         if address.contains("://") {
             return Err(wrong(
-                "it is not to have a scheme; write host:port alone, for example 10.0.0.7:7400",
+                "it must not have a scheme; write only host:port, for example 10.0.0.7:7400",
             ));
         }
         if address.contains(',') {
-            return Err(wrong("it is several; give each of them by itself"));
+            return Err(wrong(
+                "it contains several addresses; pass each one separately",
+            ));
         }
         let Some((host, port)) = address.rsplit_once(':') else {
             return Err(wrong(
@@ -62,12 +64,12 @@ impl Address {
             .and_then(|host| host.strip_suffix(']'));
         let host = bracketed.unwrap_or(host);
         if bracketed.is_none() && host.contains(':') {
-            return Err(wrong("an IPv6 address must stand in brackets: [::1]:7400"));
+            return Err(wrong("an IPv6 address must be in brackets: [::1]:7400"));
         }
         match host.parse::<IpAddr>() {
             Ok(ip) if loopback_only && !ip.is_loopback() => return Err(wrong(BEYOND_LOOPBACK)),
             Err(_) if bracketed.is_some() => {
-                return Err(wrong("what stands in brackets is not an IPv6 address"));
+                return Err(wrong("the host in brackets is not an IPv6 address"));
             }
             Err(_) if !is_host_name(host) => {
                 return Err(wrong("the host is neither an IP address nor a DNS name"));
@@ -86,20 +88,21 @@ impl Address {
     pub async fn resolve(&self, local: SocketAddr, most: usize) -> Result<Vec<SocketAddr>, String> {
         let mut usable = lookup(&self.host, self.port)
             .await
-            .map_err(|e| format!("the name {} can't be resolved: {e}; check DNS", self.host))?;
+            .map_err(|e| format!("failed to resolve {}: {e}; check DNS", self.host))?;
         usable.retain(|address| reaches(local, *address));
         let is_other_machine = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
         if local.ip().is_loopback() && usable.iter().all(is_other_machine) && !usable.is_empty() {
             return Err(format!(
-                "this node listens on {local}, from which it reaches no other machine; listen on 0.0.0.0:{}",
+                "this node listens on {local}, so it cannot reach other machines; listen on \
+                 0.0.0.0:{}",
                 local.port()
             ));
         }
         if usable.is_empty() {
             let (lacks, has) = if local.is_ipv4() { (4, 6) } else { (6, 4) };
             return Err(format!(
-                "{} has no IPv{lacks} address, and this node listens on {local}, from which it reaches no IPv{has}; \
-                 listen on [::]:{} to reach both",
+                "{} has no IPv{lacks} address, and this node listens on {local}, so it cannot \
+                 reach IPv{has} addresses; listen on [::]:{} to reach both",
                 self.host,
                 local.port()
             ));

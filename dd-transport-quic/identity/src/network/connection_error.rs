@@ -21,7 +21,7 @@ pub fn connection_error(error: &ConnectionError) -> String {
             } else if CloseCode::Refused.is(code) || CloseCode::Namesake.is(code) {
                 format!("the peer refused this node: {said}")
             } else if said.is_empty() {
-                format!("the peer gave up on the connection (code {code})")
+                format!("the peer aborted the connection (code {code})")
             } else {
                 format!("the peer closed the connection: {said}")
             }
@@ -29,12 +29,13 @@ pub fn connection_error(error: &ConnectionError) -> String {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => format!("the peer refused this node: {}", refused_by_peer(alert)),
             None if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-                "the peer takes no connections now: it is shutting down or has too many handshakes \
-                 in flight"
+                "the peer is not accepting connections: it is shutting down or has too many \
+                 handshakes in flight"
                     .to_owned()
             }
             None if close.error_code == TransportErrorCode::APPLICATION_ERROR => {
-                "the connection was closed during the handshake, as by a process that ends at its start: see the peer's log"
+                "the connection was closed during the handshake, possibly because the peer exited \
+                 during startup; see the peer's log"
                     .to_owned()
             }
             None => format!(
@@ -50,17 +51,17 @@ pub fn connection_error(error: &ConnectionError) -> String {
                     peer_text(local.reason.as_bytes())
                 )
             }
-            None => format!("the connection broke the rules of QUIC: {local}"),
+            None => format!("QUIC protocol violation: {local}"),
         },
         ConnectionError::TimedOut => {
-            "nothing came from the peer for the idle timeout; is its process running, and does UDP \
-             pass between the machines in both directions?"
+            "nothing was received from the peer within the idle timeout; check that its process \
+             is running and that UDP passes between the machines in both directions"
                 .to_owned()
         }
-        ConnectionError::Reset => "the peer doesn't know the connection; it restarted".to_owned(),
+        ConnectionError::Reset => "the peer restarted and reset the connection".to_owned(),
         ConnectionError::LocallyClosed => "this node closed the connection".to_owned(),
         ConnectionError::VersionMismatch => {
-            "the peer speaks no common version of QUIC; is it another service?".to_owned()
+            "the peer supports none of our QUIC versions; is it another service?".to_owned()
         }
         ConnectionError::CidsExhausted => "too many connections on this socket".to_owned(),
     }
@@ -90,31 +91,26 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
 /// Explains a TLS alert that the peer sent to us.
 fn refused_by_peer(alert: u8) -> String {
     match alert {
-        48 => "our certificate is not signed by an authority that the peer trusts; give both the \
-               same authority (or the same development secret and cluster)"
+        48 => "our certificate is not signed by an authority that the peer trusts; configure both \
+             nodes with the same authority (or the same development secret and cluster)"
             .to_owned(),
-        45 => {
-            "our certificate, or the authority that issued it, has expired or isn't valid yet, by the \
-             peer's clock; issue a new one, of an authority that is valid, or set the clocks"
-                .to_owned()
-        }
+        45 => "our certificate, or the authority that issued it, has expired or isn't valid yet \
+             according to the peer's clock; issue a new one from a valid authority, or correct \
+             the clocks"
+            .to_owned(),
         44 => "our certificate was revoked; issue a new one".to_owned(),
-        42 => {
-            "our certificate is not that of the node that the peer wanted to reach, or not of its \
-               cluster; correct the address, or the name of the node or cluster, in the peer's \
-               configuration"
-                .to_owned()
-        }
+        42 => "our certificate does not match the node or cluster that the peer expected; correct \
+             the address, node name or cluster name in the peer's configuration"
+            .to_owned(),
         43 => "our certificate doesn't allow both server and client use; issue one with \
                Authority::issue"
             .to_owned(),
-        51 => {
-            "our certificate's signature is wrong: the peer trusts another authority of the same \
-               name; give both the same authority (or the same development secret)"
-                .to_owned()
-        }
-        116 => "we showed no certificate".to_owned(),
-        120 => "the peer speaks another protocol or version of it".to_owned(),
+        51 => "our certificate's signature was rejected: the peer trusts another authority of the \
+             same name; configure both nodes with the same authority (or the same development \
+             secret)"
+            .to_owned(),
+        116 => "this node presented no certificate".to_owned(),
+        120 => "the peer uses a different protocol or protocol version".to_owned(),
         other => format!("TLS alert {other}"),
     }
 }
@@ -122,33 +118,28 @@ fn refused_by_peer(alert: u8) -> String {
 /// Explains a TLS alert that we sent to the peer.
 fn refused_here(alert: u8) -> String {
     match alert {
-        48 => {
-            "the peer's certificate is not signed by an authority that this node trusts; give both \
-               the same authority (or the same development secret and cluster)"
-                .to_owned()
-        }
+        48 => "the peer's certificate is not signed by an authority that this node trusts; \
+             configure both nodes with the same authority (or the same development secret and \
+             cluster)"
+            .to_owned(),
         45 => {
-            "the peer's certificate, or the authority that issued it, has expired or isn't valid yet; \
-             issue a new one, of an authority that is valid, or set the clocks"
+            "the peer's certificate, or the authority that issued it, has expired or isn't valid \
+             yet; issue a new one from a valid authority, or correct the clocks"
                 .to_owned()
         }
         44 => "the peer's certificate was revoked".to_owned(),
-        42 => {
-            "the peer's certificate is not that of the expected node or cluster; correct the address, \
-               or the name of the node or cluster, in the configuration"
-                .to_owned()
-        }
+        42 => "the peer's certificate does not match the expected node or cluster; correct the \
+             address, node name or cluster name in the configuration"
+            .to_owned(),
         43 => "the peer's certificate doesn't allow both server and client use; issue one with \
                Authority::issue"
             .to_owned(),
-        51 => {
-            "the peer's certificate is signed by another authority of the same name; give both the \
-               same authority (or the same development secret)"
-                .to_owned()
-        }
-        116 => "the peer showed no certificate; is it a node of this cluster?".to_owned(),
-        120 => "the peer speaks another protocol or version of it".to_owned(),
-        other => format!("TLS refused the peer, alert {other}"),
+        51 => "the peer's certificate is signed by another authority of the same name; configure \
+             both nodes with the same authority (or the same development secret)"
+            .to_owned(),
+        116 => "the peer presented no certificate; is it a node of this cluster?".to_owned(),
+        120 => "the peer uses a different protocol or protocol version".to_owned(),
+        other => format!("rejected the peer with TLS alert {other}"),
     }
 }
 

@@ -22,7 +22,7 @@ impl Slot {
     fn take() -> io::Result<Self> {
         let more = |running| (running < MAX_LOOKUPS).then_some(running + 1);
         let taken = RUNNING.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
-        let busy = || io::Error::other("DNS has not answered earlier questions yet");
+        let busy = || io::Error::other("earlier DNS lookups are still pending");
         taken.map(|_| Self).map_err(|_| busy())
     }
 }
@@ -55,7 +55,7 @@ async fn run<T: Send + 'static>(
             // The caller may have stopped waiting.
             let _ = answer.send(result);
         })?;
-    let gone = |_| Err(io::Error::other("the look-up broke off"));
+    let gone = |_| Err(io::Error::other("the DNS lookup was aborted"));
     answered.await.unwrap_or_else(gone)
 }
 

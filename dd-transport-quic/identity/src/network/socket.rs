@@ -21,7 +21,7 @@ fn take_both(socket: &Socket, address: SocketAddr) {
         && address.ip().is_unspecified()
         && let Err(error) = socket.set_only_v6(false)
     {
-        tracing::warn!(target: "dd_transport_quic::socket", %address, %error, "nodes with an IPv4 address can't be reached from here");
+        tracing::warn!(target: "dd_transport_quic::socket", %address, %error, "failed to enable dual-stack mode; nodes with an IPv4 address are unreachable");
     }
 }
 
