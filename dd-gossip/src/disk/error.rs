@@ -1,39 +1,40 @@
-//! Errors of the disk.
+//! Storage errors.
 
 use std::io;
 
 use crate::{ClusterId, NodeId};
 
-/// Why something is not on disk. The store goes on in memory, and the next commit tries again.
+/// The reason why data could not be persisted. The store keeps running in memory, and the next
+/// commit retries.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DiskError {
-    /// There is no room.
+    /// The disk is full or a quota is exceeded.
     #[error("the disk is full: make room, and everything is written with the next commit")]
     Full,
-    /// A key with all that stands under it is too large for a file. The file that there was stays.
+    /// A key and its values are too large to store. The existing file is kept.
     #[error(
         "a key has {bytes} bytes with its values, and a file takes {max} of one key: delete it, or a part of it, and everything is \
          written with the next commit"
     )]
     TooLarge {
-        /// Its bytes.
+        /// The encoded size in bytes.
         bytes: usize,
-        /// The most that a file takes.
+        /// The maximum size in bytes.
         max: usize,
     },
-    /// The system failed.
+    /// An I/O operation failed.
     #[error("{call} failed ({source}): look at the disk")]
     Failed {
-        /// The call.
+        /// The name of the operation.
         call: &'static str,
-        /// The system's error.
+        /// The underlying error.
         source: io::Error,
     },
 }
 
 impl DiskError {
-    /// The error of a call.
+    /// Returns a function that converts an I/O error from the operation `call`.
     pub fn of(call: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full,
@@ -42,35 +43,35 @@ impl DiskError {
     }
 }
 
-/// Why the files of a store can't be used. Nothing was changed.
+/// The reason why a store's files could not be opened. Nothing was modified.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// A later version wrote them.
+    /// The files were written by a newer version.
     #[error(
         "{file} has format {found}, and this version reads {known} at most: start the later version again"
     )]
     Format {
-        /// The file.
+        /// The file name.
         file: String,
-        /// Its format.
+        /// The file's format version.
         found: u64,
-        /// The latest format that this version reads.
+        /// The newest format that this version can read.
         known: u64,
     },
-    /// They are another node's.
+    /// The files belong to another node.
     #[error(
         "{file} is of node {found} of cluster {cluster}: give this node a folder of its own, or an empty one"
     )]
     OtherNode {
-        /// The file.
+        /// The file name.
         file: String,
-        /// Its node.
+        /// The node that the file belongs to.
         found: NodeId,
-        /// Its cluster.
+        /// The cluster that the file belongs to.
         cluster: ClusterId,
     },
-    /// The system failed.
+    /// An I/O operation failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
 }

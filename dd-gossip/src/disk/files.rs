@@ -1,89 +1,104 @@
-//! The trait [`Files`], by which a store writes to a file system.
+//! The [`Files`] trait, a store's interface to the file system.
 
 use std::io;
 
 use crdt_core::{Name, ReplicaId};
 
-/// The files of one store, in one folder. Calls may block.
+/// The files in a store's data directory. Calls may block.
 ///
-/// `dd-extension` has the implementation for folders; a test can have one that fails.
+/// `dd-extension` implements this for real directories. Tests can use an implementation that
+/// injects failures.
 pub trait Files: Send + 'static {
-    /// The names of all files, with their lengths in bytes.
+    /// Returns the name and length in bytes of every file.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
-    /// Fills a buffer from an offset on. Returns the number of bytes, less than asked for only at the end.
+    /// Reads into `into`, starting at offset `from`. Returns the number of bytes read, which is
+    /// less than requested only at the end of the file.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn read(&mut self, file: &str, from: u64, into: &mut [u8]) -> io::Result<usize>;
 
-    /// Makes an empty file. Does nothing by default, for files that [`append`](Self::append) makes.
+    /// Creates an empty file. The default does nothing, which suits implementations where
+    /// [`append`](Self::append) creates files.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn create(&mut self, file: &str) -> io::Result<()> {
         let _ = file;
         Ok(())
     }
 
-    /// The length of a file in bytes, or `None` if there is none of the name.
+    /// Returns the length of `file` in bytes, or `None` if it does not exist.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn length(&mut self, file: &str) -> io::Result<Option<u64>> {
         let files = self.list()?.into_iter();
         let mut lengths = files.filter_map(|(name, length)| (name == file).then_some(length));
         Ok(lengths.next())
     }
 
-    /// Appends bytes to a file that was [created](Self::create). One that another program deleted since should stay away: it
-    /// would have no beginning.
+    /// Appends `bytes` to a file that was [created](Self::create) earlier. If another program has
+    /// deleted the file, this should not recreate it, because its beginning would be missing.
     ///
     /// # Errors
-    /// As the system says; [`io::ErrorKind::StorageFull`] if there is no room.
+    ///
+    /// Returns any underlying I/O error. A full disk is reported as [`io::ErrorKind::StorageFull`].
     fn append(&mut self, file: &str, bytes: &[u8]) -> io::Result<()>;
 
-    /// Makes a file's content and existence survive a loss of power.
+    /// Makes the contents and existence of `file` durable across a power failure (fsync).
     ///
     /// # Errors
-    /// As the system says. The content may be lost then, whatever later calls return.
+    ///
+    /// Returns any underlying I/O error. The contents may then be lost, even if later calls
+    /// succeed.
     fn sync(&mut self, file: &str) -> io::Result<()>;
 
-    /// Tells of writes that the next commit does not show, because others replaced them before: their keys, and who wrote. Does
-    /// nothing by default; whoever keeps the past would not know of them otherwise. See
-    /// [`Replica::note_replaced`](crate::Replica::note_replaced).
+    /// Reports writes that were overwritten before the next commit and so won't appear in it, as
+    /// pairs of key and writer. An implementation that keeps history can't learn of them otherwise.
+    /// The default does nothing. See [`Replica::note_replaced`](crate::Replica::note_replaced).
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         let _ = writes;
     }
 
-    /// Lets the next calls of [`read`](Self::read) return what the disk has of a file that was synced. A system may go on to
-    /// show content that a sync failed to write. Does nothing by default, for files that are not kept in memory.
+    /// Drops cached contents of a synced file, so that [`read`](Self::read) returns what is
+    /// actually on disk. The operating system may keep serving data that a sync failed to write.
+    /// The default does nothing, which suits uncached files.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn drop_cached(&mut self, file: &str) -> io::Result<()> {
         let _ = file;
         Ok(())
     }
 
-    /// Cuts a file to a length.
+    /// Truncates `file` to `length` bytes.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn truncate(&mut self, file: &str, length: u64) -> io::Result<()>;
 
-    /// Renames a file, replacing none. The new name survives a loss of power once it returns.
+    /// Renames `file` without replacing an existing file. The new name is durable on return.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn rename(&mut self, file: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a file.
+    /// Removes `file`.
     ///
     /// # Errors
-    /// As the system says.
+    ///
+    /// Returns any underlying I/O error.
     fn remove(&mut self, file: &str) -> io::Result<()>;
 }

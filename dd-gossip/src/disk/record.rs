@@ -1,20 +1,24 @@
-//! Records: the entries of a file.
+//! The on-disk record format. A file holds a snapshot followed by a write-ahead log of commits.
 //!
 //! ```text
 //! file   = header begin part* commit vote?  (unit* commit vote?)*
-//! record = mark length check kind body      mark: 4 random bytes of the file, the same in each record
-//!                                           length: of kind and body, 4 bytes, little-endian
-//!                                           check: XXH3-64 of kind and body, seeded with mark and offset; 8 bytes, little-endian
-//! header = 1 format cluster node            the first record
-//! begin  = 2 context floor                  of the base
-//! part   = 3 unit                           of the base: a range of keys
-//! unit   = 4 unit                           of a commit: events that the file lacks
-//! commit = 5 context floor fingerprint      all before it counts
-//! vote   = 6                                behind a commit: the file has everything that the node ever acknowledged,
-//!                                           if no commit follows
+//! record = mark length check kind body
+//!
+//! header = 1 format cluster node        the first record
+//! begin  = 2 context floor              starts the snapshot
+//! part   = 3 unit                       a key range of the snapshot
+//! unit   = 4 unit                       part of a commit: events not yet in the file
+//! commit = 5 context floor fingerprint  makes all preceding records valid
+//! vote   = 6                            follows a commit: unless another commit follows, the
+//!                                       file has everything that the node ever acknowledged
 //! ```
 //!
-//! Numbers, texts, contexts, floors and units are encoded as in frames.
+//! * `mark`: 4 random bytes, the same in every record of a file.
+//! * `length`: the length of `kind` and `body`, as 4 little-endian bytes.
+//! * `check`: the XXH3-64 of `kind` and `body`, seeded with the mark and the record's offset, as 8
+//!   little-endian bytes.
+//!
+//! Numbers, strings, contexts, floors and units use the same encoding as in frames.
 
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, VersionVector};
@@ -23,12 +27,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::disk::error::DiskError;
 use crate::{ClusterId, NodeId};
 
-/// Most bytes of a record's kind and body: its head has four for their number.
+/// Maximum size in bytes of a record's kind and body, limited by the 4-byte length field.
 pub(crate) const MAX_RECORD: usize = u32::MAX as usize;
 
-/// The format that this version writes, and the latest that it reads.
+/// The format that this version writes, and the newest that it can read.
 pub(crate) const FORMAT: u64 = 1;
-/// Bytes before the kind of a record.
+/// Size in bytes of a record's head: mark, length and checksum.
 pub(crate) const HEAD: usize = 16;
 
 const HEADER: u8 = 1;
@@ -38,7 +42,7 @@ const UNIT: u8 = 4;
 const COMMIT: u8 = 5;
 const VOTE: u8 = 6;
 
-/// Random bytes that stand in each record of a file, so that records of other files are told apart.
+/// Random bytes repeated in every record of a file, to distinguish records from other files.
 pub(crate) type Mark = [u8; 4];
 
 /// The content of a record.
@@ -53,16 +57,16 @@ pub(crate) enum Record<'b> {
         context: Context,
         floor: VersionVector,
     },
-    /// The bytes of a part of the base.
+    /// An encoded part of the snapshot.
     Part(&'b [u8]),
-    /// The bytes of a unit.
+    /// An encoded unit of a commit.
     Unit(&'b [u8]),
     Commit {
         context: Context,
         floor: VersionVector,
         fingerprint: u128,
     },
-    /// All that the node ever acknowledged is in the file, unless a commit follows.
+    /// Unless a commit follows, the file has everything that the node ever acknowledged.
     Vote,
 }
 
@@ -75,10 +79,12 @@ impl Record<'_> {
         }
     }
 
-    /// The bytes of the record, which begins at an offset of its file. An error beyond `max`, which is [`MAX_RECORD`] but in
-    /// tests: nobody could read the file, and it would take the place of one that is whole.
+    /// Encodes the record for file offset `at`.
+    ///
+    /// Fails if it exceeds `max`, which is [`MAX_RECORD`] except in tests. Otherwise an unreadable
+    /// file would replace an intact one.
     pub(crate) fn to_bytes(&self, mark: Mark, at: u64, max: usize) -> Result<Vec<u8>, DiskError> {
-        /// Bytes of the commit of a small cluster.
+        /// Typical size in bytes of a commit record in a small cluster.
         const USUAL: usize = 256;
         let mut w = Writer::with_room(match self {
             Self::Part(bytes) | Self::Unit(bytes) => HEAD + 1 + bytes.len(),
@@ -133,7 +139,7 @@ impl Record<'_> {
         Ok(out)
     }
 
-    /// Reads kind and body.
+    /// Decodes a record from its kind and body.
     pub(crate) fn read(bytes: &[u8]) -> Result<Record<'_>, DecodeError> {
         let (kind, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
         let mut r = Reader::new(body);
@@ -141,7 +147,7 @@ impl Record<'_> {
             HEADER => {
                 let format = r.varint()?;
                 if format > FORMAT {
-                    // Whatever follows is for a later version.
+                    // The rest of the header is in a newer format, so don't parse it.
                     let (cluster, node) = Default::default();
                     return Ok(Record::Header {
                         format,
@@ -179,7 +185,8 @@ impl Record<'_> {
     }
 }
 
-/// The head of a record: its length, and the check of kind and body.
+/// Parses a record's head into mark, length and checksum. Returns `None` if the mark differs from
+/// `mark` or the length is zero.
 pub(crate) fn head(bytes: &[u8; HEAD], mark: Option<Mark>) -> Option<(Mark, usize, u64)> {
     let [a, b, c, d, l0, l1, l2, l3, check @ ..] = *bytes;
     let found = [a, b, c, d];
@@ -188,7 +195,7 @@ pub(crate) fn head(bytes: &[u8; HEAD], mark: Option<Mark>) -> Option<(Mark, usiz
     fits.then_some((found, length, u64::from_le_bytes(check)))
 }
 
-/// The check of a record's kind and body.
+/// Computes the checksum of the kind and body of the record at offset `at`.
 pub(crate) fn check(mark: Mark, at: u64, body: &[u8]) -> u64 {
     xxh3_64_with_seed(body, (u64::from(u32::from_le_bytes(mark)) << 32) ^ at)
 }

@@ -1,4 +1,4 @@
-//! The state of a replica at one moment, to be written.
+//! Point-in-time snapshots of a replica, for writing to disk.
 
 use std::collections::VecDeque;
 
@@ -10,56 +10,56 @@ use crate::disk::record::Record;
 use crate::keyspace::snapshot::Snapshot;
 use crate::sync::missing_events::MissingEvents;
 
-/// About how many bytes a part of a base has.
+/// Approximate size in bytes of one part of a snapshot file.
 const PART: usize = 1024 * 1024;
-/// About how many bytes a unit of a commit has.
+/// Approximate size in bytes of one unit of a commit.
 const UNIT: usize = 48 * 1024;
 
-/// Everything that a replica holds at one moment. O(1) to take.
+/// A replica's complete state at one point in time. Taking one is O(1).
 #[derive(Clone, Debug)]
 pub struct DiskSnapshot {
     pub(crate) snapshot: Snapshot,
     pub(crate) fingerprint: u128,
     pub(crate) leaps: Leaps,
-    /// It has everything that the node ever acknowledged.
+    /// Whether the snapshot has everything that the node ever acknowledged.
     pub(crate) votes: bool,
-    /// Keys that a replica wrote, and another node after it, before the disk had the first write.
+    /// Writes that another node overwrote before they reached the disk, as key and writer.
     pub(crate) replaced: Vec<(Name, ReplicaId)>,
 }
 
-/// The process, and how often its state changed in a way that a commit can't express.
+/// Identifies a process, and counts its state changes that a commit can't express.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leaps {
     pub(crate) nonce: u64,
     pub(crate) count: u64,
 }
 
-/// The state that a file has.
+/// Describes the state that is persisted in a file.
 #[derive(Clone, Debug, Default)]
 pub struct Kept {
-    /// The events.
+    /// The persisted events.
     pub(crate) context: Context,
-    /// The collected tombstones.
+    /// Marks which tombstones have been collected.
     pub(crate) floor: VersionVector,
-    /// The process that wrote it, if it runs.
+    /// The process that wrote the file, if it is still running.
     pub(crate) leaps: Option<Leaps>,
 }
 
 impl Kept {
-    /// The events that are on disk.
+    /// Returns the events that are on disk.
     pub fn context(&self) -> &Context {
         &self.context
     }
 }
 
 impl DiskSnapshot {
-    /// The events of the snapshot.
+    /// Returns the events in the snapshot.
     pub fn context(&self) -> &Context {
         self.snapshot.store.context()
     }
 
-    /// Says that the snapshot has everything that the node ever acknowledged: a process that goes on with it has its vote in
-    /// majority reads at once.
+    /// Marks the snapshot as having everything that the node ever acknowledged. A process that
+    /// resumes from it can vote in majority reads immediately.
     #[must_use]
     pub fn with_vote(self) -> Self {
         Self {
@@ -76,12 +76,12 @@ impl DiskSnapshot {
         }
     }
 
-    /// Returns true if a commit can bring a file up to date.
+    /// Returns whether appending a commit can bring the file described by `kept` up to date.
     pub(crate) fn follows(&self, kept: &Kept) -> bool {
         kept.leaps == Some(self.leaps)
     }
 
-    /// Gives the records of a base to `write`, one by one.
+    /// Passes each record of a full snapshot to `write`.
     pub(crate) fn base<E>(
         &self,
         write: &mut dyn FnMut(&Record<'_>) -> Result<(), E>,
@@ -100,7 +100,7 @@ impl DiskSnapshot {
         self.end(write)
     }
 
-    /// Gives the records of a commit behind `kept` to `write`, one by one.
+    /// Passes to `write` each record of a commit that holds the events missing from `kept`.
     pub(crate) fn since<E>(
         &self,
         kept: &Context,

@@ -1,4 +1,4 @@
-//! Anti-entropy: comparisons of contexts with random peers, so that nothing that was lost on its way stays lost.
+//! Anti-entropy: periodically compares contexts with a random peer to recover lost events.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::replica::peer::{Peer, Process};
 use crate::rng::Rng;
 use crate::time::Time;
 
-/// When contexts are compared. The interval doubles while there is nothing to exchange.
+/// The anti-entropy schedule. The interval doubles while there is nothing to exchange.
 #[derive(Clone, Debug)]
 pub(super) struct AntiEntropy {
     due: Time,
     interval: Duration,
-    /// When they were compared last.
+    /// When the last comparison started.
     compared_at: Time,
 }
 
@@ -30,15 +30,18 @@ impl AntiEntropy {
         self.due
     }
 
-    /// The time until the next comparison.
+    /// Returns the delay until the next comparison, with jitter.
     pub(super) fn wait(&self, rng: &mut Rng) -> Duration {
         rng.spread(self.interval)
     }
 }
 
 impl Replica {
-    /// Compares contexts with a random peer, if it is time to. Where all write, contexts are never equal, and each comparison costs two statements
-    /// and two syncs. So a peer that pushes has its turn less often: for clocks.
+    /// Starts a comparison with a random peer in this region, if one is due.
+    ///
+    /// When all nodes are writing, contexts are never equal, and each comparison costs two context
+    /// transfers and two syncs. Peers that pushed recently are therefore chosen less often, and
+    /// only to compare clocks.
     pub(super) fn compare_contexts(&mut self, now: Time) {
         let (timing, schedule) = (self.config.timing, &mut self.anti_entropy);
         if now < schedule.due {
@@ -54,7 +57,8 @@ impl Replica {
         }
     }
 
-    /// Compares contexts with a random one of these peers that is up and has nothing under way. Returns false if there is none.
+    /// Starts a comparison with a random connected, idle peer that satisfies `is_one`. Returns
+    /// `false` if there is no such peer.
     pub(super) fn compare_with_one(
         &mut self,
         now: Time,
@@ -62,7 +66,7 @@ impl Replica {
     ) -> bool {
         let then = now.before(self.config.timing.retry);
         let is_idle = |peer: &&Peer| {
-            // A reader compares with its source alone, and by itself.
+            // A read replica only compares with its source, and starts the comparison itself.
             (peer.member || !self.is_reader())
                 && peer.process.as_ref().is_some_and(|process| {
                     process.outgoing.sync.is_none()
@@ -79,13 +83,13 @@ impl Replica {
         let keeps = self.disk.acknowledges();
         if let Ok(process) = self.process(&chosen) {
             process.due.add(Due::Digest);
-            // A frame that said so may have been lost.
+            // Repeat which events are on our disk, in case the last report was lost.
             process.due.add_if(keeps, Due::Kept);
         }
         true
     }
 
-    /// There is something to exchange: the interval between comparisons is short again.
+    /// Resets the anti-entropy interval to its minimum, because there are events to exchange.
     pub(super) fn note_different(&mut self, now: Time) {
         let (interval, schedule) = (self.config.timing.exchange, &mut self.anti_entropy);
         if schedule.interval > interval {

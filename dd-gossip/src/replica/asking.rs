@@ -6,8 +6,10 @@ use crate::replica::peer::due::Due;
 use crate::time::Time;
 
 impl Replica {
-    /// Whether a peer may be asked for what is lacking: one at a time, so that a replica that has much to catch up with is not
-    /// sent everything by everyone.
+    /// Returns whether we may request missing events from `node`.
+    ///
+    /// We ask one peer at a time, so that a replica that is far behind does not receive the same
+    /// data from every peer.
     pub(super) fn may_ask(&self, now: Time, node: &NodeId) -> bool {
         let teacher = self.scrub.teacher.as_ref();
         let teacher = teacher.filter(|(_, until)| !self.is_caught_up() && now < *until);
@@ -19,19 +21,21 @@ impl Replica {
         let others = self.peers.values().filter(|peer| peer.node != *node);
         let mut others = others.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         !others.any(|(peer, process)| {
-            // Several digests can arrive together. A silent peer does not count.
+            // Queued requests count too, because several digests can arrive together. Ignore those
+            // queued for an unresponsive peer.
             let will_be = process.due.asks() && peer.seen >= then;
             will_be || process.catch_up.is_under_way(then)
         })
     }
 
-    /// Whether a peer was asked for what is lacking, or is about to be, and has not sent it yet.
+    /// Returns whether a request for missing events is queued or in flight.
     pub(super) fn is_asking(&self) -> bool {
         let mut processes = self.peers.processes();
         processes.any(|process| process.catch_up.asked.is_some() || process.due.asks())
     }
 
-    /// A peer that was asked is gone, or does not answer: others have what it was to bring.
+    /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
+    /// or stopped responding.
     pub(super) fn ask_deferred(&mut self) {
         for process in self.peers.processes_mut() {
             let deferred = &mut process.catch_up.deferred;

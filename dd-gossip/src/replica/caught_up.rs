@@ -1,4 +1,4 @@
-//! When a replica that started has everything that the others had.
+//! Decides when a newly started replica has caught up with its peers.
 
 use crdt_core::{ReplicaId, holds};
 
@@ -8,15 +8,16 @@ use crate::replica::peer::{Peer, Process};
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 
-/// The start of this process.
+/// Startup state of this process.
 #[derive(Clone, Debug)]
 pub(super) struct Start {
     is_caught_up: bool,
-    /// Until when a replica without anything waits for members that it has not met; `None` once that is over.
+    /// Deadline until which an empty replica waits for members that it has not heard from. `None`
+    /// once it has passed.
     patience: Option<Time>,
-    /// It began with the state of its node's disk.
+    /// Whether the process started from state on disk.
     pub(super) has_resumed: bool,
-    /// The last former incarnation of the node whose runs may be inherited.
+    /// The newest previous incarnation of this node whose counter runs may be inherited.
     pub(super) inherits: Option<ReplicaId>,
 }
 
@@ -32,14 +33,15 @@ impl Start {
 }
 
 impl Replica {
-    /// Whether the first catch-up is done.
+    /// Returns whether the initial catch-up is complete.
     pub fn is_caught_up(&self) -> bool {
         self.start.is_caught_up
     }
 
-    /// Notes that this replica has everything that the peer had. Without a vote, it also asks for the peer's context.
+    /// Records that we have all the events that `node` had. If we have no vote yet, also requests
+    /// the peer's context.
     pub(super) fn note_caught_up(&mut self, node: &NodeId) {
-        // A reader has only what it was given.
+        // A read replica only has what its source sent, so matching it proves nothing.
         if self.peers.get(node).is_some_and(Peer::is_reader) {
             return;
         }
@@ -51,7 +53,8 @@ impl Replica {
         if self.start.is_caught_up {
             return;
         }
-        // An equally empty peer proves nothing while one that has more is to send it, or a running member has not answered.
+        // Matching an equally empty peer proves nothing while we are fetching events from another
+        // peer, or a live member has not responded.
         let waits = holds!("bothnew") && self.awaits_members(Some(node));
         if !self.is_asking() && !waits {
             self.be_caught_up();
@@ -63,20 +66,22 @@ impl Replica {
         self.emit(Event::CaughtUp);
     }
 
-    /// Returns true if this replica is empty and a running member has not compared contexts with it yet. Two new nodes
-    /// would otherwise take each other for the cluster.
+    /// Returns whether this replica is empty and still waiting to compare contexts with a live
+    /// member other than `besides`. Without this wait, two new nodes could mistake each other for
+    /// the whole cluster.
     pub(super) fn awaits_members(&self, besides: Option<&NodeId>) -> bool {
         let compared = |process: &Process| process.outgoing.base.is_some();
         let unheard = |peer: &Peer| {
             let compared = peer.process.as_ref().is_some_and(compared);
             peer.member && peer.alive && !compared && Some(&peer.node) != besides
         };
-        // A member may run without a store, or be out of reach for this one alone.
+        // The wait is bounded, because a member may run without a store or be unreachable from this
+        // node only.
         let waits = self.start.patience.is_some() && self.keys.context().is_empty();
         waits && self.peers.values().any(unheard)
     }
 
-    /// An empty replica does not wait any longer for members that it has not met, if it is time to.
+    /// Stops waiting for members that we have not heard from, once the deadline has passed.
     pub(super) fn lose_patience(&mut self, now: Time) {
         let patience = &mut self.start.patience;
         if patience.take_if(|until| *until <= now).is_some() {
@@ -84,10 +89,10 @@ impl Replica {
         }
     }
 
-    /// Ends the catch-up of an empty replica, or of one with the state of its disk, when no running member is left to wait
-    /// for.
+    /// Marks an empty replica, or one restored from disk, as caught up if no live member is left to
+    /// wait for.
     pub(super) fn give_up_waiting_for_peers(&mut self) {
-        // It is its source that says when a reader has everything.
+        // A read replica is only caught up once its source says so.
         if self.start.is_caught_up || self.is_reader() && holds!("current") {
             return;
         }

@@ -1,12 +1,14 @@
-//! Heirs: a node's present incarnation takes over what its former ones had counted, so that counters do not grow with
-//! restarts.
+//! Counter inheritance: keeps counters from growing with every restart.
 //!
-//! The first increment of a counter that does so replaces the runs of the former incarnations, and the own one, by one run.
-//! Its tombstone names them: a removal that had not seen the increment cuts as much of the new run as it cut of those, on
-//! every replica ([`Tombstone::is_heirs`](crdt_core::kernel::Tombstone::is_heirs)).
+//! Each incarnation records its increments in its own *run*. A node's current incarnation, the
+//! *heir*, takes over the counts of the previous ones: its first inheriting increment replaces
+//! their runs and its own with a single run. The increment's tombstone lists the replaced runs. On
+//! every replica, a concurrent removal then cuts as much from the new run as it cut from the old
+//! ones (see [`Tombstone::is_heirs`](crdt_core::kernel::Tombstone::is_heirs)).
 //!
-//! That is exact only if such a removal had seen all of a former run, or nothing. So the former incarnations have to be
-//! sealed, every member has to know that, and what each had by then has to be here.
+//! The result is only exact if such a removal saw each old run either completely or not at all.
+//! Inheritance therefore requires that the previous incarnations are sealed, that every member
+//! knows the seal, and that we have all the events each member had at that point.
 
 use crdt_core::{ReplicaId, holds};
 
@@ -15,17 +17,17 @@ use crate::replica::Replica;
 use crate::replica::peer::CARRIES_CUTS;
 use crate::replica::tombstone_gc::MAX_TOMBSTONES;
 
-/// With more tombstones than this no run is inherited, as that leaves another one for a while.
+/// Tombstone count at which inheritance pauses, because inheriting temporarily adds a tombstone.
 const ENOUGH: usize = MAX_TOMBSTONES / 2;
 
 impl Replica {
-    /// The last former incarnation of this node whose runs may be inherited now.
+    /// Returns this node's newest previous incarnation whose runs may be inherited now.
     pub(super) fn inherits(&self) -> Option<ReplicaId> {
         let has_room = self.keys.store().tombstone_count() < ENOUGH;
         self.start.inherits.filter(|_| has_room)
     }
 
-    /// The last former incarnation of this node, if all of them are sealed.
+    /// Returns this node's newest previous incarnation, if all previous ones are sealed.
     fn last_former(&self) -> Option<ReplicaId> {
         let (own, context) = (self.config.replica, self.keys.context());
         let first = ReplicaId::new(own.node(), 0);
@@ -35,7 +37,8 @@ impl Replica {
         (!is_open && last < own).then_some(last)
     }
 
-    /// Finds out whether all know by now that the former incarnations of this node are sealed, and what each had by then is here.
+    /// Enables inheritance once every member knows that our previous incarnations are sealed, and
+    /// we have all the events it had at that point.
     pub(super) fn look_for_former(&mut self) {
         let last = self.last_former().filter(|_| self.start.inherits.is_none());
         let Some(last) = last else { return };
@@ -51,11 +54,12 @@ impl Replica {
         }
     }
 
-    /// Notes of which peers everything is here that they have stated.
+    /// Marks each peer's last reported context as settled if we have all of its events.
     pub(super) fn settle_peers(&mut self) {
         let here = self.keys.context();
         for process in self.peers.untouched_mut() {
-            // Counts would otherwise be taken over while a removal of them is on its way, and stay.
+            // Otherwise we could inherit counts whose removal is still in flight, and they would
+            // survive it.
             if process.stated.is_subset(here) || !holds!("settled") {
                 process.settled = process.stated.clone();
             }

@@ -1,15 +1,19 @@
-//! The gate: a replica deletes nothing by itself before the others have spoken.
+//! The gate: a barrier that a replica must pass before it deletes keys on its own initiative.
 //!
-//! Merging loses nothing. Data is lost where one node decides alone that a key has ended, or that nobody writes it: its clock may
-//! be wrong, it may have been paused, or others may have written meanwhile. So it first asks all nodes that
-//! [must answer](crate::replica::peer::Peer::must_answer) what they have. Their answers count if
+//! Merging never loses data, but a node that decides alone that a key has expired or is idle can:
+//! its clock may be wrong, it may have been paused, or other nodes may have written in the
+//! meantime. It therefore first requests the contexts of all nodes that [must
+//! answer](crate::replica::peer::Peer::must_answer). The responses are valid if:
 //!
-//! * they are to a question of the last seconds: a process that was paused finds old answers alone, and asks anew;
-//! * nobody has come or gone since the question;
-//! * they have all that was here at the question, and all that they had is here.
+//! * The request is only a few seconds old. A process that was paused finds stale responses and
+//!   asks again.
+//! * No node has joined or left since the request.
+//! * The peers have every event that we had at the time of the request, and we have every event
+//!   that they reported.
 //!
-//! From then on nothing can arrive that was made before the question, so what has not changed since may go. While somebody is
-//! absent, only that may go of which absent nodes have nothing.
+//! After that, no event older than the request can still arrive, so keys that have not changed
+//! since may be deleted. While a node is absent, only data that absent nodes have never seen may be
+//! deleted.
 
 use std::time::Duration;
 
@@ -20,17 +24,17 @@ use crate::replica::peer::Peer;
 use crate::replica::quorum::Refresh;
 use crate::time::Time;
 
-/// How long a question counts.
+/// How long the responses to a request remain valid.
 const FRESH: Duration = Duration::from_secs(5);
-/// A member that is connected for so long and has not said who it is has no store.
+/// A connected member that has not identified itself for this long is assumed to run no store.
 const SILENT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Gate {
     question: Option<GateQuestion>,
-    /// The events that absent nodes may have, and how many had come and gone by then.
+    /// The value of `changes` at the time, and the events that absent nodes may have.
     may_have: Option<(u64, Context)>,
-    /// How often a node has come or gone.
+    /// Membership epoch: counts joins and departures.
     pub(super) changes: u64,
 }
 
@@ -38,32 +42,36 @@ pub(super) struct Gate {
 struct GateQuestion {
     asked: Refresh,
     at: Time,
-    /// When it was asked first, and the events that were here then.
+    /// When the first attempt was made. `noted` is our context at that time.
     since: Time,
     noted: Context,
     changes: u64,
 }
 
-/// The answers of all.
+/// The outcome of a request that all required nodes have answered.
 #[derive(Clone, Debug)]
 pub(super) struct Verdict {
-    /// Changes since then are not decided about.
+    /// The verdict does not cover changes made after this time.
     pub(super) since: Time,
-    /// The events that absent nodes may have; `None` if nobody is absent.
+    /// The events that absent nodes may have, or `None` if no node is absent.
     pub(super) may_have: Option<Context>,
 }
 
 impl Replica {
-    /// A node has come or gone, or is heard again. One that need not answer, such as a reader, changes nothing.
+    /// Records that a node joined, left or became responsive again. Ignores nodes that are not
+    /// required to answer, such as read replicas.
     pub(super) fn note_presence(&mut self, must_answer: bool) {
         self.gate.changes += u64::from(must_answer);
     }
 
-    /// Asks the others, or returns their answers if they have come. To be called until there is nothing more to decide, and
-    /// [`end_asking`](Self::end_asking) then.
+    /// Polls the gate: sends a request if needed, and returns a verdict once the responses are
+    /// valid.
+    ///
+    /// Call this until nothing is left to decide, then call [`end_asking`](Self::end_asking).
     pub(super) fn ask_others(&mut self, now: Time) -> Option<Verdict> {
         let counts = |question: &GateQuestion| {
-            // A key would otherwise go that was written while this process was paused, or by a node that was here for a moment.
+            // Otherwise we could delete a key that was written while this process was paused, or by
+            // a node that was only briefly connected.
             (now <= question.at + FRESH || !holds!("gatefresh"))
                 && (question.changes == self.gate.changes || !holds!("gatecalm"))
         };
@@ -72,14 +80,14 @@ impl Replica {
             return None;
         };
         let present = self.peers.values();
-        // A key would otherwise go that a member has prolonged.
+        // Wait for every response, because any member may have extended a key's lifetime.
         let answers = present
             .filter(|peer| peer.must_answer() && !peer.is_absent())
             .map(|peer| self.answer_of(question.asked, &peer.node))
             .filter(|answer| answer.is_some() || holds!("lifewait"));
         let answers: Vec<&Context> = answers.collect::<Option<_>>()?;
         if !answers.iter().all(|has| question.noted.is_subset(has)) {
-            // Some of it is still on its way to others.
+            // Some of our events have not reached all peers yet.
             self.ask_about(now, question.since, question.noted);
             return None;
         }
@@ -88,7 +96,8 @@ impl Replica {
         }
         let absent = self.peers.values();
         let mut absent = absent.filter(|peer| peer.is_absent());
-        // One that others hear is told what is new, unless it runs no store.
+        // An absent node that is still alive gets new events from other nodes, unless it runs no
+        // store.
         let runs_none = |peer: &Peer| peer.connected && now >= peer.seen + SILENT;
         if absent.clone().any(|peer| peer.alive && !runs_none(peer)) {
             return None;
@@ -117,7 +126,7 @@ impl Replica {
         });
     }
 
-    /// There is nothing to decide.
+    /// Cancels the open request, if any.
     pub(super) fn end_asking(&mut self) {
         if let Some(question) = self.gate.question.take() {
             self.end_refresh(question.asked);

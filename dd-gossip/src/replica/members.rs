@@ -1,4 +1,4 @@
-//! The other members of the cluster, as the replica counts them.
+//! The replica's view of cluster membership.
 
 use std::collections::BTreeMap;
 
@@ -12,23 +12,22 @@ use crate::replica::peer::due::Due;
 use crate::time::Time;
 
 impl Replica {
-    /// From now on these are the members of the cluster; this node always is one. Majorities are counted
-    /// over them, and removals are remembered until all of them have them.
+    /// Sets the members of the cluster. This node always counts as a member. Majorities are
+    /// computed over the members, and tombstones are kept until all members have them.
     ///
-    /// While nodes that don't agree yet on who belongs to the cluster count majorities, two of them need
-    /// not have a node in common: a member that joins or goes is one more or one less, and of two such
-    /// numbers the majorities still meet; more at once may not. Confirmed writes are then not lost, but a
-    /// read at that moment may miss one.
+    /// While nodes disagree about membership, their majorities may not overlap. They still overlap
+    /// if a single member joins or leaves, but not necessarily if several do at once. Confirmed
+    /// writes are not lost in that case, but a concurrent read may miss one.
     pub fn set_members(&mut self, now: Time, members: &[Member]) {
         self.note_members(now, members);
         let is_reader = self.is_reader();
-        // A reader tries several nodes, and only one is its source.
+        // A read replica tries several nodes, but only one of them is its source.
         let counts = |member: &Member| match is_reader {
             true => member.state.is_alive(),
             false => member.state.is_member(),
         };
-        // A reader waits for nobody.
-        // A node that returns would otherwise lose what it wrote while it was cut off, as its process would be sealed.
+        // Keep track of removed nodes that may return. Otherwise their process would be sealed, and
+        // they would lose what they wrote while partitioned. Read replicas wait for no node.
         let returns = |member: &Member| member.may_return && !is_reader && holds!("mayreturn");
         let others = members.iter().filter(|of| of.node != self.config.node);
         let others: BTreeMap<&NodeId, &Member> = others.map(|of| (&of.node, of)).collect();
@@ -40,11 +39,11 @@ impl Replica {
         }
         for peer in self.peers.values_mut() {
             let member = others.get(&peer.node).copied();
-            // A member that was removed would otherwise count in majorities for ever.
+            // A removed member must stop counting towards majorities.
             let is = member.is_some_and(counts) || peer.member && !holds!("joiner");
             let is_new = is != peer.member;
             peer.member = is;
-            // A reader has another source, which may have what the former one lacked.
+            // A read replica's new source may have events that the previous source was missing.
             if is_new && holds!("lostsource") {
                 self.role.forget_source();
             }
@@ -69,22 +68,22 @@ impl Replica {
         self.schedule_forgetting(now);
     }
 
-    /// The members of the cluster, this one included.
+    /// Returns the number of members, including this node.
     pub fn nodes(&self) -> usize {
         self.others().count() + 1
     }
 
-    /// Returns true if there is no other node, not even one that is no member and talks to this one.
+    /// Returns `true` if there are no peers at all, not even connected non-members.
     pub fn is_alone(&self) -> bool {
         self.peers.is_empty()
     }
 
-    /// Returns true if a node that must answer is not here: what it has may speak against a decision.
+    /// Returns whether a node that must answer is absent. Its events could invalidate a decision.
     pub(super) fn is_anybody_away(&self) -> bool {
         self.peers.values().any(Peer::is_absent)
     }
 
-    /// Returns true if a node that was removed may return.
+    /// Returns `true` if any removed node may still return.
     pub fn may_anybody_return(&self) -> bool {
         self.peers.values().any(|peer| peer.may_return)
     }
@@ -101,9 +100,9 @@ impl Replica {
         members.map(|peer| &peer.node)
     }
 
-    /// Returns true if a peer counts in majorities.
+    /// Returns whether `peer` counts towards majorities.
     pub(super) fn is_counted(&self, peer: &Peer) -> bool {
-        // Each half of a cluster would otherwise have a majority of its own.
+        // Disconnected members count too, or each side of a partition would have its own majority.
         peer.member && (peer.connected || holds!("connected"))
     }
 }

@@ -1,7 +1,8 @@
-//! Members that have no memory left.
+//! Tracks which members are out of memory.
 //!
-//! Each node holds everything, so what one of them has no memory for, none may take from its clients. The list of these
-//! members stands in the store itself: it spreads as fast as any write, and nodes whose program does not read it pass it on.
+//! Every node holds all data, so no node may accept client writes that one member has no memory
+//! for. The list of such members is kept in the store itself. It therefore spreads as fast as any
+//! write, even through nodes whose application does not read it.
 
 use std::iter::once;
 
@@ -13,15 +14,17 @@ use crate::replica::Replica;
 use crate::replica::update_error::UpdateError;
 use crate::time::Time;
 
-/// Processes and not nodes: a member that ended while it had no memory left holds up nobody when it is back.
+/// Lists processes instead of nodes, so that a member that stopped while out of memory does not
+/// block writes after it restarts.
 type Processes = OrSet<[u8; ReplicaId::LEN]>;
 
 impl Replica {
-    /// Tells all nodes whether this one has no memory left. That makes an event if they know otherwise; a reader tells nobody.
+    /// Announces to all nodes whether this node is out of memory. Only writes an event if the
+    /// status changed. Does nothing on a read replica.
     ///
     /// # Errors
     ///
-    /// [`UpdateError::Edit`] if elements may not even have 16 bytes.
+    /// Returns [`UpdateError::Edit`] if the element size limit is below 16 bytes.
     pub fn tell_out_of_memory(&mut self, now: Time, is_out: bool) -> Result<(), UpdateError> {
         let own = self.config.replica.to_bytes();
         let told = self.view::<Processes>(OUT_OF_MEMORY);
@@ -32,7 +35,8 @@ impl Replica {
             let mut peers = self.peers.processes();
             peers.any(|peer| peer.replica.to_bytes() == *process)
         };
-        // Processes that have ended go too. One that is only cut off tells again.
+        // Also remove processes that are gone. One that is only partitioned will announce itself
+        // again.
         let gone: Vec<_> = told.iter().filter(|one| !is_of_peer(one)).collect();
         self.write_at::<Processes, _, _>(now, Timestamp::ZERO, OUT_OF_MEMORY, |told| {
             for process in &gone {
@@ -45,7 +49,7 @@ impl Replica {
         })
     }
 
-    /// The members that have no memory left, as they said: this one, and those that are connected.
+    /// Returns the members that report being out of memory, among this node and connected peers.
     pub fn out_of_memory(&self) -> impl Iterator<Item = &NodeId> {
         let told = self.view::<Processes>(OUT_OF_MEMORY);
         let is_any = !told.is_empty();

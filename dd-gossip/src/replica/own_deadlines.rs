@@ -1,17 +1,18 @@
-//! The deadlines that this process wrote while its clock, or that of the members, may have been wrong.
+//! Tracks the deadlines that this process wrote while the local clock or the cluster clock may have
+//! been wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crdt_core::Name;
 
-/// Deadlines by key, as they were written. Transactions look at them without a copy.
+/// Deadlines by key, as originally written. Shared with transactions to avoid a copy.
 pub(super) type ByKey = Arc<BTreeMap<Name, u64>>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct OwnDeadlines {
     by_key: ByKey,
-    /// Those whose key was not yet hidden for them.
+    /// The deadlines whose keys have not been hidden yet, in expiry order.
     by_time: BTreeSet<(u64, Name)>,
 }
 
@@ -20,12 +21,12 @@ impl OwnDeadlines {
         &self.by_key
     }
 
-    /// The next one that passes.
+    /// Returns the earliest pending deadline.
     pub(super) fn next(&self) -> Option<u64> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Takes out the key of one that has passed.
+    /// Pops the earliest deadline if it has passed at `wall`, and returns its key.
     pub(super) fn take_passed(&mut self, wall: u64) -> Option<Name> {
         self.next().filter(|at| *at <= wall)?;
         self.by_time.pop_first().map(|(_, key)| key)
@@ -39,12 +40,13 @@ impl OwnDeadlines {
         self.by_time.insert((at, key));
     }
 
-    /// Forgets the deadline of a key if something else is said there.
+    /// Forgets the deadline of `key` if it differs from `said`, the one now in the store.
     pub(super) fn compare(&mut self, key: &Name, said: Option<u64>) {
         if self.by_key.get(key).copied() == said {
             return;
         }
-        // Nothing is copied for it: a transaction that looks at them compares once more at its end.
+        // Don't copy the map if a transaction shares it: the transaction compares again when it
+        // ends.
         let by_key = Arc::get_mut(&mut self.by_key);
         if let Some(former) = by_key.and_then(|by_key| by_key.remove(key)) {
             self.by_time.remove(&(former, key.clone()));

@@ -1,17 +1,20 @@
-//! Owned keys exist only while their node is a member: presence, sessions, service registries.
+//! Owned keys: ephemeral keys that exist only while their node is a member. They are useful for
+//! presence, sessions and service registries.
 //!
-//! A family of owned keys has a prefix, and the keys of a node in it are named `<prefix><node>/<rest>`. The store itself has the
-//! list of families, so every node knows them, also one whose program does not use them.
+//! Owned keys are registered by key prefix (a *family*), and a node's keys are named
+//! `<prefix><node>/<rest>`. The prefixes are kept in the store, so every node knows them, even if
+//! its application does not use them.
 //!
 //! There are two rules:
 //!
-//! * A process that stops or leaves deletes its keys. When a node is dead, the first live member by name does. If that member
-//!   does not, the next one does.
-//! * An owned key holds exactly the values that the owner's present process wrote. When the owner returns, it deletes the values
-//!   of its former processes, and writes again those that the other side of a partition deleted because it took the owner for
-//!   dead. A node that deletes a key of another one on purpose marks it with a [word](crate::keyspace::lifetime::TAKEN).
+//! * A process deletes its keys when it stops or leaves. If a node dies, the live member with the
+//!   lowest name deletes them. If that member fails to, the next one does.
+//! * An owned key holds exactly the values that the owner's current process wrote. A returning
+//!   owner deletes the values of its previous processes, and restores those that the other side of
+//!   a partition deleted because it considered the owner dead. A node that deliberately deletes
+//!   another node's key leaves a [marker](crate::keyspace::lifetime::TAKEN).
 //!
-//! All of this is done by ordinary events, so the state is still a function of the context.
+//! Both rules use ordinary events, so the state remains a function of the context.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,22 +30,22 @@ use crate::replica::update_error::{MAX_FAMILY, UpdateError, check_family};
 use crate::time::Time;
 use crate::{MAX_NAME, NodeId};
 
-/// Families of owned keys in a store, at most. They stay for ever.
+/// Maximum number of owned key prefixes in a store. Prefixes are never removed.
 pub const MAX_FAMILIES: usize = 256;
 
-/// How long each of those that live waits for the one before it to delete what a dead node owned; also how
-/// often it is looked whether something came in late.
+/// How long each live member waits for its predecessor to delete a dead node's keys. Also sets the
+/// pace of checks for writes that arrive late.
 pub(super) const TURN: Duration = Duration::from_secs(1);
-/// Owned keys that are deleted at one time.
+/// Maximum number of owned keys deleted in one batch.
 const BATCH: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Owned {
-    /// The prefixes of all families.
+    /// The registered key prefixes.
     families: BTreeSet<Name>,
     /// The values that this process wrote under its own keys.
     mine: BTreeMap<Name, Node>,
-    /// Nodes that are dead and whose keys go.
+    /// Dead nodes whose keys are to be deleted.
     dead: BTreeMap<NodeId, Dead>,
     look_at: Option<Time>,
 }
@@ -50,7 +53,7 @@ pub(super) struct Owned {
 #[derive(Clone, Copy, Debug)]
 struct Dead {
     since: Time,
-    /// The cluster has removed it. It is kept here until its keys are gone.
+    /// Whether the node was removed from the cluster. We track it until its keys are gone.
     is_removed: bool,
 }
 
@@ -60,20 +63,23 @@ impl Owned {
     }
 }
 
-/// The keys of a node in a family begin so.
+/// Returns `<family><node>/`, the prefix of the keys that `node` owns.
 fn keys_of(family: &[u8], node: &NodeId) -> Vec<u8> {
     [family, node.as_str().as_bytes(), b"/"].concat()
 }
 
 impl Replica {
-    /// Makes a family of owned keys known to all nodes. The keys of a node in it begin with the prefix,
-    /// the node's name and `/`; only that node writes them, and they are gone everywhere when it has left
-    /// or is down. Cheap if the family is known.
+    /// Registers `prefix` as a prefix of owned keys on all nodes. Cheap if it is already
+    /// registered.
+    ///
+    /// A node's keys start with `<prefix><node>/`. Only that node writes them, and they are deleted
+    /// everywhere when it leaves or goes down.
     ///
     /// # Errors
     ///
-    /// [`UpdateError::Family`] if the prefix is empty or too long, [`UpdateError::Reserved`] if it is the store's own,
-    /// [`UpdateError::TooManyFamilies`].
+    /// * [`UpdateError::Family`] if `prefix` is empty or too long.
+    /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store.
+    /// * [`UpdateError::TooManyFamilies`] if the maximum number of prefixes is reached.
     pub fn own(&mut self, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
         if self.owned.families.contains(prefix) {
             return Ok(());
@@ -86,8 +92,10 @@ impl Replica {
         self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, FAMILIES, insert)
     }
 
-    /// Deletes some of what this process owns, before it stops or leaves: the others need not find out that it is gone. Returns
-    /// whether there is more.
+    /// Deletes a batch of this process's owned keys, and returns whether any remain.
+    ///
+    /// Call this before stopping or leaving, so that the keys disappear without waiting for failure
+    /// detection.
     pub fn delete_owned(&mut self, now: Time) -> bool {
         let mine = &mut self.owned.mine;
         let next = mine.keys().nth(BATCH).cloned();
@@ -104,12 +112,14 @@ impl Replica {
         !self.owned.mine.is_empty()
     }
 
-    /// Deletes everything seen under some keys, of every type, as [`delete`](Self::delete) does. Those that another member owns are
-    /// among them: that one does not write them again. Returns how many there were.
+    /// Deletes all observed values of every type under `keys`, like [`delete`](Self::delete), and
+    /// returns how many of the keys existed.
+    ///
+    /// Keys owned by another member are deleted too, and their owner does not restore them.
     ///
     /// # Errors
     ///
-    /// [`UpdateError`]; nothing was deleted then.
+    /// Returns an [`UpdateError`] if the update is rejected. Nothing is deleted in that case.
     pub fn delete_keys(
         &mut self,
         now: Time,
@@ -132,10 +142,10 @@ impl Replica {
         })
     }
 
-    /// Members came, went or changed.
+    /// Updates the set of dead nodes after a membership change.
     pub(super) fn note_members(&mut self, now: Time, members: &[Member]) {
         let own = &self.config.node;
-        // Sessions of nodes that run would otherwise be deleted.
+        // Never delete the keys of a live node.
         let is_dead = |member: &&Member| !member.state.is_alive() || !holds!("living");
         let dead = members.iter().filter(is_dead);
         let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
@@ -154,7 +164,8 @@ impl Replica {
         self.look_for_orphans_later(now);
     }
 
-    /// How long this node leaves a delete that any could make to those before it, by their names.
+    /// Returns how long this node defers a deletion that any member could make, so that connected
+    /// members with lower names go first.
     pub(super) fn turn(&self) -> Duration {
         let before = self.others().filter(|node| **node < self.config.node);
         TURN * before.filter(|node| self.is_up(node)).count() as u32
@@ -174,14 +185,14 @@ impl Replica {
         owned.look_at = own_turn.map(|at| owned.look_at.unwrap_or(at).max(now).min(at));
     }
 
-    /// Deletes what dead nodes owned, if that is due.
+    /// Deletes a batch of the keys owned by dead nodes, if that is due.
     pub(super) fn delete_orphans(&mut self, now: Time) {
         if self.owned.look_at.is_none_or(|at| now < at) {
             return;
         }
         let grace = self.config.timing.orphaned;
         let is_due = |dead: &Dead| now.since(dead.since) >= grace;
-        // Sessions of dead nodes would otherwise stay for ever.
+        // Without this, a dead node's keys would never be deleted.
         let goes = |(_, dead): &(&NodeId, &Dead)| holds!("orphans") && is_due(dead);
         let mut keys = Vec::new();
         for (node, _) in self.owned.dead.iter().filter(goes) {
@@ -192,17 +203,17 @@ impl Replica {
         }
         let more = keys.len() >= BATCH;
         for key in &keys {
-            // The key was there just now, and a removal has no limits that it could break but one: the
-            // shares of a counter, which one key does not reach in practice; it is tried again then.
+            // The key exists, and the only limit that a removal can exceed is the number of counter
+            // shares, which a single key does not reach in practice. If it does, we retry later.
             if let Err(error) = self.remove_key(now, key) {
                 tracing::warn!(%error, "a key of a node that is gone stays");
             }
         }
         let turn = self.turn();
         let dead = &mut self.owned.dead;
-        // A removed node is forgotten once nothing of it is found.
+        // Forget a removed node once no more keys are found.
         dead.retain(|_, dead| !keys.is_empty() || !dead.is_removed || !is_due(dead));
-        // Writes of a dead node may still arrive by way of others.
+        // Check again later, because a dead node's writes may still arrive through other peers.
         let late = if more { now } else { now + (turn + TURN) * 5 };
         let next = |dead: &Dead| {
             if is_due(dead) {
@@ -214,9 +225,9 @@ impl Replica {
         self.owned.look_at = dead.values().map(next).min();
     }
 
-    /// After a write of this process: what stands under its own keys is what it wants there.
+    /// After a local write, records the contents of our changed owned keys as their intended state.
     pub(super) fn note_own_writes(&mut self, now: Time) {
-        // Mostly there are none.
+        // Fast path: usually no watched key has changed.
         if !self.keys.has_watched() {
             return;
         }
@@ -235,7 +246,7 @@ impl Replica {
         }
     }
 
-    /// After others' events: own keys are put right again.
+    /// Restores our owned keys to their intended state after applying remote events.
     pub(super) fn settle_owned(&mut self, now: Time) {
         let mut marked = self.keys.take_watched();
         if marked.iter().any(|key| key.as_bytes() == FAMILIES) {
@@ -245,7 +256,7 @@ impl Replica {
                 let begin = keys_of(&family, &self.config.node);
                 marked.extend(self.keys.keys(&begin, None, usize::MAX));
             }
-            // Keys of a family that is new to this replica may have been deleted before.
+            // Keys under a prefix that we only just learned of may have been deleted earlier.
             marked.extend(self.owned.mine.keys().cloned());
         }
         for key in marked {
@@ -255,7 +266,7 @@ impl Replica {
         }
     }
 
-    /// At the start: what a former process left under own keys goes.
+    /// At startup, deletes the values that a previous process left under our owned keys.
     pub(super) fn drop_what_a_former_process_owned(&mut self, now: Time) {
         for family in self.owned.families.clone() {
             let begin = keys_of(&family, &self.config.node);
@@ -265,8 +276,7 @@ impl Replica {
         }
     }
 
-    /// After a replica was reset: what the process owns stands in the new one before anything is written
-    /// there, or that would be taken for all that it wrote.
+    /// Copies our owned keys into the new replica after a reset. Must run before any other write.
     pub(super) fn take_own_keys_over(&mut self, now: Time, former: &Owned) {
         if former.mine.is_empty() {
             return;
@@ -277,7 +287,8 @@ impl Replica {
             }
         }
         self.owned.mine.clone_from(&former.mine);
-        // The first write to an own key would otherwise count as all that this process wrote there.
+        // Otherwise the first write to an owned key would be mistaken for its entire intended
+        // state.
         for key in former.mine.keys().filter(|_| holds!("ownanew")) {
             self.put_right(now, key);
         }
@@ -293,11 +304,11 @@ impl Replica {
         let wanted = self.owned.mine.get(key);
         let is_taken = word == Some(TAKEN) && stands.as_ref() != wanted;
         if wanted.is_some() && is_taken && holds!("taken") {
-            // Writes of this process at the same time survive.
+            // Remove only the marker, so that our concurrent writes survive.
             let word = [key.clone(), Name::new(DEADLINE)];
             return self.write_own(now, |tx| _ = tx.at(&word).remove());
         }
-        // The owner writes again what others deleted, and removes what its former process left.
+        // Restore values that other nodes deleted, and remove those left by a previous process.
         let counts =
             (stands.is_some() || holds!("restore")) && (wanted.is_some() || holds!("former"));
         if counts && stands.as_ref() != wanted {
@@ -305,7 +316,7 @@ impl Replica {
         }
     }
 
-    /// Removes what stands under an own key and writes what this process had written there.
+    /// Replaces the contents of the owned `key` with the values that this process wrote there.
     fn write_anew(&mut self, now: Time, key: &Name) {
         let mut wanted: Vec<(Path, Value)> = Vec::new();
         if let Some(node) = self.owned.mine.get(key) {
@@ -338,13 +349,14 @@ impl Replica {
         self.schedule_pushes(now);
     }
 
-    /// Whether a key belongs to this node.
+    /// Returns whether this node owns `key`.
     fn is_own(&self, key: &Name) -> bool {
         let mut own = self.owned.families.iter();
         own.any(|family| key.starts_with(&keys_of(family, &self.config.node)))
     }
 
-    /// Whether a key belongs to another member, which alone deletes it when it has ended.
+    /// Returns whether another member owns `key`. Only the owner deletes such a key when it
+    /// expires.
     pub fn is_owned_by_another(&self, key: &[u8]) -> bool {
         let owner = |family: &Name| {
             let rest = key.strip_prefix(family.as_bytes())?;
@@ -364,7 +376,7 @@ impl Replica {
         self.mark_keys();
     }
 
-    /// Says which keys have to be noted when they change.
+    /// Tells the key space which prefixes to watch for changes.
     pub(super) fn mark_keys(&mut self) {
         let own = self.owned.families.iter();
         let own = own.map(|family| Name::new(keys_of(family, &self.config.node).as_slice()));
@@ -373,7 +385,7 @@ impl Replica {
         self.keys.watch_prefixes(all);
     }
 
-    /// Reads the owned keys from the state.
+    /// Loads the owned key prefixes from the store.
     pub(super) fn begin_owned(&mut self) {
         self.read_families();
     }

@@ -1,6 +1,7 @@
-//! The peers of a replica, and which of them have frames or timers due.
+//! The peer table, indexed by which peers may have frames or timers due.
 //!
-//! A frame changes one peer. Where there are hundreds, a walk over all of them after each frame takes longer than the frame.
+//! A frame affects only one peer. With hundreds of peers, scanning all of them after each frame
+//! would take longer than handling the frame.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,31 +11,32 @@ use crate::NodeId;
 use crate::replica::peer::{Peer, Process};
 use crate::time::Time;
 
-/// Something that is to be done for some peers.
+/// A flag for peers that need extra work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mark {
-    /// Its pushes wait for those of others.
+    /// The peer's pushes are buffered until pushes from other peers arrive.
     Held,
-    /// It is asked soon whether it lacks what others sent.
+    /// We will soon check whether the peer is missing events that other peers sent us.
     Relayed,
-    /// It is fed: a reader, or the gateway of another region.
+    /// We forward events to the peer, which is a read replica or another region's gateway.
     Fed,
-    /// It asked whether its events are here, and was not answered yet.
+    /// The peer asked us to confirm that we have its events, and we have not responded yet.
     Asks,
 }
 
-/// All peers by name. A peer that can be changed counts as touched until there is nothing to send to it.
+/// All peers by name. Mutable access marks a peer as *touched* (dirty) until there is nothing left
+/// to send to it.
 #[derive(Clone, Default)]
 pub(crate) struct Peers {
     all: BTreeMap<NodeId, Peer>,
-    /// The peers with each [`Mark`], which end with the connection.
+    /// The peers that have each [`Mark`]. Marks are cleared when the connection ends.
     marked: [BTreeSet<NodeId>; 4],
     touched: BTreeSet<NodeId>,
-    /// All that are connected are among them.
+    /// Whether `touched` contains all connected peers.
     are_all_touched: bool,
-    /// The one that was added last: a frame asks for its peer many times.
+    /// The most recently touched peer, cached because handling a frame looks it up many times.
     last: Option<NodeId>,
-    /// The first timer of each peer that is not touched, if it has any.
+    /// The earliest timer of each untouched peer that has one.
     dues: BTreeMap<NodeId, Time>,
     by_due: BTreeSet<(Time, NodeId)>,
 }
@@ -58,7 +60,7 @@ impl FromIterator<(NodeId, Peer)> for Peers {
     }
 }
 
-/// The rest follows from the peers.
+/// Prints only the peers, since the other fields are derived from them.
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.all.fmt(f)
@@ -85,7 +87,7 @@ impl Peers {
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
-        // Each write comes here.
+        // This runs on every write, so avoid repeating the work.
         if !std::mem::replace(&mut self.are_all_touched, true) {
             let connected = self.all.values().filter(|peer| peer.connected);
             self.touched.extend(connected.map(|peer| peer.node.clone()));
@@ -107,7 +109,7 @@ impl Peers {
         self.values_mut().filter_map(|peer| peer.process.as_mut())
     }
 
-    /// For changes from which neither timers nor frames follow.
+    /// Iterates without marking peers as touched. Only for changes that cause no timers or frames.
     pub(crate) fn untouched_mut(&mut self) -> impl Iterator<Item = &mut Process> {
         let peers = self.all.values_mut();
         peers.filter_map(|peer| peer.process.as_mut())
@@ -118,7 +120,7 @@ impl Peers {
         self.all.remove(node);
     }
 
-    /// A connection came or went.
+    /// Clears the marks and state of `node` after it connected or disconnected.
     pub(crate) fn reset(&mut self, node: &NodeId, connected: bool, now: Time) {
         for marked in &mut self.marked {
             marked.remove(node);
@@ -146,7 +148,7 @@ impl Peers {
         gone.iter().for_each(|node| self.remove(node));
     }
 
-    /// There is nothing to send to a peer until it changes, or until `due`.
+    /// Marks `node` as untouched: there is nothing to send to it until it changes, or until `due`.
     pub(crate) fn settle(&mut self, node: &NodeId, due: Option<Time>) {
         self.touched.remove(node);
         (self.last, self.are_all_touched) = (None, false);
@@ -163,12 +165,12 @@ impl Peers {
         self.touched.iter().filter_map(|node| self.all.get(node))
     }
 
-    /// When the first timer of a peer that is not touched is over.
+    /// Returns the earliest timer among untouched peers.
     pub(crate) fn first_due(&self) -> Option<Time> {
         self.by_due.first().map(|(due, _)| *due)
     }
 
-    /// The peers whose timers may be over, by name.
+    /// Returns the peers whose timers may have expired, sorted by name.
     pub(crate) fn to_look_at(&self, now: Time) -> BTreeSet<NodeId> {
         let due = self.by_due.iter().take_while(|(due, _)| *due <= now);
         let due = due.map(|(_, node)| node);

@@ -1,7 +1,8 @@
-//! The profile of each node: a few facts about it that the others show to people.
+//! Node profiles: a few facts about each node, for other nodes to display.
 //!
-//! They stand in the store itself, under one of its own keys. So a node knows them at once after its start, also those of
-//! members that are down, and nodes whose program does not read them pass them on.
+//! Profiles are kept in the store under a reserved key. A node therefore knows them right after
+//! startup, even for members that are down, and they spread through nodes whose application does
+//! not read them.
 
 use crdt_core::{LwwMap, Payload};
 
@@ -14,11 +15,12 @@ use crate::time::Time;
 type Profiles<V> = LwwMap<String, V>;
 
 impl Replica {
-    /// Tells all nodes the profile of this one. Each call costs an event on every node, so it is for what changes rarely.
+    /// Publishes this node's profile. Each call adds an event on every node, so use it only for
+    /// data that rarely changes.
     ///
     /// # Errors
     ///
-    /// [`UpdateError::Edit`] if the profile is larger than a payload may be.
+    /// Returns [`UpdateError::Edit`] if `profile` exceeds the payload size limit.
     pub fn set_profile<V: Payload>(
         &mut self,
         now: Time,
@@ -33,18 +35,20 @@ impl Replica {
         })
     }
 
-    /// The profiles that can be read as `V`, in the order of the nodes.
+    /// Returns the profiles that decode as `V`, ordered by node.
     pub fn profiles<V: Payload>(&self) -> impl Iterator<Item = (NodeId, V)> {
         let all = self.view::<Profiles<V>>(PROFILES).iter();
         all.filter_map(|(node, profile)| Some((node.parse().ok()?, profile.ok()?)))
     }
 
-    /// Deletes the profiles of nodes that are no members any more. The first node by name does so, so that it is one event
-    /// for the cluster; a member that another one does not know yet tells its profile again.
+    /// Deletes the profiles of nodes that are no longer members.
+    ///
+    /// Only the connected member with the lowest name does this, so that it costs one event per
+    /// cluster. A member whose profile is deleted because it was not known yet publishes it again.
     ///
     /// # Errors
     ///
-    /// As [`set_profile`](Self::set_profile).
+    /// See [`set_profile`](Self::set_profile).
     pub fn forget_profiles<V: Payload>(&mut self, now: Time) -> Result<(), UpdateError> {
         let is_member = |node: &String| {
             let peer = self.peers.iter().find(|(name, _)| name.as_str() == node);

@@ -1,4 +1,4 @@
-//! Pushes of new events to peers: when one is due, and which one a peer gets.
+//! Schedules and builds the pushes that deliver new events to peers.
 
 use crate::NodeId;
 use crate::replica::Replica;
@@ -6,14 +6,15 @@ use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, SUMS_SEALS, Takes};
 use crate::sync::sender::{Base, Brings, DuePush, LARGE_PUSH, MadePush, OutgoingSync, SharedPush};
 use crate::time::Time;
 
-/// More new own events than this go by a sync, piece by piece, not as one push.
+/// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
 pub const MAX_PUSH_EVENTS: u64 = 4096;
 
 impl Replica {
-    /// A push of many events that is due to a peer. O(1).
+    /// Returns the push that is due for `node`, if it is a large one. O(1).
     ///
-    /// [`poll_transmit`](Self::poll_transmit) would make it, and writers would wait for that. A caller whose replica is behind a
-    /// lock [makes](DuePush::make) it without the lock instead, and hands it to [`begin_push`](Self::begin_push).
+    /// Building it in [`poll_transmit`](Self::poll_transmit) would block writers. A caller that
+    /// keeps the replica behind a lock can instead [build](DuePush::make) the push without the lock
+    /// and pass it to [`begin_push`](Self::begin_push).
     pub fn large_push(&self, now: Time, node: &NodeId) -> Option<DuePush> {
         let process = self.peers.process(node)?;
         let is_due = process.outgoing.sync.is_none() && process.push.may_go(now);
@@ -29,8 +30,9 @@ impl Replica {
         (!is_made).then(|| self.due_push_of(base, brings))
     }
 
-    /// The next data for a peer is a push that [`large_push`](Self::large_push) gave. The replica may have been used in any way
-    /// meanwhile: a push that does not fit any more is dropped.
+    /// Queues a push from [`large_push`](Self::large_push) as the next data for `node`.
+    ///
+    /// The replica may have been used in any way in between. An outdated `push` is dropped.
     pub fn begin_push(&mut self, now: Time, node: &NodeId, push: MadePush) {
         let process = self.peers.process(node);
         if process.is_some_and(|process| process.outgoing.sync.is_none()) && self.sends_to(node) {
@@ -38,13 +40,14 @@ impl Replica {
             let interval = self.config.timing.flush;
             if let (Some(sync), Ok(process)) = (sync, self.process(node)) {
                 process.outgoing.sync = Some(sync);
-                // Events that came meanwhile are not in it.
+                // The push does not include events that were written while it was being built.
                 process.push_after(now, interval);
             }
         }
     }
 
-    /// A push of the newest own events, if it is due and the peer can take it. To a reader, of the newest events of all.
+    /// Returns a push of new events, if one is due and the peer can accept it. Members get our own
+    /// events, and read replicas get events from all origins.
     pub(super) fn new_push(
         &mut self,
         now: Time,
@@ -63,7 +66,7 @@ impl Replica {
             self.process(node).ok()?.push.due_at = Some(later);
             return None;
         }
-        // Only now: where others' events go too it is a comparison of whole contexts.
+        // Computed this late because, when we also forward events, it compares whole contexts.
         let news = self.news_for(now, node);
         let process = self.process(node).ok()?;
         process.push.is_due = false;
@@ -79,8 +82,8 @@ impl Replica {
         })
     }
 
-    /// The push for a peer that lacks so many events: the one that was made for it, the one that another peer got, or a new one.
-    /// `None` if they can't go as a push.
+    /// Returns a push for a peer that is missing `lacking` events, or `None` if they can't be sent
+    /// as a push. Prefers `made`, then a push built for another peer, and otherwise builds one.
     fn push_for(
         &mut self,
         node: &NodeId,
@@ -105,7 +108,7 @@ impl Replica {
         Some(push)
     }
 
-    /// The push that another peer got, if it serves this one too.
+    /// Returns the push built for another peer, if it can be reused for this one.
     fn shared_push(&self, process: &Process, brings: &Brings, base: &Base) -> Option<&SharedPush> {
         let shared = self.shared_pushes[slot_of(process)].as_ref();
         shared.filter(|push| push.is_current(self.keys.context()) && push.fits(brings, base))
@@ -121,7 +124,8 @@ impl Replica {
         }
     }
 
-    /// Pushes own events now, without collecting more, and asks those to whom nothing is pushed whether they have them.
+    /// Pushes local events immediately, without further batching. Peers that we don't push to are
+    /// asked to confirm that they have the events.
     pub fn push_now(&mut self, now: Time) {
         self.schedule_pushes(now);
         self.ask_far_members();
@@ -132,15 +136,16 @@ impl Replica {
         }
     }
 
-    /// While somebody waits for others to have what was written here, a push waits for the acknowledgement of
-    /// the one before and for nothing else: what is written meanwhile goes together.
+    /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
+    /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
     pub(super) fn hurry_pushes(&mut self) {
         for process in self.peers.processes_mut() {
             process.hurry_push();
         }
     }
 
-    /// As [`hurry_pushes`](Self::hurry_pushes), if anybody waits, for a peer that has acknowledged one.
+    /// Like [`hurry_pushes`](Self::hurry_pushes), for one peer that has acknowledged a push. Does
+    /// nothing unless a writer is waiting.
     pub(super) fn hurry_push(&mut self, node: &NodeId) {
         if self.quorum.has_writers()
             && let Ok(process) = self.process(node)
@@ -149,8 +154,12 @@ impl Replica {
         }
     }
 
-    /// Whether everything that this replica wrote was handed out for a peer, or the peer has it. Also true for a peer that is not
-    /// up: nothing can be handed out for it. And for a reader: nobody waits for these. Of other regions one member is enough.
+    /// Returns whether all local writes have been handed to the transport for `node`, or `node`
+    /// already has them.
+    ///
+    /// Also returns `true` for a disconnected peer, to which nothing can be sent, and for a read
+    /// replica, which is never waited for. For a peer in another region, it is enough that one
+    /// member outside our region has the writes.
     pub fn has_sent_all(&self, node: &NodeId) -> bool {
         let newest = self.keys.context().max(self.config.replica);
         self.holds_own(node, |process| {
@@ -161,14 +170,14 @@ impl Replica {
         })
     }
 
-    /// As [`has_sent_all`](Self::has_sent_all), where the peer has said that it has everything.
+    /// Like [`has_sent_all`](Self::has_sent_all), but the peer must have confirmed receipt.
     pub fn has_received_all(&self, node: &NodeId) -> bool {
         let own = self.config.replica;
         let newest = self.keys.context().max(own);
         self.holds_own(node, |process| process.known.max(own) >= newest)
     }
 
-    /// Returns true if a peer, or somebody who passes everything on to it, has what was written here, as `has` finds.
+    /// Returns whether `has` holds for `node`, or for a peer that forwards our writes to it.
     fn holds_own(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
         let peer = self.peers.get(node);
         let Some((peer, process)) = peer.and_then(|peer| Some((peer, peer.process.as_ref()?)))
@@ -183,8 +192,9 @@ impl Replica {
             || peer.is_far && far.any(far_has)
     }
 
-    /// Own events are to be pushed to every peer that is up, and all events to readers: at once if the last push is a while
-    /// ago, otherwise with what else comes until the interval is over.
+    /// Schedules a push of our own events to every connected peer, and of all events to read
+    /// replicas. It is due immediately if the push interval has elapsed since the last push, and is
+    /// batched until then otherwise.
     pub(super) fn schedule_pushes(&mut self, now: Time) {
         let (own, interval) = (self.config.replica, self.config.timing.flush);
         let here = self.keys.context();
@@ -195,7 +205,7 @@ impl Replica {
         self.schedule_forgetting(now);
     }
 
-    /// As [`schedule_pushes`](Self::schedule_pushes), to one peer.
+    /// Like [`schedule_pushes`](Self::schedule_pushes), for a single peer.
     pub(super) fn schedule_push(&mut self, now: Time, node: &NodeId) {
         let (own, interval) = (self.config.replica, self.config.timing.flush);
         let here = self.keys.context().clone();
@@ -207,7 +217,7 @@ impl Replica {
     }
 }
 
-/// The state that the next push to a peer builds on.
+/// Returns the state that the next push to `process` builds on.
 fn base_of(process: &Process) -> Option<Base> {
     let (outgoing, counts) = (&process.outgoing, process.features & COUNTS_FROM_LAST != 0);
     Some(Base {
@@ -218,7 +228,7 @@ fn base_of(process: &Process) -> Option<Base> {
     })
 }
 
-/// One shared push is kept for members, and one for the peers that are fed.
+/// Returns the cache slot for shared pushes: one for members, one for peers that we forward to.
 fn slot_of(process: &Process) -> usize {
     usize::from(process.takes() != Takes::Own)
 }

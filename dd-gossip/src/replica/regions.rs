@@ -1,15 +1,20 @@
-//! Regions: each change crosses between two of them once, and spreads in each.
+//! Multi-region replication: each change crosses between two regions once, then spreads locally.
 //!
-//! The members of a region push their own events to each other. For each other region one of them, the *gateway*, is fed by a
-//! member there: that pushes the events of its whole region, and the gateway brings them on with its own. Who is the gateway
-//! follows from the names of those that run, so it needs no election. If two take themselves for it, events come twice. If none
-//! does, members still learn of events by name, and ask for them after [`Timing::hold`](crate::Timing::hold).
+//! Members of a region push their own events to each other. For each remote region, one local
+//! member acts as *gateway*. A member of the remote region, the *source*, pushes that whole
+//! region's events to the gateway, which forwards them along with its own.
 //!
-//! Members of different regions stay connected with each other: for majorities, seals and membership. They compare contexts
-//! for tombstones and clocks, and don't ask each other for what they lack. Otherwise each would fetch what it missed over the
-//! ocean when a region returns.
+//! The gateway is derived from the names of the running members, so no election is needed. If two
+//! members both act as gateway, events arrive twice. If none does, members still learn the ids of
+//! the events, and request them after [`Timing::hold`](crate::Timing::hold).
 //!
-//! A node without a region is near to all, as in a cluster without regions.
+//! Members of different regions stay connected for quorums, sealing and membership. They compare
+//! contexts for tombstone collection and clocks, but don't request missing events from each other.
+//! Otherwise every member would fetch its backlog over the long-distance link when a region
+//! reconnects.
+//!
+//! A node without a region treats all peers as local and is local to them, as in a cluster without
+//! regions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,116 +31,121 @@ use crate::sync::sender::Brings;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
-/// How long peers that come and go together are waited for.
+/// Delay before choosing sources, to batch peers that connect or disconnect together.
 const SOON: Duration = Duration::from_millis(50);
 
-/// How long ago an event must have come before the members of another region count as having it too, if they were connected
-/// and up to date all the time. They state their contexts seldom. If one lacks it all the same, that costs a reconciliation.
+/// Age at which an event is assumed to have reached the members of a remote region, provided that
+/// they stayed connected and up to date. Remote members rarely report their contexts. A wrong
+/// assumption costs a reconciliation.
 pub(super) const FAR: Duration = Duration::from_secs(60);
 
-/// Events of another region are late after so many intervals between comparisons with one.
+/// Number of cross-region comparison intervals after which a remote region's events are overdue.
 const LATE: u32 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Regions {
-    /// This node's.
+    /// This node's region.
     own: Option<Region>,
-    /// By the half of a replica id that names a node ([`NodeId::incarnation`]), also of those that left a short time ago.
+    /// The region of each node, keyed by the node half of a replica id ([`NodeId::incarnation`]).
+    /// Includes nodes that left recently.
     of_nodes: BTreeMap<u64, Region>,
-    /// The other regions, as this node sees them.
+    /// Our view of the remote regions.
     others: BTreeMap<Region, Other>,
-    /// This node is the gateway for the first of them of which anybody answers.
+    /// Whether this node is the gateway for the first remote region that has a responsive member.
     is_first: bool,
-    /// When they are looked after next.
+    /// When the region timer fires next.
     look_at: Time,
-    /// When contexts were compared with a member of another region last.
+    /// When we last compared contexts with a remote member.
     crossed_at: Time,
-    /// Events that a gateway should bring.
+    /// Events that we expect a gateway to deliver.
     expected: Option<Expected>,
 }
 
-/// The events that a member of another region has, where some are not here.
+/// A remote member's context that contains events we are missing.
 #[derive(Clone, Debug)]
 struct Expected {
     node: NodeId,
     events: Context,
-    /// How many of them were lacking at the last look, and since when it is as many.
+    /// How many events were missing at the last check. `since` is when that number last fell.
     lacking: u64,
     since: Time,
 }
 
-/// Another region.
+/// The state of a remote region.
 #[derive(Clone, Debug, Default)]
 struct Other {
-    /// The member of this region that brings its events, and how many would do that before this node.
+    /// The local member that forwards the region's events. `before` is the number of members that
+    /// rank ahead of this node for that role.
     gateway: Option<NodeId>,
     before: u32,
-    /// The member there that feeds this node, if this is the gateway, and since when it is asked to.
+    /// If we are the gateway: the remote member that pushes to us, and when we chose it.
     source: Option<(NodeId, Time)>,
-    /// The question whether a member there has what was written here, until it says so.
+    /// The pending request for a remote member to confirm that it has our writes.
     question: Option<LagQuestion>,
-    /// How long the last answer took.
+    /// How long the last confirmation took.
     took: Option<Duration>,
-    /// Since when none has taken long.
+    /// Since when the region has confirmed our writes without a long delay.
     current_since: Option<Time>,
-    /// The gateway brought its events no more, so this node is one too until it does, or another one is.
+    /// Whether we act as a backup gateway because the gateway stopped delivering. This ends when it
+    /// resumes or another member takes over.
     stands_in: bool,
 }
 
 #[derive(Clone, Debug)]
 struct LagQuestion {
-    /// Whom, and its number. `None` if nobody is connected.
+    /// The peer that was asked and the request number, or `None` if no member is connected.
     asked: Option<(NodeId, u64)>,
     at: Time,
-    /// When the first was asked since the last answer.
+    /// When the first request since the last response was sent.
     since: Time,
 }
 
-/// Another region, as this node sees it.
+/// The status of a remote region, as seen from this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RegionStatus {
-    /// Its name.
+    /// The region's name.
     pub region: Region,
-    /// Its members.
+    /// The number of members in the region.
     pub members: usize,
-    /// Those of them that are connected and answer.
+    /// The number of members that are connected and responsive.
     pub up: usize,
-    /// How long a write of this node takes until a member there has it, and has said so; while none says so, since when. `None`
-    /// until one was asked.
+    /// The time for a local write to reach a member of the region and be confirmed, or the time
+    /// spent waiting for a confirmation if that is longer. `None` before the first measurement
+    /// starts.
     pub lag: Option<Duration>,
-    /// The member of this region through which the changes of that one come, as this node reckons.
+    /// The local member that this node considers the gateway for the region.
     pub gateway: Option<NodeId>,
-    /// The member there that feeds this node, if this is the gateway for that region.
+    /// The remote member that pushes to this node, if this node is the gateway.
     pub source: Option<NodeId>,
 }
 
 impl Regions {
-    /// Returns true if a member of another region is expected to have what came here [`FAR`] ago: it and its region were up to
-    /// date meanwhile.
+    /// Returns whether the remote `peer` can be assumed to have the events that we received [`FAR`]
+    /// ago, because it and its region have been up to date since then.
     pub(super) fn is_current(&self, now: Time, peer: &Peer) -> bool {
         let region = peer.region.as_ref();
         let region = region.and_then(|region| self.others.get(region)?.current_since);
         let process = peer.process.as_ref().map(|process| process.since);
         let is_long = |since: Time| now.since(since) >= FAR;
-        // Tombstones would otherwise pile up: members of other regions state their contexts seldom.
+        // Remote members rarely report their contexts, so tombstones would pile up otherwise.
         region.is_some_and(is_long) && process.is_some_and(is_long) && holds!("farold")
     }
 }
 
 impl Replica {
-    /// The members say where they are.
+    /// Updates each peer's region from the member list.
     pub(super) fn note_regions(&mut self, now: Time, members: &[Member]) {
         let members: BTreeMap<&NodeId, &Member> = members.iter().map(|of| (&of.node, of)).collect();
         let region = |node: &NodeId| members.get(node).and_then(|member| member.region.clone());
-        // It has a source, wherever that is.
+        // A read replica follows its source regardless of region.
         let own = region(&self.config.node).filter(|_| !self.is_reader());
         let is_far = |region: &Option<Region>| own.is_some() && region.is_some() && *region != own;
         let mut former = std::mem::take(&mut self.regions.others);
         for member in members.values().filter(|member| member.state.is_member()) {
             if let Some(region) = member.region.clone().filter(|of| is_far(&Some(of.clone()))) {
                 let other = former.remove(&region).unwrap_or_default();
-                // Each once, however many members it has.
+                // Keep the first entry, since a region is visited once per member.
                 self.regions.others.entry(region).or_insert(other);
             }
         }
@@ -168,30 +178,33 @@ impl Replica {
         self.peers.get(node).is_some_and(|peer| peer.is_far)
     }
 
-    /// Returns true if a peer feeds this node the events of its region.
+    /// Returns whether `node` is our source for the events of its region.
     pub(super) fn is_gateway_for(&self, node: &NodeId) -> bool {
         let others = self.regions.others.values();
         let mut sources = others.filter_map(|other| other.source.as_ref());
         sources.any(|(source, _)| source == node)
     }
 
-    /// Returns true if this replica may ask a peer for all that it lacks, however much that is. What comes from another region the
-    /// gateway fetches. A replica that has just started takes what it gets.
+    /// Returns whether we may request any amount of missing events from `node`. Fetching from a
+    /// remote region is left to the gateway, except during our initial catch-up.
     pub(super) fn may_take_from(&self, node: &NodeId) -> bool {
-        // Each member would otherwise fetch from afar what its region missed.
+        // Otherwise every member would fetch the region's backlog over the long-distance link.
         !self.is_far(node) || !self.is_caught_up() || !holds!("farask")
     }
 
-    /// Returns true if this replica is to fetch what a peer has beyond it. Each source has the events of all regions, so when a
-    /// region returns, the first of its gateways fetches them, and the others take them from that.
+    /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
+    ///
+    /// Every source has the events of all regions. When our region reconnects, only its first
+    /// gateway fetches a large backlog, and the other members get it from that gateway.
     pub(super) fn fetches(&self, node: &NodeId, theirs: &Context) -> bool {
         let lacking = || theirs.difference(self.keys.context()).len();
-        // Each gateway would otherwise fetch the events of all regions.
+        // Otherwise every gateway would fetch the events of all regions.
         let is_first = self.regions.is_first || !holds!("firstfetches");
         self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
     }
 
-    /// Peers came or went, mostly several at a time.
+    /// Schedules source selection after a short delay, because peers tend to connect and disconnect
+    /// in groups.
     pub(super) fn choose_sources_soon(&mut self, now: Time) {
         self.look_after_regions_by(now + SOON);
     }
@@ -204,8 +217,8 @@ impl Replica {
         self.has_region().then_some(self.regions.look_at)
     }
 
-    /// Chooses who feeds this node, looks for events that did not come, asks how far the other regions are, and compares
-    /// contexts with a member there.
+    /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
+    /// compares contexts with a remote member.
     pub(super) fn look_after_regions(&mut self, now: Time) {
         if self.poll_regions().is_none_or(|at| now < at) {
             return;
@@ -223,7 +236,7 @@ impl Replica {
         self.regions.look_at = next.min(self.regions.crossed_at + idle);
     }
 
-    /// Finds out for which regions this node is the gateway, and who is to feed it.
+    /// Determines the regions for which this node is the gateway, and picks a source in each.
     fn choose_sources(&mut self, now: Time) {
         let Some(own) = self.regions.own.clone() else {
             return;
@@ -232,7 +245,7 @@ impl Replica {
         let running = self.peers.values().filter(runs);
         let running = running.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         let running: Vec<_> = running.collect();
-        // One that has just started has nothing to bring on.
+        // A member that has just started has nothing to forward yet.
         let near = running.iter().filter(|(peer, process)| {
             peer.region.as_ref() == Some(&own) && process.outgoing.base.is_some()
         });
@@ -270,7 +283,7 @@ impl Replica {
             if former.is_some_and(feeds) {
                 continue;
             }
-            // The former one again only if there is no other.
+            // Pick the previous source again only if there is no alternative.
             let rank = |node: &&NodeId| {
                 let is_former = former.is_some_and(|(former, _)| former == *node);
                 let hash = mix(node.hashed() ^ self.config.node.hashed());
@@ -295,7 +308,7 @@ impl Replica {
         for node in former.into_iter().chain(source.clone()) {
             if let Ok(process) = self.process(&node) {
                 process.knows_features = false;
-                // Pushes go on from what both had last.
+                // Compare contexts, so that pushes resume from the last state that both sides had.
                 process
                     .due
                     .add_if(source.as_ref() == Some(&node), Due::Digest);
@@ -303,7 +316,8 @@ impl Replica {
         }
     }
 
-    /// The events that a push to a peer is to bring, and how many there are. `None` if there is no sync that it could build on.
+    /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
+    /// there is no earlier sync to build on, or the peer takes no pushes.
     pub(super) fn news_for(&self, now: Time, node: &NodeId) -> Option<(Brings, u64)> {
         let (own, context) = (self.config.replica, self.keys.context());
         let process = self.peers.get(node)?.process.as_ref()?;
@@ -317,7 +331,8 @@ impl Replica {
                 Some((Brings::Own(own), news))
             }
             _ if base == context => Some((Brings::All, 0)),
-            // Seals have no numbers.
+            // Count at least one, because the contexts may differ only in seals, which are not
+            // events.
             Takes::All => Some((Brings::All, context.difference(base).len().max(1))),
             Takes::Own | Takes::Region => {
                 let news = context.difference(base);
@@ -338,8 +353,10 @@ impl Replica {
         }
     }
 
-    /// Returns true if this node is a gateway for a peer of its region. While it catches up, others would show an effect
-    /// without its cause: they learn of these events by name.
+    /// Returns whether we forward remote events to the local peer `node`.
+    ///
+    /// A gateway does not forward while it is catching up, because peers could then expose an
+    /// effect before its cause. They only learn the ids of those events.
     fn brings_on(&self, now: Time, node: &NodeId) -> bool {
         let mut others = self.regions.others.values();
         let is_gateway = others.any(|other| other.source.is_some());
@@ -357,7 +374,7 @@ impl Replica {
         self.regions.of_nodes.get(&origin.node()) == self.regions.own.as_ref()
     }
 
-    /// Events came from another region: the gateway brings them on.
+    /// Schedules pushes to local peers after receiving events from `from`, if it is our source.
     pub(super) fn bring_on(&mut self, now: Time, from: &NodeId) {
         if !self.is_gateway_for(from) {
             return;
@@ -373,7 +390,7 @@ impl Replica {
         }
     }
 
-    /// Events came in a push. If it is the gateway that brings those of another region, nobody has to stand in for it.
+    /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
     pub(super) fn note_brought(&mut self, from: &NodeId, events: &[Dot]) {
         let mut others = self.regions.others.values();
         if !others.any(|other| other.stands_in) {
@@ -388,7 +405,7 @@ impl Replica {
         }
     }
 
-    /// A member of another region has events that are not here. The gateway should bring them soon.
+    /// Records that the remote member `node` has events that a gateway should deliver soon.
     pub(super) fn expect(&mut self, now: Time, node: &NodeId, events: Context) {
         if self.regions.expected.is_none() {
             self.regions.expected = Some(Expected {
@@ -400,7 +417,7 @@ impl Replica {
         }
     }
 
-    /// Asks for events that no gateway has brought for long: it may be cut off from that region alone.
+    /// Requests overdue events directly, in case only the gateway is partitioned from their region.
     fn ask_for_late(&mut self, now: Time) {
         let Some(mut expected) = self.regions.expected.take() else {
             return;
@@ -415,7 +432,7 @@ impl Replica {
         let region = self.peers.get(&expected.node);
         let region = region.and_then(|peer| peer.region.clone());
         let other = region.as_ref().and_then(|of| self.regions.others.get(of));
-        // One after the other, so that one stands in and not all.
+        // Stagger the members by rank, so that only one becomes the backup gateway.
         let turn = other.map_or(0, |other| other.before.saturating_sub(1));
         let is_late = now >= expected.since + self.config.timing.exchange_idle * (LATE + turn);
         if !is_late || !self.may_ask(now, &expected.node) || !holds!("late") {
@@ -430,7 +447,7 @@ impl Replica {
         }
     }
 
-    /// Asks a member of each other region whether it has what was written here.
+    /// Asks one member of each remote region to confirm that it has our writes.
     fn measure_lags(&mut self, now: Time) {
         let patience = self.config.timing.exchange_idle;
         let regions: Vec<Region> = self.regions.others.keys().cloned().collect();
@@ -469,12 +486,12 @@ impl Replica {
         }
     }
 
-    /// A peer has said that it has what was written here.
+    /// Updates the lag of the region of `node`, which has confirmed request `number`.
     pub(super) fn note_lag(&mut self, now: Time, node: &NodeId, number: u64) {
         let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
         let other = region.and_then(|region| self.regions.others.get_mut(region));
         let Some(other) = other else { return };
-        // The answer to a question before says nothing of how long this one takes.
+        // A response to an earlier request does not measure the current one.
         let is_asked = |question: &mut LagQuestion| {
             let asked = question.asked.as_ref();
             asked.is_some_and(|(asked, first)| asked == node && *first <= number)
@@ -485,7 +502,7 @@ impl Replica {
         }
     }
 
-    /// The other regions, as this node sees them. Empty if it is in none.
+    /// Returns the status of each remote region. Empty if this node has no region.
     pub fn regions(&self, now: Time) -> Vec<RegionStatus> {
         let status = |(region, other): (&Region, &Other)| {
             let is_there = |peer: &&Peer| peer.region.as_ref() == Some(region);
@@ -506,7 +523,7 @@ impl Replica {
         self.regions.others.iter().map(status).collect()
     }
 
-    /// The own events up to one, which a peer said that it has.
+    /// Returns a context of our own events up to `newest`, as confirmed by a peer.
     pub(super) fn own_up_to(&self, newest: u64) -> Context {
         let mut events = Context::new();
         events.set(self.config.replica, Seqs::up_to(newest));

@@ -1,26 +1,42 @@
-//! Sealing: contexts do not grow with restarts.
+//! Sealing: compacts the context entries of dead incarnations.
 //!
-//! Every process of a node writes under an id of its own, so every one that wrote leaves an entry in contexts
-//! and digests. When a process is gone and every member has seen the same of it, its entry is replaced by a
-//! seal, one for each node, which covers all its incarnations up to one: whatever there might be of them
-//! counts as seen.
+//! Every start of a node is a new incarnation with its own [`ReplicaId`], and every incarnation
+//! that writes adds an entry to all causal contexts. Without sealing, contexts would grow with
+//! every restart. A *seal* replaces a node's old entries with a single one, which means: "every
+//! event from this node, up to and including this incarnation, counts as seen".
 //!
-//! The rule is that of `dd-testkit`'s model of sealing: the member with the first name asks all others twice for
-//! a digest of what they have seen. If all answer both times, as the same processes, with its own, there was a
-//! moment at which all had seen the same, and from then on nobody can get more from anybody. Whoever is
-//! connected to the process in question does not answer. Others take the seal over when contexts are compared.
+//! # Protocol
 //!
-//! A replica that was not asked, because the sealing members did not know it as a member, may have seen something else.
-//! If it has seen nothing of the incarnation, a reconciliation is enough. Otherwise it may hold removals that the seal
-//! does not cover, and the events that they removed can't be told from collected ones: the replica is
-//! [reset](Replica::reset), and until then nothing is taken over from it. A digest does not tell more from less, so it
-//! is reset where it has seen less as well. Then its own events that no other replica had are lost, and events of
-//! departed processes that only it had. If two sides removed each other, and sealed each other's processes, only one
-//! side's replicas are reset: the side with the greatest seal that the other lacks stays.
+//! A seal is only safe if all members have seen exactly the same events from the incarnations
+//! that it covers. The member with the lowest name acts as coordinator:
 //!
-//! A member that is down keeps everything from being sealed, until it is back or is removed; and one that was removed does
-//! so for as long as it [may return](crate::Member::may_return). So a node that is cut off loses nothing that it writes
-//! meanwhile, unless somebody removed it, and it did not return in time.
+//! 1. It picks the dead incarnations and computes a digest of the events it has seen from them.
+//! 2. It asks every connected peer, except read replicas, for the same digest. A peer abstains if
+//!    it is
+//!    still connected to one of those incarnations.
+//! 3. It asks again for the candidates on which all digests matched. One round is not enough,
+//!    because the first peer to respond may receive more events before the last one responds.
+//! 4. If the digests match again, there was a moment at which all peers had the same events, so
+//!    none of them can receive new ones. The coordinator seals, and the other replicas adopt the
+//!    seal during anti-entropy.
+//!
+//! `dd_testkit::model::sealing` is a model of this protocol.
+//!
+//! # Absent members
+//!
+//! Nothing is sealed while a member is down, or while a removed member
+//! [may still return](crate::Member::may_return). A partitioned node therefore keeps its writes,
+//! unless it is removed and then stays away for too long.
+//!
+//! # Replicas that were not asked
+//!
+//! A replica that the coordinator did not know as a member may disagree with a seal:
+//!
+//! * If it has seen no events from the sealed incarnation, a reconciliation brings it up to date.
+//! * Otherwise it is [reset](Replica::reset), and peers accept no data from it until then. It may
+//!   hold removals that the seal does not cover, and the events they removed are indistinguishable
+//!   from garbage-collected ones. Digests only show that two sets differ, so a replica that has
+//!   seen *fewer* events is reset too. The reset loses any events that only this replica had.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,23 +49,24 @@ use crate::time::Time;
 use crate::wire::frame::{FrameError, MAX_SEALS};
 
 #[derive(Clone, Debug, Default)]
+/// The coordinator's state. On other members only the timer runs.
 pub(super) struct Sealing {
     look_at: Time,
     questions: u64,
     question: Option<SealQuestion>,
 }
 
-/// A question to all others, in its first or second round.
+/// One round of requests to all peers, and the responses so far.
 #[derive(Clone, Debug)]
 struct SealQuestion {
-    /// The number of the round.
+    /// Matches responses to this round.
     number: u64,
-    /// The incarnations that may be sealed, each with the digest here when the first round began; `None` once somebody has
-    /// said something else.
+    /// The incarnations to seal, each with our digest from the start of the first round. The digest
+    /// becomes `None` as soon as a peer abstains or reports a different one.
     candidates: Vec<(ReplicaId, Option<u64>)>,
-    /// Those who have not answered yet.
+    /// Peers that have not responded yet.
     awaited: BTreeSet<NodeId>,
-    /// How often nodes had come and gone.
+    /// The gate's count of joins and departures when the round started.
     changes: u64,
     second: bool,
 }
@@ -68,7 +85,7 @@ impl Sealing {
 }
 
 impl Replica {
-    /// Looks for incarnations that can be sealed, if it is time to. What was asked before is given up.
+    /// Starts a new sealing attempt if one is due, abandoning any unfinished round.
     pub(super) fn look_for_seals(&mut self, now: Time) {
         if now < self.sealing.look_at {
             return;
@@ -76,7 +93,7 @@ impl Replica {
         self.sealing.look_at = now + self.rng.spread(self.config.timing.seal);
         self.sealing.question = None;
         let asks = self.others().all(|node| self.config.node < *node);
-        // A member that is away may have seen more, and would otherwise have to be reset.
+        // An absent member may have seen more events. Sealing without it would force it to reset.
         if !asks || self.is_anybody_away() && holds!("sealaway") {
             return;
         }
@@ -86,7 +103,11 @@ impl Replica {
         }
     }
 
-    /// Incarnations that are gone, as far as is known here, with what was seen of them.
+    /// Returns the newest dead incarnation of each node with our digest of its events, for up to
+    /// [`MAX_SEALS`] nodes.
+    ///
+    /// An incarnation is dead if a later one of the same node is running, or if the node is neither
+    /// connected nor a member.
     fn candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
         let running = self.running();
         let members: Vec<u64> = self.others().map(NodeId::hashed).collect();
@@ -101,12 +122,13 @@ impl Replica {
             }
         }
         let digest = |last: ReplicaId| (last, Some(self.keys.context().digest_up_to(last)));
-        // A disk that lacks some of it would bring back a replica that has to be reset.
+        // If the disk is missing any of these events, a restart would load a state that contradicts
+        // the seal and has to be reset.
         let last = last.into_values().filter(|last| self.is_on_disk(*last));
         last.take(MAX_SEALS).map(digest).collect()
     }
 
-    /// The incarnations that run, as far as they are connected; of each node the first.
+    /// Maps this node and each connected node to its oldest running incarnation.
     fn running(&self) -> BTreeMap<u64, ReplicaId> {
         let processes = self.peers.processes();
         let all = processes.map(|process| process.replica);
@@ -118,7 +140,7 @@ impl Replica {
         running
     }
 
-    /// Asks all who are here, whether they are members or not.
+    /// Queues a seal request for every connected peer, including non-members but not read replicas.
     fn ask_for_seals(
         &mut self,
         now: Time,
@@ -144,14 +166,14 @@ impl Replica {
         self.weigh_seals(now);
     }
 
-    /// The incarnations to ask others about, for the question of this number.
+    /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
     pub(super) fn seals_asked(&self, number: u64) -> Option<Vec<ReplicaId>> {
         let question = self.sealing.question.as_ref();
         let question = question.filter(|question| question.number == number)?;
         Some(question.candidates.iter().map(|(last, _)| *last).collect())
     }
 
-    /// A peer asks what was seen here.
+    /// Queues the response to a seal request: one digest per incarnation, or `None` to abstain.
     pub(super) fn seal_asked(
         &mut self,
         node: &NodeId,
@@ -160,11 +182,13 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let running = self.running();
         let context = self.keys.context();
-        // A node that asks may not have heard yet that a removed node may return, or be of the first release.
+        // The coordinator may not know yet that a removed node can still return, or it may run an
+        // older version that does not check.
         let waits = holds!("waitsasked") && self.may_anybody_return();
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());
-            // Events that the process still makes would otherwise count as seen and never come.
+            // Sealing a live process would mark its future events as seen, so they would never be
+            // replicated.
             let runs = holds!("sealruns") && newest.is_some_and(|newest| newest <= last);
             if runs || waits || !self.is_on_disk(*last) {
                 return None;
@@ -180,7 +204,7 @@ impl Replica {
         Ok(())
     }
 
-    /// A peer answers.
+    /// Records a peer's digests and rules out every candidate on which the peer disagrees.
     pub(super) fn seal_answered(
         &mut self,
         now: Time,
@@ -190,14 +214,14 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let question = self.sealing.question.as_mut();
         let Some(question) = question.filter(|question| question.number == number) else {
-            return Ok(()); // late
+            return Ok(()); // A late response to an earlier round.
         };
         if digests.len() != question.candidates.len() {
             return Err(FrameError::Untrue("an answer to another question"));
         }
         question.awaited.remove(node);
         for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
-            // A replica that has seen something else would otherwise have to be reset.
+            // Sealing despite a mismatch would force this peer to reset.
             if *digest != theirs && holds!("sealview") {
                 *digest = None;
             }
@@ -206,18 +230,18 @@ impl Replica {
         Ok(())
     }
 
-    /// When all have answered, asks once more, or seals.
+    /// Once all peers have responded, starts the second round or, after that one, seals.
     fn weigh_seals(&mut self, now: Time) {
         let is_answered = |question: &mut SealQuestion| question.awaited.is_empty();
         let Some(question) = self.sealing.question.take_if(is_answered) else {
             return;
         };
-        // A node that came since may have seen more than was asked about.
+        // A node that connected during the round was not asked, and may have seen more events.
         if question.changes != self.gate.changes && holds!("sealcalm") {
             return;
         }
         let context = self.keys.context();
-        // Events that came since the question would otherwise be sealed here alone.
+        // If we received more events during the round, the peers have not confirmed them.
         let is_same = |last, digest| context.digest_up_to(last) == digest || !holds!("sealsame");
         let mut agreed = question.candidates;
         agreed.retain(|(last, digest)| {
@@ -226,7 +250,7 @@ impl Replica {
         if agreed.is_empty() {
             return;
         }
-        // A node that answered first may have got more before the last one answered.
+        // An early responder may have received more events before the last peer responded.
         if holds!("sealround") && !question.second && self.others().next().is_some() {
             return self.ask_for_seals(now, agreed, true);
         }
@@ -237,7 +261,7 @@ impl Replica {
         for process in self.peers.processes_mut() {
             process.due.add(Due::Digest);
         }
-        // Tombstones may have waited for processes that are gone.
+        // Tombstones that were waiting for the sealed incarnations may be collectable now.
         self.schedule_forgetting(now);
     }
 }

@@ -1,4 +1,4 @@
-//! Checks of what a peer sends, before anything of it is applied.
+//! Validates data from peers before any of it is applied.
 
 use crdt_core::kernel::{Comparison, Unit};
 use crdt_core::{Context, Dot, Name, Path, Shape, VersionVector};
@@ -7,7 +7,7 @@ use crate::config::MAX_KEY;
 use crate::replica::{MAX_TRANSACTIONS, Replica};
 use crate::wire::frame::FrameError;
 
-/// Errors for a peer that names events of this replica which this replica does not know.
+/// Errors for a peer that refers to events from this replica that this replica has no record of.
 pub(super) mod never_made {
     use crate::wire::frame::FrameError;
 
@@ -23,7 +23,7 @@ pub(super) mod never_made {
 }
 
 impl Replica {
-    /// Returns its events, in order.
+    /// Validates `unit` and returns its events, sorted.
     pub(super) fn check_unit(&self, unit: &Unit) -> Result<Vec<Dot>, FrameError> {
         let events = events_of(std::slice::from_ref(unit))?;
         let own = self.config.replica;
@@ -48,7 +48,7 @@ impl Replica {
         let tombstones = unit.tombstones.iter().map(|(path, _)| (path, 1));
         let groups = unit.atomic_groups.iter();
         let groups = groups.flat_map(|group| group.paths.iter().map(|path| (path, 1)));
-        // Many have one shape.
+        // Cache the last valid shape, because many paths share one.
         let mut shape = None;
         for (path, depth) in adds.chain(tombstones).chain(groups) {
             check_path(path, depth, &mut shape)?;
@@ -56,8 +56,8 @@ impl Replica {
         Ok(events)
     }
 
-    /// An atomic group is kept until its events arrive, so a hostile peer could fill memory with invented ones. Sound
-    /// peers stay far below this limit.
+    /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
+    /// peer could exhaust memory with invented ones. Correct peers stay far below the limit.
     pub(super) fn check_atomic_groups(&self, units: &[Unit]) -> Result<(), FrameError> {
         let more: usize = units.iter().map(|unit| unit.atomic_groups.len()).sum();
         if more > 0 && self.keys.store().atomic_group_count() + more > 4 * MAX_TRANSACTIONS {
@@ -111,7 +111,8 @@ impl Replica {
     }
 }
 
-/// The events of units, in order. Each stands at one place: as a live dot, as a tombstone, or as both.
+/// Returns the sorted events of `units`. Each event must occur at a single path, as a live dot, a
+/// tombstone or both.
 fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
     let mut all = units.iter().map(Unit::events_by_place);
     let mut events = all.next().unwrap_or_default();
@@ -119,7 +120,7 @@ fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
         events.extend(all.flatten());
         Dot::sort(&mut events);
     }
-    // Mostly each comes once.
+    // Fast path: usually there are no duplicates.
     if !events.is_sorted_by(|a, b| a < b) {
         check_places(units)?;
         events.dedup();
@@ -127,7 +128,7 @@ fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
     Ok(events)
 }
 
-/// An event may come twice only if one of the two is a tombstone, at the same path.
+/// Checks that an event occurs twice only as a live dot and a tombstone at the same path.
 fn check_places(units: &[Unit]) -> Result<(), FrameError> {
     let adds = units.iter().flat_map(|unit| &unit.adds);
     let adds = adds.flat_map(|(path, entries)| entries.iter().map(move |e| (e.dot, false, path)));
@@ -144,7 +145,8 @@ fn check_places(units: &[Unit]) -> Result<(), FrameError> {
     Ok(())
 }
 
-/// `proper`: the shape that was found to be one last.
+/// Checks that `path` has at least `depth` components, and a valid key and shape. `proper` caches
+/// the last valid shape.
 fn check_path<'a>(
     path: &'a Path,
     depth: usize,

@@ -1,13 +1,13 @@
-//! Decides whether the nodes that hold a write are a majority that every read will meet.
+//! Decides whether the nodes that hold a write form a majority that overlaps every read quorum.
 //!
 //! Counting members is not enough. Nodes that join on the minority side of a partition are members
 //! there, but the other side has never heard of them and still has a read quorum of its own.
 //!
 //! A node gets its vote from a majority of the voters, so the other side knows every holder that
-//! has voted. A read that misses the write can only hear from members that lack it. If those are
-//! no more than the holders that have voted, they are not a majority in any view of the cluster.
-//! This still lets a restarted member confirm a write together with a voter while a third member
-//! is down, which a rule of "voters only" would not.
+//! has voted. A read that misses the write can only hear from members that lack it. If those
+//! members do not outnumber the holders that have voted, they are not a majority in any view of the
+//! cluster. Unlike a "voters only" rule, this still lets a restarted member confirm a write
+//! together with a voter while a third member is down.
 
 use std::collections::BTreeSet;
 
@@ -20,11 +20,11 @@ use crate::replica::quorum::Refresh;
 /// What we know about the votes of the other members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Voters {
-    /// Members that have told us that they vote, in their current process or an earlier one.
+    /// Members that have reported having a vote, in their current process or an earlier one.
     known: BTreeSet<NodeId>,
-    /// The open query for the votes of all members, while a confirmation is short of voters.
+    /// The pending request for all members' votes, while a confirmation has too few voters.
     poll: Option<Refresh>,
-    /// The members are a fixed list, so all nodes know all members.
+    /// Whether membership is a fixed list, so that all nodes know all members.
     is_fixed: bool,
 }
 
@@ -49,7 +49,7 @@ impl Replica {
         self.quorum.voters.is_fixed = true;
     }
 
-    /// Records that `node` has told us that it votes.
+    /// Records that `node` has reported having a vote.
     pub(super) fn note_voter(&mut self, node: &NodeId) {
         let is_member = self.peers.get(node).is_some_and(|peer| peer.member);
         if is_member && !self.quorum.voters.known.contains(node) {
@@ -62,7 +62,7 @@ impl Replica {
         let peers = &self.peers;
         let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
         self.quorum.voters.known.retain(is_member);
-        // An open poll does not ask a voter twice, not even one that rejoins.
+        // Close any open poll, because it never asks a voter twice, even one that rejoins.
         self.poll_voters(false);
     }
 
@@ -83,7 +83,7 @@ impl Replica {
         voters >= lacking || !holds!("newvoters")
     }
 
-    /// Starts or stops asking the members whether they vote. Acknowledgements do not say so.
+    /// Starts or stops asking the members whether they vote, which acknowledgements don't report.
     pub(super) fn poll_voters(&mut self, is_needed: bool) {
         if is_needed && !self.quorum.voters.is_polling() {
             self.quorum.voters.poll = Some(self.ask_all());

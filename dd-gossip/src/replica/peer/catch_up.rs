@@ -1,4 +1,4 @@
-//! Fetching from a peer what is lacking here.
+//! The state of fetching missing events from a peer.
 
 use crdt_core::Context;
 
@@ -7,19 +7,19 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
-    /// The events that it answered with and that were missing here, and when.
+    /// When the peer last responded with events that we were missing, and those events.
     pub(crate) lacking: Option<(Time, Context)>,
-    /// When it was asked for what is lacking here, until that has come.
+    /// When we requested missing events from the peer. Cleared once they arrive.
     pub(crate) asked: Option<Time>,
-    /// It has something that is lacking here, but somebody else was asked.
+    /// The peer has events we are missing, but we already requested them from another peer.
     pub(crate) deferred: bool,
     pub(crate) incoming: IncomingSync,
-    /// Events that it brought in syncs and reconciliations, some of which may have been here.
+    /// Number of events received in syncs and reconciliations, including duplicates.
     pub(crate) brought: u64,
 }
 
 impl CatchUp {
-    /// Whether something is on its way that was asked for, or comes without being asked.
+    /// Returns whether a request or an incoming catch-up has been active since `then`.
     pub(crate) fn is_under_way(&self, then: Time) -> bool {
         self.asked.is_some_and(|asked| asked >= then) || self.incoming.is_catching_up(then)
     }

@@ -1,4 +1,4 @@
-//! The comparison of contexts with a peer: digests, statements and questions.
+//! The state of context comparison with a peer: digests, context reports and queries.
 
 use std::collections::VecDeque;
 
@@ -8,37 +8,39 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContextComparison {
-    /// The part of this replica's context that the peer was told last; a statement goes on from there.
+    /// The part of our context that we last reported to the peer. The next report builds on it.
     pub(crate) told: Context,
-    /// The rest of a statement that is under way.
+    /// The unsent parts of the report in progress.
     pub(crate) untold: VecDeque<Context>,
-    /// The context whose hash was sent last.
+    /// The last hash that we sent, with its context.
     pub(crate) digest: Option<(u128, Context)>,
-    /// The last question about its context, and how often it was asked.
+    /// Our latest query for the peer's context. `questions` counts the queries.
     pub(crate) question: Option<ContextQuestion>,
     pub(crate) questions: u64,
-    /// The context that the peer answered with last, from which it may go on.
+    /// The context in the peer's last response, which its next response may build on.
     pub(crate) heard: Option<Context>,
-    /// The contexts that it was answered with: one that it has, and one with the number of its question, which may be lost.
+    /// The last context that the peer is known to have received from us in a response. `saying`
+    /// holds our latest response, which may have been lost, with its query number.
     pub(crate) said: Option<Context>,
     pub(crate) saying: Option<(u64, Context)>,
-    /// The last question whether it has this replica's events, until it says so.
+    /// Our pending request for the peer to confirm that it has our events.
     pub(crate) confirm: Option<ConfirmQuestion>,
-    /// The peer's question of that kind, by its number and its newest event, until they are here.
+    /// The peer's pending confirmation request: its number and the newest event that we must have.
     pub(crate) awaited: Option<(u64, u64)>,
 }
 
-/// A question whether a peer has the events of this replica up to one.
+/// A request for a peer to confirm that it has our events up to `newest`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ConfirmQuestion {
     pub(crate) number: u64,
     pub(crate) newest: u64,
-    /// When it was sent last.
+    /// When the request was last sent.
     pub(crate) at: Time,
 }
 
 impl ContextComparison {
-    /// The peer asks its question of this number. It asks no other before it has the answer to the one before.
+    /// Records the peer's query `number`. A higher number implies that our previous response
+    /// arrived, because the peer has only one query outstanding.
     pub(crate) fn is_asked(&mut self, number: u64) {
         if let Some((_, said)) = self.saying.take_if(|(last, _)| *last < number) {
             self.said = Some(said);
@@ -46,17 +48,17 @@ impl ContextComparison {
     }
 }
 
-/// A question for a peer's context. Until it is answered it is repeated as it was, and no other is
-/// asked.
+/// A query for a peer's context. It is retransmitted unchanged until answered, and no other query
+/// is sent in the meantime.
 #[derive(Clone, Debug)]
 pub(crate) struct ContextQuestion {
     pub(crate) number: u64,
-    /// The newest refresh when it was asked.
+    /// The newest refresh at the time of the query.
     pub(crate) covers: u64,
-    /// The own context by then, and its hash.
+    /// Our context at the time of the query. `hash` is its hash.
     pub(crate) context: Context,
     pub(crate) hash: u128,
-    /// When it was sent last.
+    /// When the query was last sent.
     pub(crate) at: Time,
     pub(crate) answered: bool,
 }

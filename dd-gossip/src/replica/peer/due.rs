@@ -1,53 +1,53 @@
-//! The frames that are due to a peer.
+//! The queue of control frames for a peer.
 
 use std::mem::discriminant;
 
-/// A frame that is due to a peer, beside those of syncs. The first of these kinds goes first.
+/// A control frame queued for a peer. Variants are listed in sending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Due {
-    /// All up to this sync is here.
+    /// Acknowledges all syncs up to this one.
     Ack(u64),
-    /// The features of this process.
+    /// The features that this process supports.
     Features,
     /// This replica's clock.
     Clock,
-    /// The peer's events that are on disk here.
+    /// Reports which of the peer's events are on our disk.
     Kept,
-    /// The context is equal to the one with this hash.
+    /// Reports that our context equals the one with this hash.
     Same(u64),
-    /// This replica's context. With its last part the peer is asked for what is lacking here, if it is to be.
+    /// Our context. If `asks` is set, its last part also requests the events we are missing.
     Context { asks: bool },
-    /// The answer to [`Due::Confirm`] from there: they are here.
+    /// Responds to the peer's [`Due::Confirm`]: we have its events.
     Has(u64),
-    /// The answer to [`Due::Query`] from there.
+    /// Responds to the peer's [`Due::Query`].
     Answer { number: u64, hash: u128 },
-    /// The ranges that differ, of a question in a sync.
+    /// Responds to a query within a sync, listing the ranges that differ.
     Differs {
         sync: u64,
         number: u64,
         bits: Vec<bool>,
     },
-    /// The answer to [`Due::SealAsk`] from there.
+    /// Responds to the peer's [`Due::SealAsk`].
     SealAnswer {
         number: u64,
         digests: Vec<Option<u64>>,
     },
-    /// The question of this number: what has it seen of incarnations that may be sealed?
+    /// Requests the peer's digests of the seal candidates in this round.
     SealAsk(u64),
-    /// The question whether it has this replica's events up to `newest`.
+    /// Asks the peer to confirm that it has our events up to `newest`.
     Confirm { number: u64, newest: u64 },
-    /// The question for its context.
+    /// Requests the peer's context.
     Query,
     /// The hash of this replica's context.
     Digest,
 }
 
-/// The frames that are due, at most one of each kind, in their order.
+/// Queued control frames in sending order, at most one of each kind.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DueFrames(Vec<Due>);
 
 impl DueFrames {
-    /// Notes a frame. It takes the place of one of its kind.
+    /// Queues `due`, replacing any queued frame of the same kind.
     pub(crate) fn add(&mut self, due: Due) {
         let kind = discriminant(&due);
         self.0.retain(|other| discriminant(other) != kind);
@@ -73,18 +73,18 @@ impl DueFrames {
         self.0.first()
     }
 
-    /// Takes out the first frame that may go now.
+    /// Removes and returns the first frame that satisfies `may_go`.
     pub(crate) fn take_first(&mut self, may_go: impl Fn(&Due) -> bool) -> Option<Due> {
         let at = self.0.iter().position(may_go)?;
         Some(self.0.remove(at))
     }
 
-    /// Returns true if the peer is about to be asked for what is lacking here.
+    /// Returns whether a request for missing events is queued.
     pub(crate) fn asks(&self) -> bool {
         self.contains(&Due::Context { asks: true })
     }
 
-    /// The events up to which the peer is about to be asked, if it is.
+    /// Returns the newest event of the queued confirmation request, if any.
     pub(crate) fn confirms(&self) -> Option<u64> {
         self.0.iter().find_map(|due| match due {
             Due::Confirm { newest, .. } => Some(*newest),
@@ -92,7 +92,7 @@ impl DueFrames {
         })
     }
 
-    /// Notes a question whether the peer has this replica's events up to one. It takes the place of one that was not sent yet.
+    /// Queues a request to confirm our events up to `newest`, merging it with any unsent one.
     pub(crate) fn ask_whether_it_has(&mut self, number: u64, newest: u64) {
         let newest = self.confirms().unwrap_or(0).max(newest);
         self.add(Due::Confirm { number, newest });

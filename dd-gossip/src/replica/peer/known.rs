@@ -1,20 +1,21 @@
-//! The events that a peer's process has for certain.
+//! The events that a peer's process is known to have.
 
 use std::fmt;
 
 use crdt_core::kernel::AtomicGroup;
 use crdt_core::{Context, Dot, ReplicaId};
 
-/// In two parts, so that all peers hold one copy of what they acknowledged.
+/// A set of events, stored in two parts so that all peers can share one copy of the acknowledged
+/// context.
 #[derive(Clone, Default)]
 pub(crate) struct Known {
-    /// It said so, or sent them.
+    /// Events that the peer reported or sent.
     said: Context,
-    /// This replica's context at the end of the last sync that it acknowledged.
+    /// Our context at the end of the last sync that the peer acknowledged.
     acknowledged: Context,
 }
 
-/// The parts make no difference.
+/// Prints the union, since the split is an implementation detail.
 impl fmt::Debug for Known {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.whole().fmt(f)
@@ -26,7 +27,7 @@ impl Known {
         self.said.union(context);
     }
 
-    /// Adds events that it sent, in order.
+    /// Adds `events` that the peer sent, which must be sorted.
     pub(crate) fn extend_sorted(&mut self, events: &[Dot]) {
         self.said.extend_sorted(events);
     }
@@ -39,28 +40,29 @@ impl Known {
         self.acknowledged.contains(event) || self.said.contains(event)
     }
 
-    /// The greatest sequence number that it has of an origin.
+    /// Returns the highest sequence number that the peer has from `origin`.
     pub(crate) fn max(&self, origin: ReplicaId) -> u64 {
         self.said.max(origin).max(self.acknowledged.max(origin))
     }
 
-    /// Returns true if it has all of these events.
+    /// Returns whether the peer has all of `events`.
     pub(crate) fn has_all(&self, events: &Context) -> bool {
         events.is_subset(&self.acknowledged)
             || events.is_subset(&self.said)
             || events.difference(&self.acknowledged).is_subset(&self.said)
     }
 
-    /// All in one. O(origins) if many were acknowledged since it said something.
+    /// Returns the union of both parts. O(origins) if the peer has acknowledged many events since
+    /// its last report.
     pub(crate) fn whole(&self) -> Context {
         let mut whole = self.acknowledged.clone();
         whole.union(&self.said);
         whole
     }
 
-    /// Returns true if it has all events of a transaction.
+    /// Returns whether the peer has all events of `group`.
     pub(crate) fn has_group(&self, group: &AtomicGroup) -> bool {
-        // A union of both would copy all gaps, of which a long sync has tens of thousands.
+        // Avoid a union, which would copy every gap. A long sync has tens of thousands.
         let next_missing = |context: &Context, from: u64| {
             let seqs = context.get(group.replica);
             seqs.map_or(from, |seqs| seqs.next_missing(from))

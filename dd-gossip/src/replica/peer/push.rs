@@ -1,4 +1,4 @@
-//! Pushes to a peer: new events, as they are made or come from others.
+//! Per-peer state for pushing new events, both local and forwarded.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,27 +8,27 @@ use crdt_core::{Context, ReplicaId, holds};
 use crate::replica::peer::{Process, Takes};
 use crate::time::Time;
 
-/// Pushes that a peer has not acknowledged, at most; more wait until it does.
+/// Maximum number of unacknowledged pushes per peer. Further pushes wait for an acknowledgement.
 pub const MAX_UNACKNOWLEDGED: usize = 64;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Push {
-    /// One is to be sent.
+    /// Whether a push is due now.
     pub(crate) is_due: bool,
-    /// When the next one is due.
+    /// When the next push is due.
     pub(crate) due_at: Option<Time>,
-    /// When the last one was sent.
+    /// When the last push was sent.
     pub(crate) last: Option<Time>,
-    /// When the peer's last push came.
+    /// When the peer's last push arrived.
     pub(crate) heard: Option<Time>,
-    /// When a digest is due after what others sent.
+    /// When to send a digest, so that the peer notices events we received from other peers.
     pub(crate) relay_at: Option<Time>,
-    /// The sync and the context of each that was not acknowledged.
+    /// The sync id and context of each unacknowledged push.
     pub(crate) unacknowledged: VecDeque<(u64, Context)>,
 }
 
 impl Push {
-    /// Returns true if one is due, and the peer has acknowledged enough of those before.
+    /// Returns whether a push is due and the window of unacknowledged pushes has room.
     pub(crate) fn may_go(&self, now: Time) -> bool {
         let is_due = self.is_due || self.due_at.is_some_and(|at| at <= now);
         is_due && self.unacknowledged.len() < MAX_UNACKNOWLEDGED
@@ -36,15 +36,17 @@ impl Push {
 }
 
 impl Process {
-    /// Returns true if a push from the peer came within this time. It named everything that the peer has.
+    /// Returns whether the peer pushed within the last `within`. A push identifies all the events
+    /// that its sender has.
     pub(crate) fn has_pushed(&self, now: Time, within: Duration) -> bool {
         let heard = self.push.heard;
-        // Nodes that write all the time would otherwise send each other their whole contexts all the time.
+        // Otherwise nodes that write continuously would keep exchanging their full contexts.
         holds!("pushed") && heard.is_some_and(|heard| now < heard + within)
     }
 
-    /// Events up to `newest` of this replica, `own`, are to be pushed, if the peer was not sent them; all of `here`, if it is fed.
-    /// At once if the last push is an interval ago.
+    /// Schedules a push if the peer has not been sent our events up to `newest`, or all of `here`
+    /// if we forward events to it. The push is due immediately if `interval` has elapsed since the
+    /// last one.
     pub(crate) fn schedule_push(
         &mut self,
         now: Time,
@@ -63,14 +65,14 @@ impl Process {
         }
     }
 
-    /// Something is to be pushed, an interval after the last push at the earliest.
+    /// Schedules a push, no sooner than `interval` after the last one.
     pub(crate) fn push_after(&mut self, now: Time, interval: Duration) {
         let last = self.push.last;
         let next = last.map_or(now, |last| (last + interval).max(now));
         self.push.due_at.get_or_insert(next);
     }
 
-    /// Has what is to be pushed sent now, if the pushes before are acknowledged.
+    /// Makes the scheduled push due now, if all earlier pushes are acknowledged.
     pub(crate) fn hurry_push(&mut self) {
         if self.push.unacknowledged.is_empty() && self.push.due_at.take().is_some() {
             self.push.is_due = true;

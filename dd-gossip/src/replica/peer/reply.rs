@@ -1,4 +1,4 @@
-//! Contexts that a peer is told of as what moved since one that it has.
+//! Encodes a context as a delta against an earlier context that the peer already has.
 
 use crdt_core::Context;
 
@@ -8,8 +8,11 @@ use crate::wire::frame::{Answer, MAX_CONTEXT};
 use crate::wire::moved::Moved;
 
 impl Process {
-    /// The short answer to the question of this number, about a context with the hash `asked`. `None` if that is equal, the peer
-    /// takes no such answer, or it has no former context to go on from.
+    /// Returns a delta-encoded response to query `number`, whose sender has the context hash
+    /// `asked`.
+    ///
+    /// Returns `None` if the contexts are equal, the peer does not support deltas, the query is a
+    /// repeat, there is no earlier context to build on, or the delta does not fit.
     pub(crate) fn reply(
         &mut self,
         (number, asked): (u64, u128),
@@ -20,7 +23,7 @@ impl Process {
             return None;
         }
         let saying = self.comparison.saying.replace((number, context.clone()));
-        // It did not understand the answer before, or that was lost.
+        // A repeated query means that our last response was lost or could not be decoded.
         let is_repeated = saying.is_some_and(|(last, _)| last == number);
         if is_repeated || context_hash == asked {
             return None;
@@ -36,8 +39,8 @@ impl Process {
         })
     }
 
-    /// The peer's context, as it replied. `None` if this side has not the context that it goes on from: a sync may have
-    /// ended since, or be on its way.
+    /// Reconstructs the peer's context from a delta-encoded response. Returns `None` if we don't
+    /// have the context that it builds on, as when a sync has ended since or is still in flight.
     pub(crate) fn replied(
         &self,
         since: u64,
