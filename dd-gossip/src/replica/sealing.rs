@@ -12,8 +12,7 @@
 //!
 //! 1. It picks the dead incarnations and computes a digest of the events it has seen from them.
 //! 2. It asks every connected peer, except read replicas, for the same digest. A peer abstains if
-//!    it is
-//!    still connected to one of those incarnations.
+//!    it is still connected to one of those incarnations.
 //! 3. It asks again for the candidates on which all digests matched. One round is not enough,
 //!    because the first peer to respond may receive more events before the last one responds.
 //! 4. If the digests match again, there was a moment at which all peers had the same events, so
@@ -37,6 +36,9 @@
 //!   hold removals that the seal does not cover, and the events they removed are indistinguishable
 //!   from garbage-collected ones. Digests only show that two sets differ, so a replica that has
 //!   seen *fewer* events is reset too. The reset loses any events that only this replica had.
+//!
+//! If both sides of a partition removed and sealed each other, only one side is reset. The side
+//! that holds the greatest seal unknown to the other keeps its state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
