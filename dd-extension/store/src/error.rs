@@ -1,52 +1,53 @@
-//! Errors, by operation.
+//! Error types of the store, grouped by the operation that returns them.
 
 use crdt_core::PayloadError;
 use dd_gossip::{AddressError, ConfigError, MemberState, NodeId, UpdateError};
 
-/// Why a call to the store failed. Nothing was changed.
+/// An error returned by a store operation. The operation changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The store was stopped.
+    /// The store has been stopped.
     #[error("the store was stopped: start it again and use the new handle")]
     Stopped,
-    /// The call was made inside of a closure that was passed to a store.
+    /// The call was made from inside a closure that was passed to a store.
     #[error(
         "a store was called inside of an update or read closure: take what the closure needs \
          beforehand, or return what to do next from it"
     )]
     InsideClosure,
-    /// A member uses all the [memory that it may](crate::StoreConfig::max_memory). Each node holds everything, so none takes
-    /// updates. Deletes are taken.
+    /// A member has reached its [memory limit](crate::StoreConfig::max_memory). Every node stores
+    /// all data, so all nodes reject updates. Deletes are still accepted.
     #[error(
         "node {node} has no memory left, and each node holds everything: delete data, or give that node more with \
          `StoreConfig::max_memory`"
     )]
     OutOfMemory {
-        /// The member.
+        /// The member that is out of memory.
         node: NodeId,
     },
-    /// Keys end when they are idle by their prefix, and these are [owned keys of one room](crate::OwnedKeys::of_all), say.
+    /// An idle timeout applies to a whole key prefix, but only part of one was given, such as the
+    /// [owned keys of one room](crate::OwnedKeys::of_all).
     #[error(
         "keys end when they are idle by their prefix alone: give the whole family, as of `OwnedKeys::all`"
     )]
     PartOfFamily,
-    /// The value was written as another type.
+    /// The value was written as a different type.
     #[error(transparent)]
     Payload(#[from] PayloadError),
-    /// The key can't be used, or the value goes beyond a limit.
+    /// The key is invalid, or the value exceeds a limit.
     #[error(transparent)]
     Update(#[from] UpdateError),
 }
 
-/// Why a [`try_update`](crate::Store::try_update) or a
+/// The reason why a [`try_update`](crate::Store::try_update) or a
 /// [`transaction`](crate::Store::transaction) wrote nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TryUpdateError<E> {
     /// The closure returned this error.
     #[error("the update gave up: {0}")]
     Closure(E),
-    /// The store refused the update.
+    /// The store rejected the update.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
@@ -57,17 +58,19 @@ impl<E> From<UpdateError> for TryUpdateError<E> {
     }
 }
 
-/// Names, for a sentence.
+/// Formats node names as a comma-separated list.
 pub(crate) fn listed(nodes: &[NodeId]) -> String {
     let names: Vec<&str> = nodes.iter().map(NodeId::as_str).collect();
     names.join(", ")
 }
 
+/// Formats the outcome of each connection attempt, for appending to an error message.
 fn said(reasons: &[(String, String)]) -> String {
     let one = |(whom, reason): &(String, String)| format!("; {whom}: {reason}");
     reasons.iter().map(one).collect()
 }
 
+/// Describes the nodes that are also waiting to join, for appending to an error message.
 fn waiting(newcomers: &[NodeId]) -> String {
     match newcomers {
         [] => String::new(),
@@ -78,48 +81,48 @@ fn waiting(newcomers: &[NodeId]) -> String {
     }
 }
 
-/// Why a node goes on with the identity that it has.
+/// An error renewing a node's identity. The node keeps its current identity.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RenewError {
-    /// The cluster was joined over a transport of the user's own.
+    /// The cluster was joined over a custom transport.
     #[error("the cluster was joined over a transport of your own: renew what that one has")]
     OwnTransport,
-    /// The identity is another node's, or can't be used.
+    /// The identity is invalid or belongs to another node.
     #[cfg(feature = "quic")]
     #[error(transparent)]
     Identity(#[from] dd_transport_quic::RenewError),
 }
 
-/// Why a member was not removed.
+/// An error removing a member from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RemoveError {
-    /// No member has the name.
+    /// No member has this name.
     #[error("{node} is no member; `members` lists them")]
     Unknown {
-        /// The name.
+        /// The name that was given.
         node: NodeId,
     },
-    /// It is no member any more.
+    /// The node is no longer a member.
     #[error("{node} is {state} already")]
     Gone {
-        /// The node.
+        /// The former member.
         node: NodeId,
         /// Whether it left or was removed.
         state: MemberState,
     },
-    /// It is this node.
+    /// A node cannot remove itself.
     #[error("a node does not remove itself; `leave` leaves")]
     Own,
-    /// The members are a list, which stays as it is.
+    /// The cluster has a fixed list of peers, which cannot change at runtime.
     #[error(
         "the members are a fixed list, of which nobody is removed: start the nodes with another one"
     )]
     Listed,
 }
 
-/// Why a node can't join.
+/// An error joining or bootstrapping a cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
@@ -129,123 +132,124 @@ pub enum JoinError {
          development on one machine, `Identity::dev(...)`"
     )]
     NoIdentity,
-    /// Neither seeds nor peers are given.
+    /// Neither seeds nor peers are configured.
     #[error(
         "the node was told of no other: give the address of one with `seed(...)`, or, if there is no cluster \
          yet, begin it with `Cluster::bootstrap`"
     )]
     NoSeeds,
-    /// Nodes that begin a cluster together have to know how many they are.
+    /// The cluster size is not configured. Nodes that bootstrap a cluster together need to know it.
     #[error(
         "the node was not told how many nodes the cluster has: say so with `nodes(...)`, the same number on each"
     )]
     Nodes,
-    /// The address that others are to be told can't be used.
+    /// The address to advertise to other nodes is invalid.
     #[error("advertise: {0}")]
     Advertised(AddressError),
-    /// Seeds and a list of peers exclude each other.
+    /// Both seeds and a list of peers are configured, but they are mutually exclusive.
     #[error(
         "seeds and peers are given: seeds are for members that find each other, peers for a fixed list"
     )]
     SeedsAndPeers,
-    /// A reader finds its source by itself.
+    /// A read replica was given a list of peers. It needs seeds, and finds its source by itself.
     #[error(
         "a reader is given a list of peers: give it the addresses of some nodes with `seed(...)`"
     )]
     ReaderWithPeers,
-    /// The folder is that of a member, which would be missed.
+    /// A read replica was given the data directory of a member, which the cluster would then report
+    /// as missing.
     #[error(
         "the folder is that of {node} as a member of the cluster, which is missed as long as it is away: let it leave first, \
          and give the reader an empty folder"
     )]
     WasMember {
-        /// The member.
+        /// The member that the directory belongs to.
         node: NodeId,
     },
-    /// A seed's address can't be used.
+    /// A seed address is invalid.
     #[error("seed: {0}")]
     Seed(AddressError),
-    /// No member answered.
+    /// No member answered before the join timeout.
     #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of it was stopped, begin it with `Cluster::bootstrap`",
         .seeds.join(", "), waiting(.newcomers), said(.reasons))]
     NoAnswer {
-        /// The seeds.
+        /// The seeds that were tried.
         seeds: Vec<String>,
-        /// How long they were waited for.
+        /// How long this node waited.
         waited: std::time::Duration,
-        /// Nodes that answered and look for a cluster themselves.
+        /// Nodes that answered but have not joined a cluster either.
         newcomers: Vec<NodeId>,
-        /// The outcome of each attempt: the address or node, and the reason. A seed that is this node's own address is
-        /// told there too.
+        /// The outcome of each attempt, as the address or node and the reason. Includes any seed
+        /// that is this node's own address.
         reasons: Vec<(String, String)>,
     },
-    /// No node agreed to feed this reader.
+    /// No node agreed to serve this read replica.
     #[error("no node feeds this reader: none agreed within {waited:?} at {}{}. Nodes of a cluster whose members are a list feed none",
         .seeds.join(", "), said(.reasons))]
     NoSource {
-        /// The seeds.
+        /// The seeds that were tried.
         seeds: Vec<String>,
-        /// How long they were waited for.
+        /// How long this node waited.
         waited: std::time::Duration,
-        /// The outcome of each attempt: the address or node, and the reason.
+        /// The outcome of each attempt, as the address or node and the reason.
         reasons: Vec<(String, String)>,
     },
-    /// A new cluster was to be begun, and one answers at the seeds.
+    /// A new cluster was to be bootstrapped, but one is already running at the seeds.
     #[error("a cluster runs already ({}): join it", listed(.nodes))]
     Exists {
-        /// Nodes that answered.
+        /// The nodes that answered.
         nodes: Vec<NodeId>,
     },
-    /// It is not known where others reach this node.
+    /// The address at which other nodes can reach this node could not be determined.
     #[error(
         "the node listens at {listen}, which is no address that others can dial, and no seed tells which \
          is: give one with `advertise(...)`"
     )]
     Advertise {
-        /// Where it listens.
+        /// The address that this node listens on.
         listen: std::net::SocketAddr,
     },
-    /// The system has no random numbers to give.
+    /// The operating system's random number generator failed.
     #[error("the system gives no random numbers: {0}")]
     Random(String),
-    /// A name is no name.
+    /// The node or cluster name is invalid.
     #[error(transparent)]
     Name(#[from] dd_gossip::NameError),
-    /// The identity can't be used.
+    /// The identity is invalid.
     #[cfg(feature = "quic")]
     #[error(transparent)]
     Identity(#[from] dd_transport_quic::IdentityError),
-    /// A setting of the membership is out of range.
+    /// A membership setting is out of range.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The transport can't be bound.
+    /// The transport could not be bound.
     #[cfg(feature = "quic")]
     #[error(transparent)]
     Bind(#[from] dd_transport_quic::BindError),
-    /// The folder of the node can't be used.
+    /// The node's data directory cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
-    /// The address of a peer can't be used.
+    /// A peer's address is invalid.
     #[error("peer {node}: {source}")]
     Peer {
         /// The peer.
         node: NodeId,
-        /// The mistake in its address.
+        /// What is wrong with the address.
         source: AddressError,
     },
 }
 
-/// Why the folder of a node can't be used.
+/// The reason why a node's data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FolderError {
-    /// Another process uses it.
+    /// The directory is in use by another process, or by another `Cluster` in this process.
     #[error(
         "{path} is in use by another process, or by a `Cluster` of this one: stop that process, or the store, and drop the \
          `Cluster`; or give this node a folder of its own"
     )]
     InUse {
-        /// The folder.
+        /// The data directory.
         path: String,
     },
     /// The directory was replaced while the node ran, for example by a restore.
@@ -256,161 +260,163 @@ pub enum FolderError {
         /// The directory.
         path: String,
     },
-    /// The node has a folder already.
+    /// The node already has a data directory.
     #[error("this node has a data folder already: call `data` once")]
     HasOne,
-    /// A copy was to be made where something is already.
+    /// The destination of a copy is not empty.
     #[error("{path} is not empty: give an empty folder, or a name that is not taken")]
     NotEmpty {
-        /// The folder.
+        /// The destination directory.
         path: String,
     },
-    /// The file of members can't be read.
+    /// The membership file cannot be read.
     #[error(
         "{path} is damaged: remove that file, and the node joins the cluster anew; its data stays"
     )]
     Members {
-        /// The file.
+        /// The path of the file.
         path: String,
     },
-    /// A reader used it, which keeps less than a member needs.
+    /// The directory was used by a read replica, which persists less than a member needs.
     #[error(
         "{path} is the folder of a reader: give this member an empty one, and it gets its data from the others"
     )]
     OfReader {
-        /// The folder.
+        /// The data directory.
         path: String,
     },
-    /// The folder, or one above it, is a link that leads nowhere.
+    /// The directory or one of its ancestors is a dangling symbolic link.
     #[error(
         "{path} is a link to {target}, which is not there: mount that disk, or make the folder"
     )]
     Dangling {
-        /// The link.
+        /// The path of the link.
         path: String,
-        /// Where it leads.
+        /// The missing target of the link.
         target: String,
     },
-    /// One of the node's files is a link, or a folder. New files would be made beside the link, and not where it leads.
+    /// One of the node's files is a symbolic link or a directory. Links are rejected because new
+    /// files would be created next to the link instead of next to its target.
     #[error(
         "{path} is a link, or no file: put the file itself there. To keep the data on another disk, move the whole folder, \
          and give its new path, or a link to it"
     )]
     NoFile {
-        /// The link.
+        /// The path that should be a regular file.
         path: String,
     },
-    /// The history is on another disk than the store, which moves its former files there.
+    /// The history directory is on a different disk than the store, which needs to move its old
+    /// files there.
     #[error(
         "{path} is on another disk than the folder that it is in, and former files can't be moved there: take away that link or \
          mount. To keep the history on a larger disk, move the whole folder"
     )]
     OtherDisk {
-        /// The folder of the history.
+        /// The history directory.
         path: String,
     },
-    /// The file system can't lock files, so that two processes could use the folder.
+    /// The file system does not support locks, so two processes could use the directory at once.
     #[error(
         "{path} is on a file system without locks ({source}): give this node a folder on a disk of its machine"
     )]
     NoLocks {
-        /// The folder.
+        /// The data directory.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The process may not use what belongs to another user.
+    /// A directory or file belongs to another user, and this process has no access to it.
     #[error(
         "{path} belongs to user {owner}, and this process runs as user {user}, who may not use it: \
          `chown -R {user} {path}`, or in Kubernetes set `fsGroup`"
     )]
     OtherUser {
-        /// The folder or file.
+        /// The directory or file.
         path: String,
-        /// The number of its owner.
+        /// The user ID of the owner.
         owner: u32,
-        /// The number of the user of this process.
+        /// The user ID of this process.
         user: u32,
     },
-    /// The system failed.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// The folder or file.
+        /// The directory or file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
 
-/// Damage to a file of a node, and what to do.
+/// Damage found in one of a node's files. The error message says how to recover.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FileDamage {
-    /// Nothing of a file can be used.
+    /// No part of the file can be read.
     #[error(
         "{file} is damaged ({reason}), and nothing of it can be read: put a backup in the place of its folder, or, if other \
          nodes of the cluster have the data, start the node with an empty one"
     )]
     Unreadable {
-        /// The file.
+        /// The damaged file.
         file: String,
-        /// The reason.
+        /// A description of the damage.
         reason: String,
     },
-    /// A file can be read up to some byte.
+    /// The file is only readable up to a certain offset.
     #[error(
         "{file} is damaged behind byte {byte}: if other nodes of the cluster run, start this one, and they bring back what is \
          missing; otherwise put a backup in the place of its folder, or cut the file with `truncate --size {byte}` to go on \
          with what was there by then"
     )]
     Behind {
-        /// The file.
+        /// The damaged file.
         file: String,
-        /// Where the last commit before the damage ends.
+        /// The offset at which the last commit before the damage ends.
         byte: u64,
     },
-    /// The file of members can't be read.
+    /// The membership file cannot be read.
     #[error(
         "{path} is damaged: remove that file, and the node joins the cluster anew; its data stays"
     )]
     Members {
-        /// The file.
+        /// The path of the file.
         path: String,
     },
 }
 
-/// Why the files of a node could not be looked at.
+/// An error that prevented a node's files from being verified.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyError {
-    /// The folder has none.
+    /// The path does not contain a store.
     #[error(
         "{path} has no store: give the folder of a node (its --data), a backup, or one file that ends in .dd"
     )]
     NoStore {
-        /// The folder.
+        /// The path that was given.
         path: String,
     },
-    /// Nothing can be read.
+    /// The files are too damaged to read anything.
     #[error(transparent)]
     Damaged(FileDamage),
-    /// A node would not start with the folder either.
+    /// The data directory cannot be used. A node would also refuse to start with it.
     #[error(transparent)]
     Folder(FolderError),
-    /// A later version wrote them.
+    /// The files were written by a newer version.
     #[error("{file}: {reason}: use the later version")]
     Format {
-        /// The file.
+        /// The file with the unsupported format.
         file: String,
-        /// The formats.
+        /// A description of the format mismatch.
         reason: String,
     },
-    /// The system failed.
+    /// An I/O operation failed.
     #[error("{path}: {source}")]
     Io {
-        /// The folder or file.
+        /// The directory or file.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
 }
@@ -424,20 +430,20 @@ impl From<FolderError> for VerifyError {
     }
 }
 
-/// Why a backup did not become the folder of a node.
+/// An error restoring a backup into a node's data directory.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
-    /// The backup can't be used.
+    /// The backup cannot be used.
     #[error(transparent)]
     Backup(#[from] VerifyError),
-    /// The folder can't be used.
+    /// The destination directory cannot be used.
     #[error(transparent)]
     Folder(#[from] FolderError),
     /// The files could not be written.
     #[error(transparent)]
     Disk(#[from] dd_gossip::OpenError),
-    /// The system has no random numbers to give.
+    /// The operating system's random number generator failed.
     #[error("the system gives no random numbers: {0}")]
     Random(String),
 }
@@ -472,29 +478,30 @@ pub enum RestoreKeysError {
     Store(#[from] StoreError),
 }
 
-/// Why changes are not on disk. The store goes on in memory.
+/// An error writing changes to disk. The store keeps running in memory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PersistError {
-    /// The node has no folder.
+    /// The node has no data directory.
     #[error("this node has no folder: give it one with `ClusterConfig::data`")]
     NoFolder,
-    /// The disk failed.
+    /// A disk operation failed.
     #[error("{reason}")]
     Disk {
-        /// The reason, and the remedy.
+        /// The cause of the failure, and how to fix it.
         reason: String,
     },
-    /// The store does not run.
+    /// The store is not running.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// Why a store was not started.
+/// An error starting a store.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The file of the store is damaged, and there is no other member to catch up from. Nothing was changed.
+    /// A file of the store is damaged, and there is no other member to recover the data from.
+    /// Nothing was changed.
     #[error(
         "{file} in the folder of this node is damaged ({reason}), and no other member has the data: put a copy of \
          the folder in its place, cut the file there to go on with what is before, or move it away to begin with nothing"
@@ -502,73 +509,73 @@ pub enum StartError {
     Damaged {
         /// The name of the file.
         file: String,
-        /// The reason.
+        /// A description of the damage.
         reason: String,
     },
-    /// The files of the store can't be used.
+    /// The store's files cannot be opened.
     #[error(transparent)]
     Disk(#[from] dd_gossip::OpenError),
-    /// There is no place for the [history](crate::StoreConfig::history).
+    /// The [history](crate::StoreConfig::history) directory cannot be used.
     #[error(transparent)]
     History(FolderError),
-    /// It runs with another cluster.
+    /// The store is already running with another cluster.
     #[error("the store runs already, as {node} with another `Cluster`: stop it first")]
     OtherCluster {
-        /// The node that it runs as.
+        /// The node name that the store is running under.
         node: NodeId,
     },
-    /// Another store of this process runs with the cluster.
+    /// Another store in this process is already running with this cluster.
     #[error(
         "another store of this process runs with this `Cluster`: use that one, or stop it first"
     )]
     InUse,
-    /// It is just being stopped.
+    /// The store is still being stopped.
     #[error("the store is being stopped: wait until `stop` is done")]
     Stopping,
-    /// The cluster's own transport was used up by a former start.
+    /// The cluster's custom transport was consumed by an earlier start.
     #[error("the transport of this `Cluster` was closed by a former stop: make a new `Cluster`")]
     TransportUsed,
-    /// There is no runtime.
+    /// The call was made outside a tokio runtime.
     #[error("there is no tokio runtime here: call `start` inside of one")]
     NoRuntime,
-    /// The system has no random numbers to give.
+    /// The operating system's random number generator failed.
     #[error("the system gives no random numbers: {0}")]
     Random(String),
-    /// The system starts no thread for the disk.
+    /// The disk writer thread could not be spawned.
     #[error("the system starts no thread for the disk ({0}): raise its limit of threads")]
     Thread(String),
     /// A setting is out of range.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// Joining anew failed.
+    /// Rejoining the cluster failed.
     #[error(transparent)]
     Join(#[from] JoinError),
 }
 
-/// The store was not started.
+/// The error returned when the store has not been started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the store was not started: call `start` first")]
 pub struct NotStarted;
 
-/// A stop that was not clean.
+/// The reason why a store did not stop cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
-    /// The last changes are not on disk. The log says why.
+    /// The latest changes could not be written to disk. The cause is logged.
     #[error(
         "the last changes are not on disk: see the log; they are lost unless another node has them"
     )]
     NotPersisted,
-    /// Peers did not take everything within the limit.
+    /// Peers did not receive all changes within the stop timeout.
     #[error(
         "peers did not take everything within the stop timeout; what they lack is lost unless another node has it"
     )]
     TimedOut,
-    /// The task that ran the store ended by itself.
+    /// The store's task had already ended, because it was aborted with its runtime.
     #[error("the task of the store ended before: it was aborted with its runtime")]
     Aborted,
-    /// The task that ran the store panicked. That is a defect of this crate or of what runs in it; the panic's message
-    /// is in the log.
+    /// The store's task panicked. This is a bug in this crate or in code that runs on that task.
+    /// The panic message is logged.
     #[error("the task of the store panicked; what peers lack is lost unless another node has it")]
     Panicked,
 }
