@@ -12,15 +12,15 @@ pub enum StoreError {
     Stopped,
     /// The call was made from inside a closure that was passed to a store.
     #[error(
-        "a store was called inside of an update or read closure: take what the closure needs \
-         beforehand, or return what to do next from it"
+        "a store was called from inside an update or read closure: fetch what the closure needs \
+         beforehand, or return a value and act on it afterwards"
     )]
     InsideClosure,
     /// A member has reached its [memory limit](crate::StoreConfig::max_memory). Every node stores
     /// all data, so all nodes reject updates. Deletes are still accepted.
     #[error(
-        "node {node} has no memory left, and each node holds everything: delete data, or give that node more with \
-         `StoreConfig::max_memory`"
+        "node {node} has no memory left, and every node stores all data: delete data, or raise \
+         that node's limit with `StoreConfig::max_memory`"
     )]
     OutOfMemory {
         /// The member that is out of memory.
@@ -29,7 +29,8 @@ pub enum StoreError {
     /// An idle timeout applies to a whole key prefix, but only part of one was given, such as the
     /// [owned keys of one room](crate::OwnedKeys::of_all).
     #[error(
-        "keys end when they are idle by their prefix alone: give the whole family, as of `OwnedKeys::all`"
+        "an idle timeout can only be set for a whole key prefix: pass all keys of the prefix, for \
+         example `OwnedKeys::all`"
     )]
     PartOfFamily,
     /// The value was written as a different type.
@@ -45,7 +46,7 @@ pub enum StoreError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TryUpdateError<E> {
     /// The closure returned this error.
-    #[error("the update gave up: {0}")]
+    #[error("the update was aborted: {0}")]
     Closure(E),
     /// The store rejected the update.
     #[error(transparent)]
@@ -75,7 +76,7 @@ fn waiting(newcomers: &[NodeId]) -> String {
     match newcomers {
         [] => String::new(),
         some => format!(
-            "; {} answered, but only looked for a cluster too",
+            "; {} answered but had not joined a cluster either",
             listed(some)
         ),
     }
@@ -86,7 +87,10 @@ fn waiting(newcomers: &[NodeId]) -> String {
 #[non_exhaustive]
 pub enum RenewError {
     /// The cluster was joined over a custom transport.
-    #[error("the cluster was joined over a transport of your own: renew what that one has")]
+    #[error(
+        "cannot renew the identity because the cluster uses a custom transport: renew that \
+         transport's credentials instead"
+    )]
     OwnTransport,
     /// The identity is invalid or belongs to another node.
     #[cfg(feature = "quic")]
@@ -99,13 +103,13 @@ pub enum RenewError {
 #[non_exhaustive]
 pub enum RemoveError {
     /// No member has this name.
-    #[error("{node} is no member; `members` lists them")]
+    #[error("{node} is not a member: use `members` to list the members")]
     Unknown {
         /// The name that was given.
         node: NodeId,
     },
     /// The node is no longer a member.
-    #[error("{node} is {state} already")]
+    #[error("{node} is no longer a member (state: {state})")]
     Gone {
         /// The former member.
         node: NodeId,
@@ -113,12 +117,10 @@ pub enum RemoveError {
         state: MemberState,
     },
     /// A node cannot remove itself.
-    #[error("a node does not remove itself; `leave` leaves")]
+    #[error("a node cannot remove itself: use `leave` instead")]
     Own,
     /// The cluster has a fixed list of peers, which cannot change at runtime.
-    #[error(
-        "the members are a fixed list, of which nobody is removed: start the nodes with another one"
-    )]
+    #[error("cannot remove a member from a fixed list of peers: restart the nodes with a new list")]
     Listed,
 }
 
@@ -128,49 +130,53 @@ pub enum RemoveError {
 pub enum JoinError {
     /// The configuration has no identity.
     #[error(
-        "the node has no identity: give one with `identity(...)`, from certificates or, for \
-         development on one machine, `Identity::dev(...)`"
+        "the node has no identity: provide certificates with `identity(...)`, or use \
+         `Identity::dev(...)` for development on one machine"
     )]
     NoIdentity,
     /// Neither seeds nor peers are configured.
     #[error(
-        "the node was told of no other: give the address of one with `seed(...)`, or, if there is no cluster \
-         yet, begin it with `Cluster::bootstrap`"
+        "no seeds are configured: set the address of another node with `seed(...)`, or, if there \
+         is no cluster yet, create one with `Cluster::bootstrap`"
     )]
     NoSeeds,
     /// The cluster size is not configured. Nodes that bootstrap a cluster together need to know it.
     #[error(
-        "the node was not told how many nodes the cluster has: say so with `nodes(...)`, the same number on each"
+        "the cluster size is not configured: set it with `nodes(...)`, using the same number on \
+         every node"
     )]
     Nodes,
     /// The address to advertise to other nodes is invalid.
-    #[error("advertise: {0}")]
+    #[error("invalid address to advertise: {0}")]
     Advertised(AddressError),
     /// Both seeds and a list of peers are configured, but they are mutually exclusive.
     #[error(
-        "seeds and peers are given: seeds are for members that find each other, peers for a fixed list"
+        "both seeds and peers are configured: use seeds for dynamic membership, or peers for a \
+         fixed list"
     )]
     SeedsAndPeers,
     /// A read replica was given a list of peers. It needs seeds, and finds its source by itself.
     #[error(
-        "a reader is given a list of peers: give it the addresses of some nodes with `seed(...)`"
+        "a read replica cannot use a fixed list of peers: set the addresses of some nodes with \
+         `seed(...)` instead"
     )]
     ReaderWithPeers,
     /// A read replica was given the data directory of a member, which the cluster would then report
     /// as missing.
     #[error(
-        "the folder is that of {node} as a member of the cluster, which is missed as long as it is away: let it leave first, \
-         and give the reader an empty folder"
+        "the data directory belongs to cluster member {node}, which would be reported as missing: \
+         make that member leave first, and give the read replica an empty directory"
     )]
     WasMember {
         /// The member that the directory belongs to.
         node: NodeId,
     },
     /// A seed address is invalid.
-    #[error("seed: {0}")]
+    #[error("invalid seed: {0}")]
     Seed(AddressError),
     /// No member answered before the join timeout.
-    #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of it was stopped, begin it with `Cluster::bootstrap`",
+    #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of \
+         its nodes were stopped, start it with `Cluster::bootstrap`",
         .seeds.join(", "), waiting(.newcomers), said(.reasons))]
     NoAnswer {
         /// The seeds that were tried.
@@ -184,7 +190,8 @@ pub enum JoinError {
         reasons: Vec<(String, String)>,
     },
     /// No node agreed to serve this read replica.
-    #[error("no node feeds this reader: none agreed within {waited:?} at {}{}. Nodes of a cluster whose members are a list feed none",
+    #[error("no node agreed to serve this read replica within {waited:?} at {}{}. A cluster with a \
+         fixed list of peers does not serve read replicas",
         .seeds.join(", "), said(.reasons))]
     NoSource {
         /// The seeds that were tried.
@@ -195,22 +202,22 @@ pub enum JoinError {
         reasons: Vec<(String, String)>,
     },
     /// A new cluster was to be bootstrapped, but one is already running at the seeds.
-    #[error("a cluster runs already ({}): join it", listed(.nodes))]
+    #[error("a cluster is already running ({}): join it instead", listed(.nodes))]
     Exists {
         /// The nodes that answered.
         nodes: Vec<NodeId>,
     },
     /// The address at which other nodes can reach this node could not be determined.
     #[error(
-        "the node listens at {listen}, which is no address that others can dial, and no seed tells which \
-         is: give one with `advertise(...)`"
+        "the node listens on {listen}, which other nodes cannot dial, and no reachable address \
+         could be derived from the seeds: set one with `advertise(...)`"
     )]
     Advertise {
         /// The address that this node listens on.
         listen: std::net::SocketAddr,
     },
     /// The operating system's random number generator failed.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("failed to get random numbers from the operating system: {0}")]
     Random(String),
     /// The node or cluster name is invalid.
     #[error(transparent)]
@@ -245,8 +252,9 @@ pub enum JoinError {
 pub enum FolderError {
     /// The directory is in use by another process, or by another `Cluster` in this process.
     #[error(
-        "{path} is in use by another process, or by a `Cluster` of this one: stop that process, or the store, and drop the \
-         `Cluster`; or give this node a folder of its own"
+        "{path} is in use by another process, or by a `Cluster` in this process: stop that \
+         process, or stop the store and drop the `Cluster`, or give this node its own data \
+         directory"
     )]
     InUse {
         /// The data directory.
@@ -261,17 +269,18 @@ pub enum FolderError {
         path: String,
     },
     /// The node already has a data directory.
-    #[error("this node has a data folder already: call `data` once")]
+    #[error("this node already has a data directory: call `data` only once")]
     HasOne,
     /// The destination of a copy is not empty.
-    #[error("{path} is not empty: give an empty folder, or a name that is not taken")]
+    #[error("{path} is not empty: specify an empty directory, or a path that does not exist yet")]
     NotEmpty {
         /// The destination directory.
         path: String,
     },
     /// The membership file cannot be read.
     #[error(
-        "{path} is damaged: remove that file, and the node joins the cluster anew; its data stays"
+        "{path} is damaged: remove that file, and the node will rejoin the cluster and keep its \
+         data"
     )]
     Members {
         /// The path of the file.
@@ -279,7 +288,8 @@ pub enum FolderError {
     },
     /// The directory was used by a read replica, which persists less than a member needs.
     #[error(
-        "{path} is the folder of a reader: give this member an empty one, and it gets its data from the others"
+        "{path} is the data directory of a read replica: give this member an empty directory, and \
+         it will fetch its data from the other members"
     )]
     OfReader {
         /// The data directory.
@@ -287,7 +297,8 @@ pub enum FolderError {
     },
     /// The directory or one of its ancestors is a dangling symbolic link.
     #[error(
-        "{path} is a link to {target}, which is not there: mount that disk, or make the folder"
+        "{path} is a link to {target}, which does not exist: mount that disk, or create the \
+         directory"
     )]
     Dangling {
         /// The path of the link.
@@ -298,8 +309,8 @@ pub enum FolderError {
     /// One of the node's files is a symbolic link or a directory. Links are rejected because new
     /// files would be created next to the link instead of next to its target.
     #[error(
-        "{path} is a link, or no file: put the file itself there. To keep the data on another disk, move the whole folder, \
-         and give its new path, or a link to it"
+        "{path} is a link or is not a regular file: put the file itself there. To keep the data \
+         on another disk, move the whole data directory and specify its new path, or a link to it"
     )]
     NoFile {
         /// The path that should be a regular file.
@@ -308,8 +319,9 @@ pub enum FolderError {
     /// The history directory is on a different disk than the store, which needs to move its old
     /// files there.
     #[error(
-        "{path} is on another disk than the folder that it is in, and former files can't be moved there: take away that link or \
-         mount. To keep the history on a larger disk, move the whole folder"
+        "{path} is on a different disk than its parent directory, so old files cannot be moved \
+         there: remove that link or mount. To keep the history on a larger disk, move the whole \
+         data directory"
     )]
     OtherDisk {
         /// The history directory.
@@ -317,7 +329,8 @@ pub enum FolderError {
     },
     /// The file system does not support locks, so two processes could use the directory at once.
     #[error(
-        "{path} is on a file system without locks ({source}): give this node a folder on a disk of its machine"
+        "{path} is on a file system that does not support locks ({source}): put the data \
+         directory on a local disk"
     )]
     NoLocks {
         /// The data directory.
@@ -327,8 +340,8 @@ pub enum FolderError {
     },
     /// A directory or file belongs to another user, and this process has no access to it.
     #[error(
-        "{path} belongs to user {owner}, and this process runs as user {user}, who may not use it: \
-         `chown -R {user} {path}`, or in Kubernetes set `fsGroup`"
+        "{path} belongs to user {owner}, and this process runs as user {user}, which has no \
+         access to it: run `chown -R {user} {path}`, or set `fsGroup` in Kubernetes"
     )]
     OtherUser {
         /// The directory or file.
@@ -354,8 +367,9 @@ pub enum FolderError {
 pub enum FileDamage {
     /// No part of the file can be read.
     #[error(
-        "{file} is damaged ({reason}), and nothing of it can be read: put a backup in the place of its folder, or, if other \
-         nodes of the cluster have the data, start the node with an empty one"
+        "{file} is damaged ({reason}) and cannot be read at all: replace its data directory with \
+         a backup, or, if other nodes of the cluster have the data, start the node with an empty \
+         directory"
     )]
     Unreadable {
         /// The damaged file.
@@ -365,9 +379,10 @@ pub enum FileDamage {
     },
     /// The file is only readable up to a certain offset.
     #[error(
-        "{file} is damaged behind byte {byte}: if other nodes of the cluster run, start this one, and they bring back what is \
-         missing; otherwise put a backup in the place of its folder, or cut the file with `truncate --size {byte}` to go on \
-         with what was there by then"
+        "{file} is damaged after byte {byte}: if other nodes of the cluster are running, start \
+         this node and it will recover the missing data from them; otherwise replace its data \
+         directory with a backup, or run `truncate --size {byte}` on the file to continue with \
+         the data before the damage"
     )]
     Behind {
         /// The damaged file.
@@ -377,7 +392,8 @@ pub enum FileDamage {
     },
     /// The membership file cannot be read.
     #[error(
-        "{path} is damaged: remove that file, and the node joins the cluster anew; its data stays"
+        "{path} is damaged: remove that file, and the node will rejoin the cluster and keep its \
+         data"
     )]
     Members {
         /// The path of the file.
@@ -391,7 +407,8 @@ pub enum FileDamage {
 pub enum VerifyError {
     /// The path does not contain a store.
     #[error(
-        "{path} has no store: give the folder of a node (its --data), a backup, or one file that ends in .dd"
+        "{path} contains no store: specify a node's data directory (its --data), a backup, or a \
+         single .dd file"
     )]
     NoStore {
         /// The path that was given.
@@ -404,7 +421,7 @@ pub enum VerifyError {
     #[error(transparent)]
     Folder(FolderError),
     /// The files were written by a newer version.
-    #[error("{file}: {reason}: use the later version")]
+    #[error("{file}: {reason}: use the newer version")]
     Format {
         /// The file with the unsupported format.
         file: String,
@@ -444,7 +461,7 @@ pub enum RestoreError {
     #[error(transparent)]
     Disk(#[from] dd_gossip::OpenError),
     /// The operating system's random number generator failed.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("failed to get random numbers from the operating system: {0}")]
     Random(String),
 }
 
@@ -483,7 +500,7 @@ pub enum RestoreKeysError {
 #[non_exhaustive]
 pub enum PersistError {
     /// The node has no data directory.
-    #[error("this node has no folder: give it one with `ClusterConfig::data`")]
+    #[error("this node has no data directory: set one with `ClusterConfig::data`")]
     NoFolder,
     /// A disk operation failed.
     #[error("{reason}")]
@@ -503,8 +520,9 @@ pub enum StartError {
     /// A file of the store is damaged, and there is no other member to recover the data from.
     /// Nothing was changed.
     #[error(
-        "{file} in the folder of this node is damaged ({reason}), and no other member has the data: put a copy of \
-         the folder in its place, cut the file there to go on with what is before, or move it away to begin with nothing"
+        "{file} in this node's data directory is damaged ({reason}), and no other member has the \
+         data: replace the directory with a backup, truncate the file at the damage to keep the \
+         data before it, or move it away to start empty"
     )]
     Damaged {
         /// The name of the file.
@@ -519,30 +537,33 @@ pub enum StartError {
     #[error(transparent)]
     History(FolderError),
     /// The store is already running with another cluster.
-    #[error("the store runs already, as {node} with another `Cluster`: stop it first")]
+    #[error("the store is already running as {node} with another `Cluster`: stop it first")]
     OtherCluster {
         /// The node name that the store is running under.
         node: NodeId,
     },
     /// Another store in this process is already running with this cluster.
     #[error(
-        "another store of this process runs with this `Cluster`: use that one, or stop it first"
+        "another store in this process is already running with this `Cluster`: use that store, or \
+         stop it first"
     )]
     InUse,
     /// The store is still being stopped.
-    #[error("the store is being stopped: wait until `stop` is done")]
+    #[error("the store is being stopped: wait for `stop` to finish")]
     Stopping,
     /// The cluster's custom transport was consumed by an earlier start.
-    #[error("the transport of this `Cluster` was closed by a former stop: make a new `Cluster`")]
+    #[error(
+        "the transport of this `Cluster` was closed by an earlier stop: create a new `Cluster`"
+    )]
     TransportUsed,
     /// The call was made outside a tokio runtime.
-    #[error("there is no tokio runtime here: call `start` inside of one")]
+    #[error("no tokio runtime found: call `start` from within a runtime")]
     NoRuntime,
     /// The operating system's random number generator failed.
-    #[error("the system gives no random numbers: {0}")]
+    #[error("failed to get random numbers from the operating system: {0}")]
     Random(String),
     /// The disk writer thread could not be spawned.
-    #[error("the system starts no thread for the disk ({0}): raise its limit of threads")]
+    #[error("failed to spawn the disk writer thread ({0}): raise the system's thread limit")]
     Thread(String),
     /// A setting is out of range.
     #[error(transparent)]
@@ -563,19 +584,24 @@ pub struct NotStarted;
 pub enum StopError {
     /// The latest changes could not be written to disk. The cause is logged.
     #[error(
-        "the last changes are not on disk: see the log; they are lost unless another node has them"
+        "failed to write the latest changes to disk (see the log): they are lost unless another \
+         node has them"
     )]
     NotPersisted,
     /// Peers did not receive all changes within the stop timeout.
     #[error(
-        "peers did not take everything within the stop timeout; what they lack is lost unless another node has it"
+        "peers did not receive all changes within the stop timeout: the remaining changes are \
+         lost unless another node has them"
     )]
     TimedOut,
     /// The store's task had already ended, because it was aborted with its runtime.
-    #[error("the task of the store ended before: it was aborted with its runtime")]
+    #[error("the store's task had already ended: it was aborted when its runtime shut down")]
     Aborted,
     /// The store's task panicked. This is a bug in this crate or in code that runs on that task.
     /// The panic message is logged.
-    #[error("the task of the store panicked; what peers lack is lost unless another node has it")]
+    #[error(
+        "the store's task panicked: changes that peers have not received are lost unless another \
+         node has them"
+    )]
     Panicked,
 }

@@ -86,7 +86,7 @@ fn give_to_owner_above(made: &File, path: &Path) -> io::Result<()> {
         let given = std::os::unix::fs::fchown(made, Some(owner.uid()), Some(owner.gid()));
         if let Err(error) = given {
             // In a container, root may lack the permission. Leave the file owned by root.
-            log!(warn, path = %path.display(), %error, "this belongs to root, and its folder to another user");
+            log!(warn, path = %path.display(), %error, "failed to change the owner from root to the owner of the parent directory");
         }
     }
     Ok(())

@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Listen backlog: the maximum number of connections waiting to be accepted.
 const WAITING: u32 = 1024;
-const TAKEN: &str = "the address is in use: stop the program that listens there, which `ss -lntp` names, or take another port";
+const TAKEN: &str = "the address is in use: stop the program that is listening on it (find it with `ss -lntp`), or choose another port";
 
 /// Number of file descriptors that client connections must leave free.
 ///
@@ -63,7 +63,7 @@ fn take_both(socket: SockRef<'_>, address: SocketAddr) {
         && address.ip().is_unspecified()
         && let Err(error) = socket.set_only_v6(false)
     {
-        log!(warn, %address, %error, "clients with an IPv4 address are not heard");
+        log!(warn, %address, %error, "failed to enable dual-stack mode; IPv4 clients cannot connect");
     }
 }
 

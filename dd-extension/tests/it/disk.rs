@@ -592,7 +592,7 @@ async fn data_that_was_moved_is_found_by_a_link_to_its_folder_and_by_no_other() 
     // The error is the same whether the symlink is valid or dangling.
     for _ in 0..2 {
         let said = join().await.to_string();
-        assert!(said.contains("move the whole folder"), "{said}");
+        assert!(said.contains("move the whole data directory"), "{said}");
         let error = verify(&folder).unwrap_err();
         assert_eq!(error.to_string(), said);
         let error = restore(&folder, place.path().join("b"), &id("b")).unwrap_err();
@@ -661,5 +661,8 @@ async fn a_second_folder_is_refused() {
     let cluster = cluster_over(Box::new(transport), "a", &["a"]);
     let cluster = cluster.data(place.path().join("a")).unwrap();
     let error = cluster.data(place.path().join("b")).unwrap_err();
-    assert!(error.to_string().contains("call `data` once"), "{error}");
+    assert!(
+        error.to_string().contains("call `data` only once"),
+        "{error}"
+    );
 }

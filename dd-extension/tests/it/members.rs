@@ -454,7 +454,7 @@ async fn nodes_that_look_for_a_cluster_are_none_when_they_meet() {
             panic!("{said}");
         };
         assert_eq!(newcomers, [id(other)]);
-        assert!(said.contains("only looked for a cluster too"), "{said}");
+        assert!(said.contains("had not joined a cluster either"), "{said}");
     }
     // A node bootstraps even though its seed is waiting to join. The seed then joins it.
     let patient = config("b", at_b, at_a).join_timeout(Duration::from_secs(20));
@@ -567,5 +567,5 @@ async fn a_certificate_is_renewed_without_a_stop() {
     drop(b);
     let network = MemoryNetwork::new();
     let own = swim(&network, "a", 1, None).renew(issued(&new, "a"));
-    assert!(own.unwrap_err().to_string().contains("of your own"));
+    assert!(own.unwrap_err().to_string().contains("custom transport"));
 }

@@ -238,8 +238,8 @@ async fn the_end_of_a_certificate_is_seen_and_said() {
     assert_eq!(a.store.status().unwrap().valid_until, Some(until));
     until_real(|| said().len() == 2).await;
     assert!(SystemTime::now() >= until);
-    assert!(said()[0].contains("runs out soon"), "{:?}", said());
-    assert!(said()[1].contains("has run out"), "{:?}", said());
+    assert!(said()[0].contains("expires soon"), "{:?}", said());
+    assert!(said()[1].contains("has expired"), "{:?}", said());
     assert!(said()[1].contains("node=a"), "{:?}", said());
 
     let until = long.valid_until();

@@ -107,7 +107,7 @@ fn other_programs_ask_a_node_by_its_folder() {
     assert_eq!(refused.status.code(), Some(1));
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert!(
-        why.starts_with("error: ") && why.contains("no member"),
+        why.starts_with("error: ") && why.contains("not a member"),
         "{why}"
     );
 

@@ -75,7 +75,7 @@ fn a_node_starts_from_a_backup_of_one_that_runs() {
     assert_eq!(node.ask(&line), format!("ok everything is in {copy}"));
     let again = node.ask(&line);
     assert!(
-        again.starts_with("error ") && again.contains("empty folder"),
+        again.starts_with("error ") && again.contains("empty directory"),
         "{again}"
     );
     assert_eq!(node.ask("add hits 1"), "ok 4");

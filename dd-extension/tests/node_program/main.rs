@@ -66,7 +66,7 @@ fn every_kind_of_line_is_answered() {
         ("refresh", "ok refreshed"),
         (
             "persist",
-            "error this node has no folder: give it one with --data FOLDER",
+            "error this node has no data directory: set one with --data FOLDER",
         ),
     ];
     node.answers(&cases);
@@ -311,7 +311,7 @@ fn members_leave_and_are_removed() {
     let answer = a.ask("confirm");
     assert!(
         answer.starts_with("error 2 of 2 nodes are needed, ")
-            && answer.ends_with(" answered in time. Writes are kept and still spread"),
+            && answer.ends_with(" answered in time. Writes are kept and continue to replicate"),
         "{answer}"
     );
     assert_eq!(a.ask("get hits"), "ok pn_counter 1");
@@ -321,9 +321,9 @@ fn members_leave_and_are_removed() {
         status.contains(" peers=b:removed,c:left ")
     });
     for (line, why) in [
-        ("remove-member b", "removed already"),
-        ("remove-member a", "`leave` leaves"),
-        ("remove-member d", "no member"),
+        ("remove-member b", "no longer a member (state: removed)"),
+        ("remove-member a", "use `leave` instead"),
+        ("remove-member d", "not a member"),
         ("remove-member D!", "is not a valid node"),
     ] {
         let answer = a.ask(line);

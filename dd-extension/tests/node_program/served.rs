@@ -210,7 +210,7 @@ fn a_reader_waits_for_members_that_start_later() {
     let mut log = BufReader::new(reader.stderr.take().unwrap()).lines();
     let waits = |line: &std::io::Result<String>| {
         let line = line.as_ref().unwrap();
-        line.contains("no node feeds this reader") && line.contains(&seed)
+        line.contains("no node agreed to serve this read replica") && line.contains(&seed)
     };
     assert!(log.any(|line| waits(&line)), "it has ended");
     let mut node = Program::start(&dev("a", &["--bootstrap", "--listen", &seed]));

@@ -145,7 +145,7 @@ fn a_node_that_waits_names_the_cause() {
     a.wait().unwrap();
     let (said, code) = check;
     assert!(
-        said.starts_with("WARNING: this node waits: 1 of 2 nodes have met"),
+        said.starts_with("WARNING: this node is waiting: 1 of 2 nodes have met"),
         "{said}"
     );
     assert!(

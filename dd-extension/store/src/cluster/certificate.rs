@@ -66,12 +66,13 @@ impl Validity {
         match notice {
             Some(CertificateState::EndsSoon) => {
                 let left = self.until.duration_since(now).unwrap_or_default().as_secs();
-                log!(warn, %node, left, "the certificate, or the authority that issued it, runs out soon, in so many seconds: renew it");
+                log!(warn, %node, left, "the certificate of this node, or of its CA, expires soon (`left` is in seconds): renew it");
             }
             Some(CertificateState::Over) => log!(
                 warn,
                 %node,
-                "the certificate, or the authority that issued it, has run out: peers refuse new connections until it is renewed"
+                "the certificate of this node, or of its CA, has expired: peers refuse new \
+                 connections until it is renewed"
             ),
             Some(CertificateState::Valid) | None => {}
         }

@@ -223,7 +223,7 @@ impl Cluster {
             wire.transport().close();
             let closed = poll_fn(|cx| wire.transport().poll_closed(cx));
             if timeout(CLOSE, closed).await.is_err() {
-                log!(warn, node = %self.node(), "connections were not closed in time");
+                log!(warn, node = %self.node(), "timed out waiting for connections to close");
             }
         }
     }

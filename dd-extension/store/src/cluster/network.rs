@@ -370,7 +370,7 @@ impl Wire {
             let frame = membership_frame(&message.bytes);
             if message.lossy {
                 if let Err(error) = self.transport.send_lossy(&message.to, frame) {
-                    log!(trace, to = %message.to, %error, "a packet is as good as lost");
+                    log!(trace, to = %message.to, %error, "failed to send a membership packet; treating it as lost");
                 }
             } else {
                 let waiting = self.waiting.entry(message.to.clone()).or_default();
@@ -415,7 +415,7 @@ impl Wire {
         for seed in &self.seeds {
             // The transport has accepted this address before, so an error is unexpected.
             if let Err(error) = self.transport.seed(seed) {
-                log!(warn, %seed, %error, "a seed is not tried");
+                log!(warn, %seed, %error, "skipping a seed that the transport rejected");
             }
         }
     }
@@ -441,7 +441,7 @@ impl Wire {
                         self.dialled.insert(member.node, member.address);
                     }
                     Err(error) => {
-                        log!(debug, node = %member.node, %error, "not dialled")
+                        log!(debug, node = %member.node, %error, "failed to dial a member")
                     }
                 }
             }
@@ -459,7 +459,7 @@ impl Wire {
                 }
                 Err(SendError::Full) if waiting.len() <= MAX_WAITING => return,
                 Err(SendError::Full) => {
-                    let reason = "it takes no messages about membership";
+                    let reason = "the peer is not reading membership messages";
                     self.transport.disconnect(peer, reason);
                     break;
                 }
@@ -495,7 +495,7 @@ impl Wire {
                     return None;
                 };
                 let reason = error.to_string();
-                log!(warn, %peer, reason, "membership message refused");
+                log!(warn, %peer, reason, "rejected a membership message");
                 self.transport.disconnect(peer, &reason);
                 self.shared.note_refusal(peer.as_str(), &reason);
                 return None;

@@ -60,7 +60,7 @@ impl Budgets {
 #[non_exhaustive]
 pub enum SpendError {
     /// Not enough units are left.
-    #[error("fewer units are left")]
+    #[error("not enough units are left")]
     Spent {
         /// For [`Budgets::every`], when more units become available, on the clock of
         /// [`Store::now`].
@@ -68,13 +68,14 @@ pub enum SpendError {
     },
     /// This node has leased too few units and cannot reach a majority.
     #[error(
-        "this node has no units left, and no majority of the nodes answers: try again at another node, or later"
+        "this node has no units left, and no majority of the nodes is reachable: retry on another \
+         node, or later"
     )]
     CutOff,
     /// The number of remaining units is unknown.
     #[error(
-        "nobody knows how many units are left: `count` the stock. Of a budget for each window of time there are units again \
-         after two windows at most"
+        "the number of remaining units is unknown: `count` the stock. A budget that refills per \
+         time window has units again after at most two windows"
     )]
     Uncounted,
     /// The store rejected the write or has stopped.
@@ -94,12 +95,14 @@ impl From<UpdateError> for SpendError {
 pub enum CountBudgetError {
     /// A member did not respond, and may still be spending its leased units.
     #[error(
-        "every member has to know that the stock is counted: start those that are down, or remove them. {0}"
+        "every member must acknowledge that the stock is being counted: start the members that \
+         are down, or remove them. {0}"
     )]
     Members(#[from] BarrierError),
     /// A removed node may still return, having spent units in the meantime.
     #[error(
-        "a node that was removed may still run, and sell what it had: count once it has left, or a day after its removal"
+        "a removed node may still be running and spending its leased units: count after it has \
+         left, or one day after its removal"
     )]
     Removed,
     /// The count was superseded, or the store rejected the write.

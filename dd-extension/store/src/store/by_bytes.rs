@@ -107,14 +107,14 @@ pub struct Writing<'w, 't> {
 
 /// A permit to write; see [`ByteStore::write_permit`].
 #[derive(Debug)]
-#[must_use = "it ends when this is dropped"]
+#[must_use = "the permit is released when it is dropped"]
 pub struct WritePermit(
     #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockReadGuard<()>,
 );
 
 /// A permit to write while nobody else has one; see [`ByteStore::exclusive_permit`].
 #[derive(Debug)]
-#[must_use = "it ends when this is dropped"]
+#[must_use = "the permit is released when it is dropped"]
 pub struct ExclusivePermit(
     #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockWriteGuard<()>,
 );

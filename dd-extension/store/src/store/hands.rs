@@ -259,7 +259,7 @@ impl Inner {
         for (budget, hand) in all {
             let turn = self.pause.read().await;
             if let Err(error) = self.give_back_hand(&hand) {
-                log!(warn, %error, "units of a budget are not given back");
+                log!(warn, %error, "failed to return leased units to a budget");
             }
             drop(turn);
             self.forget_hand(&budget);
@@ -321,7 +321,7 @@ pub(crate) async fn tend(store: Arc<Inner>) {
                     next = next.min(due);
                     claiming.insert(budget, hand);
                 }
-                Err(error) => log!(warn, %error, "units of a budget are not given back"),
+                Err(error) => log!(warn, %error, "failed to return leased units to a budget"),
             }
         }
         let is_idle = hands.all.lock().is_empty();

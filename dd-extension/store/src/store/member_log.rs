@@ -75,7 +75,7 @@ impl MemberLog {
                             .as_secs();
                         // Log the recovery at the same level, so that it is visible next to the
                         // warning.
-                        log!(warn, member = %node, seconds, "a member is up again, after so many seconds");
+                        log!(warn, member = %node, seconds, "a member is up again");
                     }
                 }
             }
@@ -102,7 +102,7 @@ impl MemberLog {
         for (node, (since, told)) in &mut self.down {
             if !*told && now >= *since + RESTART {
                 *told = true;
-                log!(warn, member = %node, "a member is down: dd-node status, or Store::problems, says what to do");
+                log!(warn, member = %node, "a member is down: see dd-node status or Store::problems for what to do");
             }
         }
     }

@@ -214,11 +214,12 @@ impl Memory {
         match state.note(counted, max) {
             Some(Level::Scarce) => log!(
                 warn, %node, in_use, max,
-                "memory runs out: delete data, or give this node more"
+                "memory is running low: delete data, or raise this node's memory limit"
             ),
             Some(Level::Out) => log!(
                 warn, %node, in_use, max,
-                "no memory is left: until data is deleted, or this node has more, no node takes writes that make the store grow"
+                "memory limit reached: all nodes reject writes that grow the store until data is \
+                 deleted or this node's limit is raised"
             ),
             Some(Level::Enough) | None => {}
         }
@@ -266,7 +267,7 @@ impl Inner {
             memory.measure(&self.node, now, &mut state);
         }
         if let Err(error) = replica.tell_out_of_memory(now, state.own == Level::Out) {
-            log!(debug, %error, "other nodes don't know whether this one has memory left");
+            log!(debug, %error, "failed to publish this node's memory state");
         }
         let is_out = |node: &NodeId| replica.out_of_memory().any(|out| out == node);
         state.out_since.retain(|node, _| is_out(node));

@@ -152,7 +152,7 @@ impl Store {
         while !self.0.is_stopped() {
             let permit = self.by_bytes().write_permit().await;
             if let Err(error) = self.tell_profile_now() {
-                log!(debug, %error, "other nodes don't know the profile of this one");
+                log!(debug, %error, "failed to publish this node's profile");
             }
             drop(permit);
             sleep(PAUSE).await;

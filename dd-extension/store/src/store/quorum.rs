@@ -21,7 +21,8 @@ use crate::store::shared::Inner;
 pub enum BarrierError {
     /// The barrier timed out.
     #[error(
-        "{needed} of {nodes} nodes are needed, and only {}{} answered in time. Writes are kept and still spread",
+        "{needed} of {nodes} nodes are needed, but only {}{} answered in time. Writes are kept \
+         and continue to replicate",
         .answered.len(),
         in_brackets(.answered)
     )]
@@ -34,7 +35,7 @@ pub enum BarrierError {
         answered: Vec<NodeId>,
     },
     /// The barrier requires more nodes than the cluster has.
-    #[error("{needed} nodes are asked for, and the cluster has {nodes}: ask for fewer")]
+    #[error("{needed} nodes were requested, but the cluster has only {nodes}: request fewer")]
     TooFewNodes {
         /// Number of nodes required.
         needed: usize,
@@ -43,8 +44,8 @@ pub enum BarrierError {
     },
     /// This node is a [read replica](crate::Cluster::read).
     #[error(
-        "a reader has no part in majorities: take a `token` from a member after the read or write there, and wait for it here \
-         with `caught_up_to`"
+        "a read replica does not take part in quorums: get a `token` from a member after reading \
+         or writing there, and wait for it here with `caught_up_to`"
     )]
     Reader,
     /// Too many barriers are already waiting.

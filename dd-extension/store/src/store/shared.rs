@@ -191,7 +191,7 @@ impl Inner {
         if late >= STANDSTILL {
             log!(
                 warn, node = %self.node, seconds = late.as_secs(),
-                "this process stood still: its machine was suspended, moved or overloaded"
+                "this process stalled: its machine was suspended, migrated or overloaded"
             );
             *self.standstill.lock() = Some((SystemTime::now(), late));
         }

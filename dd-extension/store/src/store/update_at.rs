@@ -14,7 +14,7 @@ use crate::store::key::Key;
 use crate::store::quorum::BarrierError;
 
 /// A future that waits for a local update to replicate. See [`Store::update_at`].
-#[must_use = "the update is made, and only waiting says when others have it"]
+#[must_use = "the update is already applied locally; await this to learn when other nodes have it"]
 pub struct UpdateAt<R> {
     value: Option<R>,
     confirmed: Pin<Box<dyn Future<Output = Result<(), BarrierError>> + Send>>,

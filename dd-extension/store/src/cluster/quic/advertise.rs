@@ -21,7 +21,9 @@ pub(crate) fn check(address: &str) -> Result<(), AddressError> {
     let parsed = address.parse::<SocketAddr>();
     if parsed.is_ok_and(|address| address.ip().is_unspecified()) {
         let reason =
-            "it stands for all addresses of a machine, and others need one of them".to_owned();
+            "it is a wildcard for all addresses of this machine, and other nodes need a specific \
+             one"
+            .to_owned();
         let address = address.to_owned();
         return Err(AddressError { address, reason });
     }

@@ -145,7 +145,7 @@ impl Cluster {
             }
             if said.elapsed() >= SAY {
                 said = Instant::now();
-                log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for a member, or for most of the nodes");
+                log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for an existing member, or for a majority of the nodes to bootstrap the cluster");
             }
         }
         if cluster.shared().begun.load(Ordering::Relaxed) {
@@ -438,7 +438,8 @@ impl Cluster {
 /// Formats a human-readable status for a node that is waiting for a cluster.
 fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
     let mut text = format!(
-        "this node waits: {met} of {nodes} nodes have met, this one included, and most of them begin the cluster"
+        "this node is waiting: {met} of {nodes} nodes have met, including this one, and a \
+         majority is needed to bootstrap the cluster"
     );
     for (whom, reason) in reasons.iter().filter(|(_, reason)| reason != OWN_ADDRESS) {
         text.push_str(&format!(". {whom}: {reason}"));
