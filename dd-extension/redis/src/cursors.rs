@@ -107,7 +107,7 @@ impl Default for Scans {
     /// is not mistaken for one of ours. The start is limited to 52 bits, so that JavaScript can
     /// represent cursors exactly.
     fn default() -> Self {
-        let last = getrandom::u64().unwrap_or_default() >> 12;
+        let last = dd_store::host::random().unwrap_or_default() >> 12;
         let places = ScanPositions {
             last,
             ..ScanPositions::default()

@@ -62,13 +62,16 @@ mod cursors;
 mod dispatch;
 mod effects;
 mod error_reply;
+mod gaps;
 mod glob;
+mod in_memory;
 mod keyspace;
 mod log_throttle;
 mod notifications;
 mod pipeline;
 mod random;
 mod ranks;
+mod recent_positions;
 mod relay;
 mod reply;
 mod requests;
@@ -98,7 +101,10 @@ pub use dd_redis_types::{
     RedisHash, RedisList, RedisScore, RedisSet, RedisSortedSet, RedisStream, RedisString,
 };
 pub use dd_store::by_bytes::RESERVED_FILES;
+#[doc(hidden)]
+pub use in_memory::serve_in_memory;
 pub use notifications::NoNotifications;
+pub use recent_positions::MAX_POSITION_BYTES;
 pub use reply::MAX_REPLY;
 pub use requests::{MAX_ARGUMENTS, MAX_REQUEST};
 pub use scripts::{MAX_SCRIPT, MAX_SCRIPT_MEMORY, MAX_SCRIPT_TIME, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};

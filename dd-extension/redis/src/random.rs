@@ -3,6 +3,6 @@
 /// Returns a random number in `0..end`, or 0 if `end` is 0.
 pub(super) fn below(end: usize) -> usize {
     // If the system has no randomness, the first index will do.
-    let random = getrandom::u64().unwrap_or(0);
+    let random = dd_store::host::random().unwrap_or(0);
     ((u128::from(random) * end as u128) >> 64) as usize
 }

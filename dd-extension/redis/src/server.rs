@@ -26,7 +26,7 @@ use dd_store::by_bytes::{Contribution, is_reserved};
 /// Delay after a failed `accept`, such as when the system is out of resources.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which unused resources, such as sorted set indexes, are freed.
-const SWEEP: Duration = Duration::from_secs(30);
+pub(super) const SWEEP: Duration = Duration::from_secs(30);
 /// Interval at which the certificate files are checked for changes.
 const LOOK: Duration = Duration::from_secs(5);
 /// Timeout for the TLS handshake.
@@ -164,8 +164,7 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
             accepted = listener.accept() => accepted,
             _ = connections.join_next(), if !connections.is_empty() => continue,
             _ = sweep.tick() => {
-                shared.indexes.sweep();
-                shared.listen();
+                shared.sweep();
                 continue;
             }
             _ = look.tick(), if config.tls.is_some() => {

@@ -16,10 +16,12 @@ use crate::config::RedisConfig;
 use crate::cursors::{Cursors, Scans};
 use crate::effects::Effects;
 use crate::error_reply::ErrorReply;
+use crate::gaps::StalledOrigins;
 use crate::keyspace::{Reader, Writer};
 use crate::log_throttle::LogThrottle;
 use crate::notifications::{self, EventKinds, Events, Notifier};
 use crate::ranks::Indexes;
+use crate::recent_positions::RecentPositions;
 use crate::relay::Relay;
 use crate::scripts::{Scripts, may_take_long};
 use crate::slow_log::SlowLog;
@@ -27,7 +29,7 @@ use crate::stalls::Stalls;
 use crate::subscriber_counts;
 use crate::waiting::Waiting;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
-use dd_store::{Store, StoreError};
+use dd_store::{Store, StoreError, host};
 
 /// The state that all clients share.
 pub(super) struct Shared {
@@ -50,6 +52,8 @@ pub(super) struct Shared {
     pub(super) max_clients: usize,
     pub(super) slow_log: SlowLog,
     pub(super) stalls: Stalls,
+    pub(super) stalled: StalledOrigins,
+    pub(super) recent_positions: Arc<RecentPositions>,
     /// How many clients are connected.
     pub(super) client_count: Arc<AtomicUsize>,
     last_message: AtomicU64,
@@ -71,7 +75,7 @@ struct Task(AbortHandle);
 
 impl Task {
     fn run(future: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self(tokio::spawn(future).abort_handle())
+        Self(tokio::spawn(host::inherit(future)).abort_handle())
     }
 }
 
@@ -106,6 +110,8 @@ impl Shared {
             max_clients: config.clients,
             slow_log: SlowLog::default(),
             stalls: Stalls::new(),
+            stalled: StalledOrigins::default(),
+            recent_positions: Arc::default(),
             last_message: AtomicU64::new(0),
             listening: Mutex::new(Listening {
                 wanted: config.notifications,
@@ -125,6 +131,7 @@ impl Shared {
         Reader {
             values: view.values(wall),
             context: view.context(),
+            stalled: &self.stalled,
             indexes: &self.indexes,
             cursors,
             wall,
@@ -156,6 +163,7 @@ impl Shared {
             effects.has_notifier = self.events.is_on();
             write(&mut Writer {
                 tx: writing.transaction,
+                stalled: &self.stalled,
                 indexes: &self.indexes,
                 cursors,
                 wall: writing.wall,
@@ -227,6 +235,12 @@ impl Shared {
             .last_message
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
         least.max(last.unwrap_or_default() + 1)
+    }
+
+    /// Frees the indexes and listener tasks that no client has used since the last sweep.
+    pub(super) fn sweep(&self) {
+        self.indexes.sweep();
+        self.listen();
     }
 
     pub(super) fn wanted(&self) -> EventKinds {

@@ -31,6 +31,7 @@ use crate::cluster::network::{Parts, Shared, Slot, Wire};
 use crate::cluster::quic::Rejoin;
 use crate::error::{FolderError, JoinError, RemoveError, StartError};
 use crate::folder::DataFolder;
+use crate::host;
 
 /// Timeout for closing connections.
 const CLOSE: Duration = Duration::from_secs(5);
@@ -208,7 +209,9 @@ impl Cluster {
         *slot.lock() = Some(Wire::new(parts, self.0.shared.clone()));
         // Outside a runtime, the wire is not driven until a store starts.
         if let Ok(runtime) = Handle::try_current() {
-            let task = runtime.spawn(network::idle(slot)).abort_handle();
+            let task = runtime
+                .spawn(host::inherit(network::idle(slot)))
+                .abort_handle();
             *self.0.idle.lock() = Some(task);
         }
     }

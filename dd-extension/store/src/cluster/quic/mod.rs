@@ -2,6 +2,7 @@
 
 mod advertise;
 pub(crate) mod config;
+mod simulated;
 mod validate;
 
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ use crate::cluster::network::Parts;
 use crate::cluster::quic::config::ClusterConfig;
 use crate::error::{JoinError, RenewError};
 use crate::folder::DataFolder;
+use crate::host;
 
 /// How long [`Cluster::bootstrap`] waits for an existing cluster to respond at the seeds.
 const LISTEN: Duration = Duration::from_secs(2);
@@ -476,7 +478,7 @@ impl Members {
                     transport.seed(seed).map_err(JoinError::Seed)?;
                 }
                 let random =
-                    getrandom::u64().map_err(|error| JoinError::Random(error.to_string()))?;
+                    host::random().map_err(|error| JoinError::Random(error.to_string()))?;
                 let address = advertise.clone();
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
                 let reader = ReaderMembership::new(own.clone(), address, random);
@@ -499,7 +501,7 @@ impl Members {
                     transport.seed(seed).map_err(JoinError::Seed)?;
                 }
                 let random =
-                    getrandom::u64().map_err(|error| JoinError::Random(error.to_string()))?;
+                    host::random().map_err(|error| JoinError::Random(error.to_string()))?;
                 let generation = incarnation::now(random);
                 let address = advertise.clone();
                 // Record our own address as already dialled, so that we never dial it.
