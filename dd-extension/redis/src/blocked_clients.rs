@@ -1,4 +1,5 @@
-//! Gives new elements to the clients that wait for them (`BLPOP` and its like).
+//! Serves clients that are blocked in `BLPOP`, `XREAD` and similar commands when new elements
+//! arrive.
 
 use std::sync::Arc;
 
@@ -14,8 +15,8 @@ use crate::shared::Shared;
 use crate::waiting::{Client, QueuePlace};
 
 impl Shared {
-    /// After a command: serves those who wait for lists that got elements. That takes the lock of the replica, so it is for who
-    /// has a turn.
+    /// Serves the clients blocked on keys that a command has just added elements to. This takes the
+    /// replica lock, so the caller must hold a write permit.
     pub(super) fn serve_waiting(&self) {
         if self.waiting.len() > 0 {
             self.check_stall();
@@ -24,7 +25,8 @@ impl Shared {
         self.waiting.serve_filled(take);
     }
 
-    /// The same each time the store has told of changes, until it is stopped.
+    /// Serves blocked clients whenever the store reports changes, and watches for outages and gaps.
+    /// Runs until the store is stopped.
     pub(super) async fn serve_changed(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -59,7 +61,8 @@ impl Shared {
         self.waiting.end();
     }
 
-    /// Takes from a list what a client wants. `None` if there is nothing.
+    /// Tries to complete the blocked request of `client` from the key `name`. Returns `None` if the
+    /// client has to keep waiting.
     fn take_for(&self, client: &Client, name: &[u8]) -> Option<Reply> {
         let request = &client.request;
         let mut reply = Reply::new(client.protocol);
@@ -74,7 +77,7 @@ impl Shared {
                 self.waiting.retry_later(name);
             }
         }
-        // It is no scan.
+        // Blocking commands never scan, so any client's cursors will do.
         let cursors = self.scans.of_client(0);
         let taken = match &request.taking {
             Take::Entries(reading) => self.read_on(&cursors, reading, &request.names, &mut reply),
@@ -86,7 +89,7 @@ impl Shared {
         match taken {
             Ok(true) => Some(reply),
             Ok(false) => None,
-            // A value of another type may give way to the one that is waited for.
+            // Keep waiting: the value of the wrong type may still be replaced by a stream.
             Err(error) if error == ErrorReply::WRONG_TYPE && request.source() == Source::Stream => {
                 None
             }
@@ -98,7 +101,8 @@ impl Shared {
         }
     }
 
-    /// Takes what is there. Returns false, and writes nothing, if there is nothing.
+    /// Runs `request` without blocking. Returns false, leaving `reply` untouched, if nothing is
+    /// available.
     fn take(
         &self,
         cursors: &Cursors,
@@ -113,7 +117,8 @@ impl Shared {
         }
     }
 
-    /// Reads streams. A reader of the cluster does so too, where no group has to note it.
+    /// Reads new stream entries. Without a consumer group there is no progress to store, so this
+    /// also works on a read replica.
     fn read_on(
         &self,
         cursors: &Cursors,
@@ -130,8 +135,8 @@ impl Shared {
 }
 
 impl Session {
-    /// Takes at once what is there, unless others wait for that. If there is nothing, the client waits at the place that
-    /// this returns.
+    /// Completes `request` immediately if elements are available and no other client is waiting for
+    /// them. Otherwise, a blocking request is queued and its place in the queue is returned.
     pub(super) fn take_or_wait(
         &self,
         mut request: Request,

@@ -1,4 +1,8 @@
-//! The keys as commands see them: each has one type, and bytes of any kind are a name.
+//! The Redis view of the store's key space.
+//!
+//! Commands access keys through a [`Reader`] or a [`Writer`], which enforce that each key has one
+//! type. A *name* is a key as the client sends it, and can be any byte string. It is escaped to
+//! form a valid store key.
 
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -17,12 +21,13 @@ use crate::types::bits::{Bits, RedisBits, RedisBitsEdit};
 use crate::types::stream::Horizon;
 use crate::types::{Kind, RedisString, Text, TextView, bytes_of, name_of};
 
-/// Stands before names that the store has no keys for, and before those that begin with it.
+/// Prefix for names that are not valid store keys, and for names that start with this byte.
 const ESCAPE: u8 = 1;
-/// Keys that begin so are this server's own.
+/// Prefix of the server's internal keys.
 pub(super) const OWN: &str = "\u{1}\u{2}";
 
-/// The key of the store for a name. The store's own keys begin with a zero, and none is empty; the order of names is kept.
+/// Maps `name` to its store key, preserving order. Escaping is needed because store keys can't be
+/// empty, and those that start with a zero byte are reserved.
 pub(super) fn key_of(name: &[u8]) -> Cow<'_, [u8]> {
     match name.first() {
         Some(first) if *first > ESCAPE => Cow::Borrowed(name),
@@ -30,7 +35,8 @@ pub(super) fn key_of(name: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// The name of a key; `None` if no client can name it, as those of this server's own.
+/// Maps a store key back to its name. Returns `None` for keys that clients can't address, such as
+/// the server's internal keys.
 pub(super) fn name_of_key(key: &[u8]) -> Option<&[u8]> {
     match key {
         [ESCAPE, name @ ..] => name
@@ -41,14 +47,14 @@ pub(super) fn name_of_key(key: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Keys that commands looked for to read them, and found or not.
+/// Hit and miss counters for key lookups by read commands.
 #[derive(Debug, Default)]
 pub(super) struct Lookups {
     pub(super) hits: AtomicU64,
     pub(super) misses: AtomicU64,
 }
 
-/// All keys at one moment, for a command that reads.
+/// A consistent, read-only view of all keys.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
     pub(super) values: Values<'a>,
@@ -56,16 +62,16 @@ pub(super) struct Reader<'a> {
     pub(super) context: &'a Context,
     pub(super) stalled: &'a StalledOrigins,
     pub(super) indexes: &'a Indexes,
-    /// Those of the client that reads.
+    /// The scan cursors of the client that is reading.
     pub(super) cursors: &'a Cursors,
-    /// The wall clock, in milliseconds since 1970.
+    /// Wall-clock time in milliseconds since the Unix epoch.
     pub(super) wall: u64,
-    /// Counts each key that is looked for, if the command only reads.
+    /// Counters to update on each lookup. Only set for read-only commands.
     pub(super) lookups: Option<&'a Lookups>,
 }
 
 impl<'a> Reader<'a> {
-    /// Returns what decides which stream entries readers may get.
+    /// Returns the horizon that decides which stream entries can be delivered.
     pub(super) fn horizon(self) -> Horizon<'a> {
         Horizon {
             context: self.context,
@@ -85,24 +91,24 @@ impl<'a> Reader<'a> {
         found
     }
 
-    /// The place of a value; `None` if nothing has the name.
+    /// Returns the tree node of the value at `name`, or `None` if the key does not exist.
     pub(super) fn place<T: Kind>(self, name: &[u8]) -> Result<Option<NodeRef<'a>>, ErrorReply> {
         self.find(name).map_or(Ok(None), place_of::<T>)
     }
 
-    /// A value; `None` if nothing has the name.
+    /// Returns the value at `name`, or `None` if the key does not exist.
     pub(super) fn get<T: Kind>(self, name: &[u8]) -> Result<Option<T::View<'a>>, ErrorReply> {
         let place = self.place::<T>(name)?;
         Ok(place.map(|place| T::view(Some(place))))
     }
 
-    /// A value; the empty one if nothing has the name.
+    /// Returns the value at `name`, or an empty value if the key does not exist.
     pub(super) fn view<T: Kind>(self, name: &[u8]) -> Result<T::View<'a>, ErrorReply> {
         Ok(T::view(self.place::<T>(name)?))
     }
 
-    /// The string that has a name: what was set as a whole, and the place of the bits that were written one by one, if there
-    /// are any. `None` if nothing has the name.
+    /// Returns the two parts of the string at `name`: the bytes that were set as a whole, and the
+    /// tree node of any individually written bits. Returns `None` if the key does not exist.
     #[expect(clippy::type_complexity, reason = "two callers, both below")]
     fn string_parts(
         self,
@@ -125,17 +131,17 @@ impl<'a> Reader<'a> {
         Ok(Some((whole.transpose()?.unwrap_or_default(), bits)))
     }
 
-    /// The string that has a name, as bits; `None` if nothing has it.
+    /// Returns the string at `name` as a bitmap, or `None` if the key does not exist.
     pub(super) fn bits(self, name: &[u8]) -> Result<Option<Bits<'a>>, ErrorReply> {
         let parts = self.string_parts(name)?;
         Ok(parts.map(|(whole, bits)| Bits::new(whole, RedisBits::view(bits))))
     }
 
-    /// The string that has a name; `None` if nothing has it.
+    /// Returns the string at `name`, or `None` if the key does not exist.
     pub(super) fn string(self, name: &[u8]) -> Result<Option<Cow<'a, [u8]>>, ErrorReply> {
         let parts = self.string_parts(name)?;
         Ok(parts.map(|(whole, bits)| match bits {
-            // As mostly.
+            // The common case.
             None => whole,
             bits => Bits::new(whole, RedisBits::view(bits)).into_bytes(),
         }))
@@ -145,7 +151,8 @@ impl<'a> Reader<'a> {
         self.values.shapes(&key_of(name)).next().is_some()
     }
 
-    /// The type of what has the name: of several that were written at the same time, the first.
+    /// Returns the type of the value at `name`. If concurrent writes created values of several
+    /// types, returns the first.
     pub(super) fn kind(self, name: &[u8]) -> Option<String> {
         self.values.shapes(&key_of(name)).next().map(name_of)
     }
@@ -154,7 +161,7 @@ impl<'a> Reader<'a> {
         self.values.deadline(&key_of(name))
     }
 
-    /// The names from a bound on, in order.
+    /// Iterates over the names in ascending order, starting at `from`.
     pub(super) fn names(self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let from = from.map(key_of);
         let from = from.as_ref().map(AsRef::as_ref);
@@ -162,20 +169,21 @@ impl<'a> Reader<'a> {
         names.filter(move |name| self.exists(name))
     }
 
-    /// Number of names, with those that are over and that nobody has deleted yet.
+    /// Returns the number of names, including expired ones that have not been deleted yet.
     pub(super) fn len(self) -> usize {
         let own = self.values.keys(Bound::Included(OWN.as_bytes()));
         let own = own.take_while(|key| key.starts_with(OWN.as_bytes()));
         self.values.len() - own.count()
     }
 
-    /// The name of the key with so many before it, if it has one.
+    /// Returns the name of the store key at index `n`, if that key exists and has a name.
     pub(super) fn name_at(self, n: usize) -> Option<&'a [u8]> {
         self.values.nth(n).and_then(name_of_key)
     }
 }
 
-/// The place of the value of a type among those under one key; an error if there are only others.
+/// Finds the value of type `T` among the `values` of one key. Fails with `WRONGTYPE` if the key
+/// only holds other types.
 fn place_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, ErrorReply> {
     match values.value(T::own_shape()) {
         Some(place) => Ok(Some(place)),
@@ -184,35 +192,35 @@ fn place_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, Error
     }
 }
 
-/// The end of a string that is set.
+/// The expiry to apply when setting a string.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ends {
-    /// When it did before.
+    /// Keep the key's current expiry.
     Kept,
     At(Option<u64>),
 }
 
-/// All keys, for a command that writes. Nobody else reads or writes until it is done.
+/// Exclusive access to all keys for the duration of a write command.
 pub(super) struct Writer<'t, 'a> {
     pub(super) tx: &'t mut Transaction<'a>,
     pub(super) stalled: &'t StalledOrigins,
     pub(super) indexes: &'t Indexes,
     pub(super) cursors: &'t Cursors,
-    /// The wall clock, in milliseconds since 1970.
+    /// Wall-clock time in milliseconds since the Unix epoch.
     pub(super) wall: u64,
-    /// There is no other node.
+    /// Whether this is the only node in the cluster.
     pub(super) is_alone: bool,
     pub(super) effects: &'t mut Effects,
 }
 
-/// All keys, for commands that may write, or on a node that only reads.
+/// Key access for commands that may write. On a read replica, it is read-only.
 pub(super) enum Keys<'r, 't, 'a> {
     Write(&'r mut Writer<'t, 'a>),
     Read(Reader<'r>),
 }
 
 impl<'t, 'a> Keys<'_, 't, 'a> {
-    /// The keys, with what was done so far.
+    /// Returns a reader that sees the writes made so far.
     pub(super) fn read(&self) -> Reader<'_> {
         match self {
             Self::Write(writer) => writer.read(),
@@ -220,7 +228,7 @@ impl<'t, 'a> Keys<'_, 't, 'a> {
         }
     }
 
-    /// The same keys, for a while.
+    /// Reborrows `self` for a shorter lifetime.
     pub(super) fn borrow(&mut self) -> Keys<'_, 't, 'a> {
         match self {
             Self::Write(writer) => Keys::Write(writer),
@@ -230,7 +238,7 @@ impl<'t, 'a> Keys<'_, 't, 'a> {
 }
 
 impl Writer<'_, '_> {
-    /// The keys, with what was done so far.
+    /// Returns a reader that sees the writes made so far.
     pub(super) fn read(&self) -> Reader<'_> {
         Reader {
             values: self.tx.values(),
@@ -243,7 +251,8 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Does a part of the transaction. One that is refused leaves nothing behind, and the others go on.
+    /// Runs `part` as a nested transaction. If it fails, its writes and effects are rolled back,
+    /// and the outer transaction continues.
     pub(super) fn attempt<R>(
         &mut self,
         part: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
@@ -269,26 +278,26 @@ impl Writer<'_, '_> {
         done
     }
 
-    /// Notes that a key got elements, for which clients may wait.
+    /// Records that `name` received elements, so that clients blocked on it are served.
     pub(super) fn note_filled(&mut self, name: &[u8]) {
         if self.effects.has_waiting {
             self.effects.filled.insert(name);
         }
     }
 
-    /// Changes a value, from the empty one if nothing has the name.
+    /// Edits the value at `name`, starting from an empty value if the key does not exist.
     pub(super) fn edit<T: Kind>(&mut self, name: &[u8]) -> Result<T::Edit<'_>, ErrorReply> {
         self.read().place::<T>(name)?;
         Ok(self.edit_known::<T>(name))
     }
 
-    /// As [`edit`](Self::edit), where the value was just read as of this type.
+    /// Like [`edit`](Self::edit), for callers that have already checked the value's type.
     pub(super) fn edit_known<T: Kind>(&mut self, name: &[u8]) -> T::Edit<'_> {
         self.tx.edit::<T>(&key_of(name))
     }
 
-    /// Reads a string that is then [changed](Self::edit_known) as a whole. Bits that were written one by one become a part of it
-    /// first.
+    /// Reads a string that the caller will then [edit](Self::edit_known) as a whole. Individually
+    /// written bits are folded into the string first.
     pub(super) fn read_whole<R>(
         &mut self,
         name: &[u8],
@@ -305,7 +314,7 @@ impl Writer<'_, '_> {
         read(self.read().view::<Text>(name)?)
     }
 
-    /// Changes a string as a whole, with the bits that were written one by one.
+    /// Edits a string as a whole, after folding in any individually written bits.
     pub(super) fn edit_string(
         &mut self,
         name: &[u8],
@@ -314,22 +323,22 @@ impl Writer<'_, '_> {
         Ok(self.edit_known::<Text>(name))
     }
 
-    /// Changes bits of a string one by one.
+    /// Edits individual bits of a string.
     pub(super) fn edit_bits(&mut self, name: &[u8]) -> Result<RedisBitsEdit<'_>, ErrorReply> {
         self.read().bits(name)?;
         Ok(self.tx.edit::<RedisBits>(&key_of(name)))
     }
 
-    /// Sets a string, in the place of whatever has the name.
+    /// Sets `name` to the string `value`, replacing any existing value of any type.
     pub(super) fn set(&mut self, name: &[u8], value: &[u8], ends: Ends) {
         self.set_parts(name, &[value], ends);
     }
 
-    /// As [`set`](Self::set), for a string that is made of several.
+    /// Like [`set`](Self::set), but the value is the concatenation of `parts`.
     pub(super) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ends: Ends) {
         let key = key_of(name);
         self.tx.edit::<RedisString>(&key).set_parts(parts);
-        // Mostly nothing else stands there.
+        // Usually the key holds no other value, and the lookup can be skipped.
         let both = (!self.tx.is_only_value()).then(|| self.tx.values().key(&key));
         let both = both.flatten();
         let own = Text::own_shape().name().as_bytes();
@@ -354,7 +363,7 @@ impl Writer<'_, '_> {
         self.tx.delete(&key_of(name))
     }
 
-    /// Deletes what has these names. Nobody is notified of it.
+    /// Deletes `names` without sending keyspace notifications.
     pub(super) fn flush(&mut self, names: &[impl AsRef<[u8]>]) {
         for name in names.iter().map(AsRef::as_ref) {
             if self.delete(name) && self.effects.has_notifier {
@@ -363,7 +372,8 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Sets when a value ends, in milliseconds since 1970; `None`: it does not. Returns whether it is there.
+    /// Sets the expiry of `name` to `deadline`, in milliseconds since the Unix epoch, or clears it
+    /// if `deadline` is `None`. Returns whether the key exists.
     pub(super) fn expire_at(&mut self, name: &[u8], deadline: Option<u64>) -> bool {
         self.tx.expire_at(&key_of(name), deadline)
     }

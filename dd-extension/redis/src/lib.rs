@@ -1,4 +1,4 @@
-//! A server that speaks the protocol of Redis, so that clients of any language use the store.
+//! A Redis-compatible server, which makes the store available to clients in any language.
 //!
 //! ```no_run
 //! use dd_extension::redis::{RedisConfig, RedisServer};
@@ -10,12 +10,14 @@
 //! # }
 //! ```
 //!
-//! Every node answers from its own replica, at once. Writes of clients on different nodes are merged by type: increments add
-//! up, sets and fields of hashes keep what was added at the same time. The page `docs/redis-commands.md` lists all commands,
-//! and `docs/redis.md` explains how concurrent writes merge.
+//! Each node responds immediately from its local replica. Concurrent writes on different nodes are
+//! merged according to their type: increments add up, and concurrently added set members and hash
+//! fields are all kept. See `docs/redis-commands.md` for the list of commands, and `docs/redis.md`
+//! for the merge rules.
 //!
-//! Rust code reads and writes the same keys: strings as [`RedisString`], sets as [`RedisSet`], hashes as [`RedisHash`],
-//! sorted sets as [`RedisSortedSet`], lists as [`RedisList`] and streams as [`RedisStream`].
+//! Rust code can read and write the same keys: strings as [`RedisString`], sets as [`RedisSet`],
+//! hashes as [`RedisHash`], sorted sets as [`RedisSortedSet`], lists as [`RedisList`] and streams
+//! as [`RedisStream`].
 //!
 //! ```
 //! use dd_extension::redis::{RedisSet, RedisString};
@@ -30,14 +32,14 @@
 //! }
 //! ```
 
-/// Logs as the macro of `tracing` of that level does.
+/// Logs with the `tracing` macro for the given level, using this crate's log target.
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {
         tracing::$level!(target: dd_store::log_target!("dd_extension::redis"), $($event)+)
     };
 }
 
-/// Commands that are one function with other settings.
+/// Defines command handlers that call a shared function with different settings.
 macro_rules! variants {
     ($on:ty => $done:ty; $($name:ident = $function:ident($($setting:expr),*);)*) => {$(
         pub(crate) fn $name(on: $on, args: Arguments<'_>, reply: &mut Reply) -> $done {
@@ -113,8 +115,8 @@ pub use session::MAX_QUEUED;
 pub use waiting::MAX_WAITED;
 pub use watched::MAX_WATCHED;
 
-/// Bytes of a string, at most: those of a payload, less what stands before it.
+/// Maximum size of a string in bytes: the maximum payload size, minus room for a header.
 pub const MAX_STRING: usize = 64 * 1024 * 1024 - 64;
 
-/// The version of Redis whose replies clients may expect.
+/// The Redis version that this server's replies are compatible with.
 const VERSION: &str = "7.2.0";

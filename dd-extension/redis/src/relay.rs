@@ -1,4 +1,7 @@
-//! Messages from node to node: each node writes what is published there into keys of its own, which end by themselves.
+//! Relays pub/sub messages between nodes.
+//!
+//! Each node writes the messages published on it to its own short-lived keys. These keys replicate
+//! like any others, and the other nodes deliver the messages to their subscribers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,13 +18,14 @@ use crate::types::Blob;
 use dd_store::Store;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
 
-/// Keys with messages; no client can name one.
+/// Prefix of the message keys. Clients can't address these keys.
 const PREFIX: &str = "\u{1}\u{2}messages/";
-/// Milliseconds whose messages stand under one key.
+/// Length of the time window whose messages share one key, in milliseconds.
 const SPAN: u64 = 5_000;
-/// Milliseconds after which a key with messages ends. A node that is cut off for longer misses some.
+/// TTL of a message key in milliseconds. A node that is partitioned for longer misses messages.
 const KEPT: u64 = 15_000;
-/// Keys of messages that are looked through when too many changed to name them.
+/// Maximum number of message keys to scan at startup, or when too many keys changed to be reported
+/// individually.
 const MOST: usize = 10_000;
 /// Maximum time that a message waits for a gap to close. Older messages have expired by then.
 const MAX_HOLD: Duration = Duration::from_millis(KEPT);
@@ -30,10 +34,11 @@ const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
 /// Delay between two checks whether a gap has closed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Channels and messages, by numbers that ascend.
+/// The channel and payload of each message, by ascending message number.
 type Published = LwwMap<u64, (Blob, Blob)>;
 
-/// Passes a message of a node on to the others, by a number greater than those of its messages before.
+/// Forwards a message published on `node` to the other nodes. `number` must be greater than the
+/// numbers of that node's earlier messages.
 pub(super) fn publish(
     w: &mut Writer<'_, '_>,
     (node, number): (&str, u64),
@@ -52,18 +57,18 @@ pub(super) fn publish(
     }
 }
 
-/// Delivers the messages of other nodes to local subscribers, from its creation until it is dropped.
+/// Delivers messages from other nodes to local subscribers, from its creation until it is dropped.
 ///
-/// During a sync, new messages of a publisher can overtake older ones. So a message is held until
-/// all earlier events of its origin have arrived.
+/// During a sync, a publisher's new messages can overtake older ones, so each message is held until
+/// all earlier events from its origin have arrived.
 pub(super) struct Relay {
     store: ByteStore,
     channels: Arc<Channels>,
     changes: KeyChanges,
     own: String,
     shape: Shape,
-    /// The content of each key when it was last read. One view for all keys would not do: a view
-    /// can contain changes that are only reported later.
+    /// The content of each key when it was last read. A single view for all keys would not work,
+    /// because a view can contain changes that are only reported later.
     seen: BTreeMap<Name, Node>,
     /// Undelivered messages by origin and event number.
     held: BTreeMap<ReplicaId, BTreeMap<u64, Held>>,
@@ -88,7 +93,7 @@ impl Relay {
         let own = format!("{PREFIX}{}/", store.node());
         let store = store.by_bytes();
         let changes = store.changes(PREFIX.as_bytes());
-        // Messages that are already here were published before anybody subscribed.
+        // Skip existing messages: they were published before any client subscribed.
         let (view, shape) = (store.view(), Shape::of::<Published>());
         let keys = view.keys(PREFIX.as_bytes(), None, MOST).into_iter();
         let seen = keys.filter_map(|key| {
@@ -172,7 +177,8 @@ impl Relay {
         }
     }
 
-    /// Delivers, in order, the messages that no older message can precede any more.
+    /// Delivers, in order, the messages whose predecessors have all arrived, and any that exceed
+    /// the time or size limit for held messages.
     fn deliver(&mut self, context: &Context) {
         for (origin, messages) in &mut self.held {
             let gapless = context.get(*origin).map_or(0, Seqs::prefix);

@@ -36,7 +36,7 @@ pub(super) struct Shared {
     pub(super) store: Store,
     pub(super) passwords: Secrets,
     pub(super) idle: Option<Duration>,
-    /// A client took what may be a lock.
+    /// Whether a client has sent a command that looks like acquiring a lock. This is logged once.
     has_locks: AtomicBool,
     pub(super) scripts: Arc<Scripts>,
     pub(super) started: Instant,
@@ -45,7 +45,7 @@ pub(super) struct Shared {
     pub(super) channels: Arc<Channels>,
     events: Arc<Events>,
     pub(super) buffered: BufferLimit,
-    /// When somebody who speaks HTTP was written of in the log.
+    /// Rate-limits the log warning about clients that send HTTP requests.
     pub(super) http_warnings: LogThrottle,
     pub(super) waiting: Arc<Waiting>,
     pub(super) clients: Clients,
@@ -54,23 +54,24 @@ pub(super) struct Shared {
     pub(super) stalls: Stalls,
     pub(super) stalled: StalledOrigins,
     pub(super) recent_positions: Arc<RecentPositions>,
-    /// How many clients are connected.
+    /// Number of connected clients.
     pub(super) client_count: Arc<AtomicUsize>,
     last_message: AtomicU64,
     listening: Mutex<Listening>,
 }
 
-/// The tasks that listen to the store while clients listen to channels.
+/// The background tasks that watch the store while clients have pub/sub subscriptions.
 #[derive(Default)]
 struct Listening {
     wanted: EventKinds,
     relay: Option<Task>,
-    /// Goes on when nobody listens any more, as the others have to hear of that.
+    /// Publishes subscriber counts. Keeps running after the last client unsubscribes, because the
+    /// other nodes need to learn about that too.
     counting: Option<Task>,
     notifier: Option<Task>,
 }
 
-/// A task that ends with its owner.
+/// A task that is aborted on drop.
 struct Task(AbortHandle);
 
 impl Task {
@@ -120,12 +121,12 @@ impl Shared {
         }
     }
 
-    /// Everything as it is now, to be read without holding up anybody.
+    /// Returns a snapshot of the store. Reading it does not block writers.
     pub(super) fn view(&self) -> View {
         self.store.by_bytes().view()
     }
 
-    /// All keys as a view has them.
+    /// Returns a reader for the keys in `view`.
     pub(super) fn reader<'a>(&'a self, view: &'a View, cursors: &'a Cursors) -> Reader<'a> {
         let wall = wall();
         Reader {
@@ -139,8 +140,10 @@ impl Shared {
         }
     }
 
-    /// Writes in a transaction, and tells the clients of this node of it. Other nodes see its writes together if they are to, and
-    /// if there are not too many keys.
+    /// Runs `write` in a transaction, and notifies local clients if it succeeds.
+    ///
+    /// If `is_seen_together` is set, other nodes see the writes atomically, unless the transaction
+    /// touches too many keys.
     pub(super) fn write<R>(
         &self,
         cursors: &Cursors,
@@ -158,7 +161,7 @@ impl Shared {
                 writing.transaction.make_atomic_if_few();
             }
             let mut effects = effects.borrow_mut();
-            // A client that comes to wait from now on finds what this writes.
+            // A client that blocks after this point will see this transaction's writes.
             effects.has_waiting = self.waiting.len() > 0;
             effects.has_notifier = self.events.is_on();
             write(&mut Writer {
@@ -179,7 +182,7 @@ impl Shared {
         self.store.by_bytes().write(options, run, tell)
     }
 
-    /// Tells the clients of this node of a transaction.
+    /// Delivers the `effects` of a committed transaction to local clients.
     fn tell(&self, effects: Effects) {
         if effects.has_notifier {
             let events = (effects.events, effects.written);
@@ -197,7 +200,8 @@ impl Shared {
         }
     }
 
-    /// Refuses clients while the node has not caught up: it would show old values, and take them for new ones.
+    /// Fails if the store is stopped or the node has not caught up yet. Until it has, it would
+    /// serve stale values as if they were current.
     pub(super) fn check_ready(&self) -> Result<(), ErrorReply> {
         if self.store.by_bytes().is_stopped() {
             return Err(StoreError::Stopped.into());
@@ -209,7 +213,7 @@ impl Shared {
         }
     }
 
-    /// Refuses commands that make the store grow while a node has no memory left for it.
+    /// Fails if a node is out of memory. Used to reject commands that grow the store.
     pub(super) fn check_memory(&self) -> Result<(), ErrorReply> {
         self.store
             .by_bytes()
@@ -222,12 +226,14 @@ impl Shared {
             })
     }
 
-    /// Whether a node feeds this one, if it is a reader. To clients that is a replica of Redis with its master.
+    /// Returns whether this read replica is connected to an upstream node, or `None` if it is not a
+    /// read replica. Clients see this as the link between a Redis replica and its master.
     pub(super) fn is_fed(&self) -> Option<bool> {
         self.store.by_bytes().is_fed()
     }
 
-    /// A number for a message, greater than those before it, also of former processes of this node.
+    /// Returns the next pub/sub message number. It is based on the wall clock, so that numbers also
+    /// increase across restarts.
     pub(super) fn next_message(&self, wall: u64) -> u64 {
         let least = wall * 1000;
         let next = |last: u64| Some(least.max(last + 1));
@@ -247,7 +253,7 @@ impl Shared {
         self.listening.lock().wanted
     }
 
-    /// Sets which notifications are wanted.
+    /// Sets which keyspace notifications are enabled.
     pub(super) fn notify(&self, wanted: EventKinds) {
         let mut listening = self.listening.lock();
         listening.wanted = wanted;
@@ -256,7 +262,8 @@ impl Shared {
         self.listen();
     }
 
-    /// Listens to the store if clients listen to channels, and stops if none does: it costs each write something.
+    /// Starts or stops the listener tasks, depending on whether any client is subscribed. Watching
+    /// the store adds overhead to every write, so we only do it when needed.
     pub(super) fn listen(&self) {
         let mut listening = self.listening.lock();
         if !self.channels.has_listener(b"") {

@@ -1,4 +1,4 @@
-//! Groups of consumers, who share the entries of a stream.
+//! Consumer group commands: `XGROUP`, `XACK`, `XPENDING`, `XCLAIM` and `XAUTOCLAIM`.
 
 use std::collections::BTreeMap;
 
@@ -14,23 +14,23 @@ use crate::types::stream::{
 
 type Done = Result<(), ErrorReply>;
 
-/// Groups of a stream, at most.
+/// Maximum number of consumer groups per stream.
 pub const MAX_GROUPS: usize = 10_000;
-/// Consumers of a group, at most.
+/// Maximum number of consumers per group.
 pub const MAX_CONSUMERS: usize = 100_000;
-/// Entries of a group that are given out and not acknowledged, at most. A group reaches it only if its consumers never acknowledge:
-/// then it would grow until no memory is left.
+/// Maximum number of delivered but unacknowledged entries per group. A group only reaches this
+/// limit if its consumers never acknowledge, and would otherwise grow until memory runs out.
 pub const MAX_PENDING: usize = 1_000_000;
 
-/// How old the time may be at which a consumer was there last, in milliseconds: not each question is to be written.
+/// Resolution of a consumer's last-seen time in milliseconds. Avoids a write for every poll.
 const SEEN: u64 = 1000;
 
-/// A consumer of a group.
+/// A consumer in a group.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) group: Vec<u8>,
     consumer: Vec<u8>,
-    /// It says when it is done with an entry.
+    /// Whether the consumer acknowledges entries. False with `NOACK`.
     pub(super) acknowledges: bool,
 }
 
@@ -47,7 +47,8 @@ impl Member {
         Blob(self.consumer.clone())
     }
 
-    /// Notes that it is there, and perhaps that it gets entries.
+    /// Creates the consumer or updates its last-seen time. If `gets` is set, also records that it
+    /// received entries.
     pub(super) fn come(&self, w: &mut Writer<'_, '_>, stream: &[u8], gets: bool) -> Done {
         let (now, r) = (w.wall, w.read());
         let Some((_, group)) = group_of(r, stream, &self.group) else {
@@ -85,7 +86,7 @@ fn check_room(count: usize, most: usize, of: &str) -> Done {
     )))
 }
 
-/// How many more entries of a group can wait to be acknowledged. An error if there is no room for any.
+/// Returns how many more pending entries `group` can hold, or an error if it is full.
 pub(super) fn room_for_pending(group: &StreamGroupView<'_>) -> Result<usize, ErrorReply> {
     let room = MAX_PENDING.saturating_sub(group.pending().len());
     if room > 0 {
@@ -96,7 +97,7 @@ pub(super) fn room_for_pending(group: &StreamGroupView<'_>) -> Result<usize, Err
     )))
 }
 
-/// A stream, and a group of it, if both are there.
+/// Returns the stream `name` and its consumer group `group`, if both exist.
 pub(super) fn group_of<'a>(
     r: Reader<'a>,
     name: &[u8],
@@ -107,7 +108,7 @@ pub(super) fn group_of<'a>(
     Some((stream, group))
 }
 
-/// Changes a group that is there.
+/// Edits an existing group.
 fn edit<R>(
     w: &mut Writer<'_, '_>,
     name: &[u8],
@@ -126,7 +127,7 @@ pub(super) fn no_group(name: &[u8], group: &[u8]) -> ErrorReply {
     ))
 }
 
-/// The stream that a part of `XGROUP` is about.
+/// Returns the stream for an `XGROUP` subcommand, or an error if the key does not exist.
 fn stream<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisStreamView<'a>, ErrorReply> {
     let stream = r.get::<RedisStream>(name)?;
     stream.ok_or_else(|| {
@@ -134,7 +135,7 @@ fn stream<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisStreamView<'a>, ErrorRe
     })
 }
 
-/// The same, with a group of it.
+/// Returns the group for an `XGROUP` subcommand, or an error if the key or group does not exist.
 fn known<'a>(r: Reader<'a>, name: &[u8], group: &[u8]) -> Result<StreamGroupView<'a>, ErrorReply> {
     let group_view = stream(r, name)?
         .groups()
@@ -143,7 +144,8 @@ fn known<'a>(r: Reader<'a>, name: &[u8], group: &[u8]) -> Result<StreamGroupView
     group_view.ok_or_else(|| no_group(name, group))
 }
 
-/// Reads the options behind the id at which a group begins. Returns whether it may make the stream.
+/// Parses the options that follow the start ID of the `XGROUP` subcommand `part`. Returns whether
+/// `MKSTREAM` was given.
 fn options(args: Arguments<'_>, part: &str) -> Result<bool, ErrorReply> {
     let mut makes_stream = false;
     let mut rest = args[3..].iter();
@@ -151,7 +153,7 @@ fn options(args: Arguments<'_>, part: &str) -> Result<bool, ErrorReply> {
         if part == "CREATE" && is(option, "MKSTREAM") {
             makes_stream = true;
         } else if is(option, "ENTRIESREAD") {
-            // It is known without.
+            // Validated but ignored, because we derive this count from the group's position.
             if to_integer(value_of(&mut rest)?)? < -1 {
                 return Err(ErrorReply::new(
                     "ERR value for ENTRIESREAD must be positive or -1",
@@ -166,7 +168,7 @@ fn options(args: Arguments<'_>, part: &str) -> Result<bool, ErrorReply> {
     Ok(makes_stream)
 }
 
-/// The id behind which a group is to begin.
+/// Parses the ID after which a group starts reading. `$` is the stream's last ID.
 fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
     if args[2] != b"$" {
         return id(args[2], 0);
@@ -197,7 +199,7 @@ pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     }
     let begin = begin(w.read(), args)?;
     if is_new {
-        // It stays when its groups are gone.
+        // Keeps the empty stream alive even after its groups are destroyed.
         w.edit::<RedisStream>(name)?.set_end(Id::default(), None)?;
     }
     let groups = w.read().view::<RedisStream>(name)?.groups();
@@ -236,7 +238,7 @@ pub(crate) fn destroy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut R
     stream(w.read(), args[0])?;
     let is_there = group_of(w.read(), args[0], args[1]).is_some();
     w.edit::<RedisStream>(args[0])?.groups().remove(args[1]);
-    // Consumers that wait for its entries are told.
+    // Wake the group's blocked consumers, so that they get an error.
     w.note_filled(args[0]);
     reply.flag(is_there);
     Ok(())
@@ -287,7 +289,7 @@ pub(crate) fn xack(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-/// A group for commands that name it behind its stream.
+/// Looks up the stream and group named by the first two arguments, or fails with `NOGROUP`.
 fn asked<'a>(
     r: Reader<'a>,
     args: Arguments<'_>,
@@ -341,7 +343,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     Ok(())
 }
 
-/// How many entries each consumer has.
+/// Counts the pending entries of each consumer.
 pub(super) fn shares(group: &StreamGroupView<'_>) -> Result<BTreeMap<Vec<u8>, usize>, ErrorReply> {
     let mut shares = BTreeMap::new();
     for (_, pending) in group.pending().iter() {
@@ -372,22 +374,22 @@ fn sum_up(group: &StreamGroupView<'_>, reply: &mut Reply) -> Done {
     Ok(())
 }
 
-/// Gives entries that a consumer has not acknowledged to another one.
+/// A request to transfer pending entries to another consumer.
 struct Claim {
     to: Member,
-    /// For so many milliseconds nobody got them.
+    /// Minimum time since an entry's last delivery, in milliseconds.
     idle: u64,
     at: u64,
     times: Option<u64>,
-    /// Also entries that nobody has had.
+    /// Whether to also claim entries that are not pending (`FORCE`).
     takes_all: bool,
     only_ids: bool,
 }
 
-/// The outcome for an entry that somebody claims.
+/// The outcome of claiming one entry.
 enum Claimed {
     Taken,
-    /// It is not in the stream any more.
+    /// The entry has been deleted from the stream.
     Gone,
     No,
 }
@@ -400,7 +402,7 @@ impl Claim {
         Ok(u64::try_from(idle).unwrap_or(0))
     }
 
-    /// Takes an entry, and writes it.
+    /// Tries to claim the entry `id`, and writes it to `reply` on success.
     fn take(
         &self,
         w: &mut Writer<'_, '_>,
@@ -517,7 +519,7 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
 }
 
 pub(crate) fn xautoclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    /// Entries that are looked at for each that is wanted, at most.
+    /// Maximum number of pending entries to scan per requested entry.
     const LOOKS: usize = 10;
     const MOST: usize = i64::MAX as usize / 16;
     let idle = Claim::idle(args[3], "XAUTOCLAIM")?;

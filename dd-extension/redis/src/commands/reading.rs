@@ -1,4 +1,5 @@
-//! Streams from a place on: what is new there, and what a consumer of a group gets of it.
+//! Executes `XREAD` and `XREADGROUP`: finds the entries after a position, and tracks the progress
+//! of clients and consumer groups.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +16,13 @@ use crate::types::stream::{Id, Pending, Position, RedisStream};
 
 type Done = Result<(), ErrorReply>;
 
-/// Streams of which a client's place is remembered, at most.
+/// Maximum number of streams for which a connection remembers its read position.
 pub const MAX_PLACES: usize = 1000;
 
-/// The entries of streams that a client has had. It reads on behind the id of the last entry that it got. An entry of another node may
-/// have come since with a lesser id: by this it gets that one too.
+/// A connection's exact read position in each stream.
+///
+/// A client resumes from the ID of the last entry it received. An entry with a lower ID may have
+/// arrived from another node since then, and the stored position lets us deliver that entry too.
 #[derive(Debug, Default)]
 pub(crate) struct StreamPositions(Mutex<HashMap<Vec<u8>, (Id, Position)>>);
 
@@ -27,7 +30,7 @@ impl StreamPositions {
     fn note(&self, name: &[u8], last: Id, had: Position) {
         let mut places = self.0.lock();
         if places.len() >= MAX_PLACES {
-            // From then on the node's table stands in.
+            // The evicted streams fall back to the node-wide `RecentPositions`.
             places.clear();
         }
         places.insert(name.to_vec(), (last, had));
@@ -41,22 +44,23 @@ impl StreamPositions {
     }
 }
 
-/// A place in a stream behind which somebody reads.
+/// Where to start reading a stream.
 #[derive(Clone, Debug)]
 pub(super) enum Start {
     Behind(Id),
-    /// Behind everything that is there when the command comes.
+    /// After all entries that exist when the command arrives (`$`).
     Newest,
-    /// Behind what was there then, or what the client had, with the ID that it named.
+    /// After an exact position, resolved from `Newest` or `Behind`. Includes the ID that the client
+    /// gave, if any.
     Had(Position, Option<Id>),
-    /// Behind what the consumers of the group have had.
+    /// After the entries already delivered to the group (`>`).
     New,
 }
 
-/// A wish to read streams on.
+/// A parsed `XREAD` or `XREADGROUP` request.
 #[derive(Clone, Debug)]
 pub(crate) struct Reading {
-    /// One for each stream.
+    /// The start position for each stream.
     pub(super) starts: Vec<Start>,
     pub(super) count: usize,
     pub(super) member: Option<Member>,
@@ -64,7 +68,7 @@ pub(crate) struct Reading {
     pub(super) recent: Arc<RecentPositions>,
 }
 
-/// Begins the part of a reply that has the entries of one stream.
+/// Writes the reply header for the entries of one stream.
 fn show_stream(name: &[u8], entries: usize, reply: &mut Reply) {
     if reply.protocol == Protocol::Resp2 {
         reply.list(2);
@@ -81,7 +85,7 @@ fn show_streams(streams: usize, reply: &mut Reply) {
 }
 
 impl Reading {
-    /// Finds the places where a client begins to read.
+    /// Resolves `$` and the IDs given to `XREAD` into exact positions.
     pub(crate) fn begin(
         &mut self,
         r: Reader<'_>,
@@ -107,12 +111,13 @@ impl Reading {
         Ok(())
     }
 
-    /// Returns true if it writes nothing.
+    /// Returns true if the request does not write to the store.
     pub(crate) fn only_reads(&self) -> bool {
         self.member.is_none()
     }
 
-    /// Writes the entries that are there. Returns false, and writes nothing, if there are none.
+    /// Writes the available entries to `reply`. Returns false, leaving `reply` untouched, if there
+    /// are none.
     pub(crate) fn read(
         &self,
         r: Reader<'_>,
@@ -126,7 +131,7 @@ impl Reading {
             let (position, from) = match start {
                 Start::Had(position, from) => (position.clone(), *from),
                 Start::Behind(id) => (Position::after(*id), Some(*id)),
-                // Nothing is behind the last one, for who does not wait.
+                // For a read that doesn't block, there is nothing after the newest entry.
                 Start::Newest | Start::New => continue,
             };
             let entries = stream.entries().deliverable(&position, &horizon);
@@ -150,7 +155,8 @@ impl Reading {
         Ok(true)
     }
 
-    /// The same, for a consumer of a group: notes what it gets.
+    /// Like [`read`](Self::read), but for a group consumer it also records the delivery in the
+    /// group.
     pub(crate) fn take(
         &self,
         w: &mut Writer<'_, '_>,
@@ -197,7 +203,7 @@ impl Reading {
         Ok(true)
     }
 
-    /// Gives a consumer entries that none of its group has had.
+    /// Delivers entries that no consumer in the group has received yet.
     fn show_new(
         &self,
         w: &mut Writer<'_, '_>,
@@ -242,7 +248,7 @@ impl Reading {
         member.come(w, name, true)
     }
 
-    /// Gives a consumer again what it has not acknowledged.
+    /// Redelivers the consumer's pending entries with IDs greater than `from`.
     fn show_again(
         &self,
         w: &mut Writer<'_, '_>,

@@ -1,4 +1,4 @@
-//! `XINFO`: what is to be known of a stream, its groups and their consumers.
+//! The `XINFO` command, which describes a stream, its groups and their consumers.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ type Done = Result<(), ErrorReply>;
 
 pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
     let stream = r.get::<RedisStream>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
-    // So many are shown of each list.
+    // With `FULL`, the maximum number of items to show per list.
     let most = match args[1..] {
         [] => None,
         [full] if is(full, "FULL") => Some(10),
@@ -34,7 +34,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     let first = entries.clone().next();
     reply.map(if most.is_some() { 9 } else { 10 });
     let blocks = len.div_ceil(BLOCK);
-    // Clients know a tree there.
+    // Clients expect the statistics of Redis's radix tree, so derive them from the length.
     let tree = [
         ("radix-tree-keys", blocks),
         ("radix-tree-nodes", blocks + 1),
@@ -84,7 +84,7 @@ fn live_groups<'a>(
     groups.filter(|(_, group)| group.exists())
 }
 
-/// Writes how far the consumers of a group have come.
+/// Writes a group's progress: `last-delivered-id`, `entries-read` and `lag`.
 fn show_progress(
     stream: &RedisStreamView<'_>,
     group: &StreamGroupView<'_>,
@@ -121,7 +121,7 @@ pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     Ok(())
 }
 
-/// Writes all groups of a stream, with so many of the entries that wait for each consumer.
+/// Writes all groups of `stream`, listing up to `most` pending entries per group and per consumer.
 fn show_all(stream: &RedisStreamView<'_>, most: usize, reply: &mut Reply) -> Done {
     reply.list(live_groups(stream.groups().iter()).count());
     for (name, group) in live_groups(stream.groups().iter()) {

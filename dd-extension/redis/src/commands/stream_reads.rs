@@ -1,4 +1,4 @@
-//! Reading streams on: `XREAD`, and `XREADGROUP` for consumers who share the entries.
+//! Argument parsing for `XREAD` and `XREADGROUP`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(crate) fn xreadgroup(args: Arguments<'_>) -> Result<Request, ErrorReply> {
 }
 
 fn parse(args: Arguments<'_>, of_group: bool) -> Result<Request, ErrorReply> {
-    // It waits for no time, unless it says so.
+    // Don't block unless `BLOCK` is given.
     let (mut within, mut count) = (AT_ONCE, usize::MAX);
     let (mut member, mut acknowledges, mut streams) = (None, true, None);
     let mut rest = args.iter();

@@ -1,4 +1,4 @@
-//! Streams.
+//! Stream commands: `XADD`, `XTRIM`, `XLEN`, `XRANGE`, `XREVRANGE`, `XDEL` and `XSETID`.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -18,24 +18,26 @@ const NOT_GREATER: ErrorReply = ErrorReply::of(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
-/// Entries that a trim removes together where it may leave some too many. Redis has so many in a block.
+/// Approximate trimming (`~`) removes entries in multiples of this number. It matches the number of
+/// entries per block in Redis.
 pub(super) const BLOCK: usize = 100;
 
-/// Reads one of the two numbers of an id.
+/// Parses one of the two components of an ID.
 fn number(word: &[u8]) -> Result<u64, ErrorReply> {
     let is_number = word.iter().all(u8::is_ascii_digit);
     let text = std::str::from_utf8(word).ok().filter(|_| is_number);
     text.and_then(|text| text.parse().ok()).ok_or(BAD_ID)
 }
 
-/// Reads an id. Where the second number is missing, this one is meant.
+/// Parses an ID. If the sequence number is omitted, it defaults to `missing`.
 pub(super) fn id(word: &[u8], missing: u64) -> Result<Id, ErrorReply> {
     let mut parts = word.splitn(2, |byte| *byte == b'-');
     let millis = number(parts.next().unwrap_or_default())?;
     Ok(Id::new(millis, parts.next().map_or(Ok(missing), number)?))
 }
 
-/// Reads the limits of a range of ids: `-` is the least and `+` the greatest, and behind a `(` is one that is not in it.
+/// Parses the bounds of an ID range. `-` is the smallest ID, `+` is the greatest, and a `(` prefix
+/// makes a bound exclusive.
 pub(super) fn range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<Id>, ErrorReply> {
     let limit = |word: &[u8], missing| match word {
         b"-" => Ok::<_, ErrorReply>((Id::default(), false)),
@@ -52,7 +54,7 @@ pub(super) fn range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<Id>, Err
     Ok(Id(first)..=Id(last))
 }
 
-/// Writes an entry: its id, and its fields with their values.
+/// Writes an entry to `reply`: its ID, followed by its fields and values.
 pub(super) fn show(found: &Found<'_>, reply: &mut Reply) -> Done {
     let fields = found.fields()?;
     reply.list(2);
@@ -62,10 +64,10 @@ pub(super) fn show(found: &Found<'_>, reply: &mut Reply) -> Done {
     Ok(())
 }
 
-/// The first entries of a stream that a trim leaves.
+/// Which entries a trim keeps.
 #[derive(Clone, Copy, Debug)]
 enum Kept {
-    /// So many of the last ones.
+    /// The given number of newest entries (`MAXLEN`).
     Last(usize),
     From(Id),
 }
@@ -75,13 +77,14 @@ enum Kept {
 struct Options {
     only_old: bool,
     kept: Option<Kept>,
-    /// It may leave some too many.
+    /// Whether trimming is approximate (`~`), and may keep extra entries.
     is_rough: bool,
     limit: Option<usize>,
 }
 
 impl Options {
-    /// Reads the options, up to the first word that is none. Returns how many words they are.
+    /// Parses options up to the first argument that is not one. Also returns the number of
+    /// arguments consumed. `adds` is true for `XADD`.
     fn parse(args: Arguments<'_>, adds: bool) -> Result<(Self, usize), ErrorReply> {
         let (mut options, mut rest) = (Self::default(), args.iter());
         let mut read = 0;
@@ -131,7 +134,7 @@ impl Options {
         Err(ErrorReply::new(error))
     }
 
-    /// The entries that a trim removes.
+    /// Returns the log key and ID of each entry that the trim removes.
     fn removed(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<(u64, Id)>, ErrorReply> {
         let entries = r.view::<RedisStream>(name)?.entries();
         let all = entries.between(Id::default(), Id::MAX);
@@ -168,8 +171,8 @@ impl Options {
     }
 }
 
-/// Finds the entries below `min_id` that a group has yet to get, although they are not above its
-/// `last-delivered-id`. Clients take that ID to mean that it is safe to trim.
+/// Finds the entries below `min_id` that a group has not received yet, even though they are not
+/// above its `last-delivered-id`. Clients assume that it is safe to trim up to that ID.
 fn undelivered_below(
     r: Reader<'_>,
     name: &[u8],
@@ -189,7 +192,7 @@ fn undelivered_below(
     Ok(undelivered)
 }
 
-/// Removes entries. Returns how many there were.
+/// Removes `entries`, and returns how many of them existed.
 fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<usize, ErrorReply> {
     if entries.is_empty() {
         return Ok(0);
@@ -221,19 +224,22 @@ fn trim(w: &mut Writer<'_, '_>, name: &[u8], options: &Options) -> Result<usize,
     remove(w, name, &entries)
 }
 
-/// An id as `XADD` has it.
+/// The ID argument of `XADD`.
 enum EventKinds {
     Any,
-    /// In a millisecond.
+    /// An automatic sequence number within the given millisecond (`<ms>-*`).
     In(u64),
     This(Id),
 }
 
-/// Bits of the second number of an id that say which node made it. With the others it stays a number of JavaScript.
+/// Number of low bits of the sequence number that identify the writer. Chosen so that the whole
+/// sequence number still fits in a JavaScript number.
 const NODE: u32 = 32;
 
-/// The next id behind the last one. If there are other nodes, it ends with some bits of its log's key: only a
-/// process with the same bits can make the same.
+/// Returns the ID for a new entry that follows `last`.
+///
+/// In a cluster, `node` is the key of the writer's log, and a generated ID ends with bits taken
+/// from it. Two processes can only generate the same ID if those bits are equal.
 fn next_id(last: Id, wanted: &EventKinds, wall: u64, node: Option<u64>) -> Option<Id> {
     let begin = match wanted {
         EventKinds::This(id) => return Some(*id),
@@ -245,7 +251,7 @@ fn next_id(last: Id, wanted: &EventKinds, wall: u64, node: Option<u64>) -> Optio
         None => least,
         Some(node) => {
             let mask = (1u128 << NODE) - 1;
-            // A node that is alone begins with 0.
+            // Avoid 0, which is where a single node starts its sequence numbers.
             let own = u128::from(node >> (u64::BITS - NODE)).max(1);
             let next = least & !mask | own;
             if next < least {

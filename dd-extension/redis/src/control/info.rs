@@ -1,4 +1,4 @@
-//! `INFO`: how the server is doing, for monitoring.
+//! The `INFO` command, which reports server status and statistics for monitoring.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use crate::error_reply::ErrorReply;
 use crate::reply::Reply;
 use crate::session::Session;
 
-/// Bytes as people read them.
+/// Formats a byte count in human-readable form, such as `1.50K`.
 fn human(bytes: u64) -> String {
     let units = [("G", 30), ("M", 20), ("K", 10)];
     let unit = units.iter().find(|(_, power)| bytes >> power > 0);
@@ -19,7 +19,7 @@ fn human(bytes: u64) -> String {
     })
 }
 
-/// A section, as lines of names and values.
+/// One section of the reply, as `name:value` lines.
 #[derive(Default)]
 struct Section(String);
 
@@ -33,7 +33,7 @@ impl Section {
 
 type Compute = fn(&Session) -> Result<Section, ErrorReply>;
 
-/// The sections, in their order. Each is computed only if it is asked for.
+/// The sections in output order. Only the requested ones are computed.
 const SECTIONS: [(&str, Compute); 9] = [
     ("Server", server),
     ("Clients", clients),
@@ -89,11 +89,11 @@ fn memory(s: &Session) -> Result<Section, ErrorReply> {
     for (name, bytes) in [
         ("used_memory", in_use),
         ("used_memory_rss", store.memory()),
-        // Never less than what is in use, which was measured before.
+        // The peak must not be lower than the current usage, which was measured first.
         ("used_memory_peak", store.memory_peak().max(in_use)),
         ("maxmemory", Some(limit)),
     ] {
-        // The system may not say it.
+        // The operating system may not report this value.
         let Some(bytes) = bytes else { continue };
         memory = memory.with(name, bytes);
         memory = memory.with(&format!("{name}_human"), human(bytes));

@@ -1,4 +1,4 @@
-//! Streams: entries in the order of their ids, and groups of consumers that share them out.
+//! Redis streams: entries ordered by ID, and consumer groups that share them.
 //!
 //! Each incarnation of a cluster node appends to its own log, and a reader's position is one ID per
 //! log. During a sync, new entries of a log can overtake older ones, so readers only advance over
@@ -21,25 +21,25 @@ use serde::{Deserialize, Serialize};
 pub use self::position::{Horizon, Position};
 use crate::Blob;
 
-/// The id of an entry: milliseconds since 1970, and a number that tells apart those of one millisecond.
+/// An entry ID: milliseconds since the Unix epoch, and a sequence number within that millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id(pub u128);
 
 impl Id {
-    /// The greatest.
+    /// The greatest possible ID.
     pub const MAX: Self = Self(u128::MAX);
 
-    /// An id of its two numbers.
+    /// Creates an ID from a timestamp and a sequence number.
     pub const fn new(millis: u64, seq: u64) -> Self {
         Self((millis as u128) << 64 | seq as u128)
     }
 
-    /// Milliseconds since 1970.
+    /// Returns the timestamp in milliseconds since the Unix epoch.
     pub const fn millis(self) -> u64 {
         (self.0 >> 64) as u64
     }
 
-    /// The number in the millisecond.
+    /// Returns the sequence number within the millisecond.
     pub const fn seq(self) -> u64 {
         self.0 as u64
     }
@@ -54,54 +54,54 @@ impl fmt::Display for Id {
 /// The content of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Its number among all that its node ever added to the stream, from 1.
+    /// The entry's 1-based index among all entries ever added to its log.
     pub number: u64,
-    /// Fields and their values, in turn.
+    /// Alternating field names and values.
     pub fields: Vec<Blob>,
 }
 
-/// An entry that a consumer has had and not acknowledged.
+/// An entry that was delivered to a consumer but not yet acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pending {
-    /// The consumer.
+    /// The consumer that owns the entry.
     pub consumer: Blob,
-    /// When it got the entry last, in milliseconds since 1970.
+    /// Time of the last delivery, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// How often somebody got it.
+    /// Number of deliveries.
     pub times: u64,
 }
 
-/// When a consumer was there last, in milliseconds since 1970.
+/// A consumer's last activity, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seen {
-    /// It asked for entries.
+    /// When the consumer last requested entries.
     pub asked: u64,
-    /// It got some; 0 if it never did.
+    /// When the consumer last received entries, or 0 if it never has.
     pub got: u64,
 }
 
 record! {
-    /// A stream.
+    /// A Redis stream.
     pub struct RedisStream: "redis_stream", RedisStreamView, RedisStreamEdit {
-        /// Its entries.
+        /// The entries.
         entries: Logs,
-        /// The id and the number of the last entry of a node, where that entry is not there any more.
+        /// The ID and number of each log's last entry, if that entry has been removed.
         ends: OrMap<u64, MaxRegister<(u128, u64)>>,
         /// The node and incarnation that write each log, until the log is retired.
         writers: OrMap<u64, MaxRegister<(u64, u64)>>,
-        /// The greatest id of those that were deleted one by one.
+        /// The greatest ID deleted with `XDEL`.
         deleted: MaxRegister<u128>,
-        /// Its groups of consumers, by name.
+        /// The consumer groups, by name.
         groups: OrMap<Vec<u8>, StreamGroup>,
     }
 }
 
 record! {
-    /// Consumers who share the entries of a stream.
+    /// A consumer group, whose consumers share the entries of a stream.
     pub struct StreamGroup: "redis_stream_group", StreamGroupView, StreamGroupEdit {
-        /// It begins behind this id.
+        /// The ID after which the group starts reading.
         begin: LwwRegister<u128>,
-        /// The last entry of each node that somebody got.
+        /// The ID of the last entry delivered from each log.
         passed: OrMap<u64, MaxRegister<u128>>,
         /// A copy of `passed` by epoch and log, which identifies progress that was made
         /// concurrently with `XGROUP SETID` or `XGROUP DESTROY`.
@@ -111,9 +111,9 @@ record! {
         /// The epochs that started at `$`. In these, a log without progress is read from its
         /// first entry instead of from `begin`.
         dollar_starts: OrSet<Epoch>,
-        /// The entries that are not acknowledged.
+        /// The delivered but unacknowledged entries, by ID.
         pending: LwwMap<u128, Pending>,
-        /// Its consumers, by name.
+        /// The consumers, by name.
         consumers: LwwMap<Vec<u8>, Seen>,
     }
 }
@@ -121,11 +121,11 @@ record! {
 /// The timestamp and value of the write that set a group's start position.
 type Epoch = (u64, u128);
 
-/// The entries of a stream: for each node a map from ids to entries.
+/// The entries of a stream, stored as one log per writer. Each log maps IDs to entries.
 #[derive(Debug)]
 pub struct Logs(());
 
-/// The entries that one node added.
+/// The entries added by one writer.
 type Log = LwwMap<u128, Entry>;
 
 impl Crdt for Logs {
@@ -145,11 +145,11 @@ impl Crdt for Logs {
     }
 }
 
-/// Reads the entries of a stream.
+/// Read access to the entries of a stream.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LogsView<'a>(Option<NodeRef<'a>>);
 
-/// Changes the entries of a stream.
+/// Write access to the entries of a stream.
 #[derive(Debug)]
 pub struct LogsEdit<'a>(Cursor<'a>);
 
@@ -160,24 +160,24 @@ impl Serialize for LogsView<'_> {
 }
 
 impl<'a> LogsView<'a> {
-    /// The log of each node that has entries here.
+    /// Iterates over the non-empty logs and their keys.
     fn logs(self) -> impl Iterator<Item = (u64, ChildrenRef<'a>)> {
         let logs = self.0.map_or(ChildrenRef::none(), NodeRef::children);
         logs.iter()
             .filter_map(|(name, log)| Some((u64::decode(name)?, log.children())))
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     pub fn len(self) -> usize {
         self.logs().map(|(_, log)| log.len()).sum()
     }
 
-    /// Whether there are none.
+    /// Returns true if there are no entries.
     pub fn is_empty(self) -> bool {
         self.len() == 0
     }
 
-    /// The entries from one id to another, with both.
+    /// Returns the entries with IDs from `first` to `last`, inclusive.
     pub fn between(self, first: Id, last: Id) -> Entries<'a> {
         self.places(|_, log| {
             let end = last
@@ -188,7 +188,7 @@ impl<'a> LogsView<'a> {
         })
     }
 
-    /// The entries that a reader has not had.
+    /// Returns the entries that are not covered by `had`.
     pub fn behind(self, had: &Had) -> Entries<'a> {
         self.places(|node, log| {
             let next = had.of(node).0.checked_add(1);
@@ -207,17 +207,17 @@ impl<'a> LogsView<'a> {
         Entries(self.logs().map(part).collect())
     }
 
-    /// The last entry of a node.
+    /// Returns the last entry of the log with key `node`.
     fn last_of(self, node: u64) -> Option<Found<'a>> {
         let log = self.0?.children().get(&node.to_be_bytes())?.children();
         found(node, log.last()?)
     }
 }
 
-/// Number of entries in a log with a lesser id.
+/// Counts the entries in `log` with an ID less than `id`.
 fn below(log: ChildrenRef<'_>, id: u128) -> usize {
     let id = id.to_be_bytes();
-    // Mostly the newest ones are asked for.
+    // Fast path: most reads are at the end of the log.
     if log.last().is_none_or(|(last, _)| last < &id[..]) {
         return log.len();
     }
@@ -233,12 +233,12 @@ fn below(log: ChildrenRef<'_>, id: u128) -> usize {
     start
 }
 
-/// The entries of a stream that a reader has had.
+/// The entries that a reader has received, as one ID per log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Had {
-    /// Everything up to this id, of nodes of which nothing else is said.
+    /// The last received ID for logs that are not listed in `of_nodes`.
     pub up_to: Id,
-    /// For these nodes it is another one.
+    /// The last received ID by log, which overrides `up_to`.
     pub of_nodes: BTreeMap<u64, Id>,
 }
 
@@ -247,25 +247,25 @@ impl Had {
         self.of_nodes.get(&node).copied().unwrap_or(self.up_to)
     }
 
-    /// Notes an entry that it gets.
+    /// Records that the reader received `found`.
     pub fn note(&mut self, found: &Found<'_>) {
         let of_node = self.of_nodes.entry(found.node).or_default();
         *of_node = found.id.max(*of_node);
     }
 
-    /// The greatest id that it knows.
+    /// Returns the greatest ID in this position.
     pub fn last(&self) -> Id {
         let of_nodes = self.of_nodes.values().copied();
         of_nodes.fold(self.up_to, Id::max)
     }
 }
 
-/// An entry of a stream, at its place.
+/// A reference to a stored stream entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Found<'a> {
-    /// The node that added it.
+    /// The key of the log that contains the entry.
     pub node: u64,
-    /// Its id.
+    /// The entry's ID.
     pub id: Id,
     place: NodeRef<'a>,
 }
@@ -281,19 +281,19 @@ impl<'a> Found<'a> {
         encoded.map(codec::Reader::new).ok_or(PayloadError::Header)
     }
 
-    /// Its number among all that its node ever added to the stream.
+    /// Returns the entry's 1-based index among all entries ever added to its log.
     fn number(&self) -> Result<u64, PayloadError> {
         self.reader()?.varint().map_err(|_| PayloadError::Header)
     }
 
-    /// Its fields and their values, in turn. Nothing is copied.
+    /// Returns the alternating field names and values, without copying them.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if it is no entry.
+    /// [`PayloadError`] if the entry is malformed.
     pub fn fields(&self) -> Result<Vec<&'a [u8]>, PayloadError> {
         let mut reader = self.reader()?;
-        // Postcard writes numbers and lengths as the codec does.
+        // Postcard encodes integers and lengths the same way as our codec.
         let mut read = || -> Result<Vec<&'a [u8]>, codec::DecodeError> {
             reader.varint()?;
             let count = reader.count()?;
@@ -303,18 +303,18 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Entries of a stream in the order of their ids.
+/// An iterator over stream entries in ID order.
 #[derive(Clone, Debug)]
 pub struct Entries<'a>(Vec<Part<'a>>);
 
-/// Entries of one node.
+/// A range of entries from one log.
 #[derive(Clone, Debug)]
 struct Part<'a> {
     node: u64,
     log: ChildrenRef<'a>,
-    /// The places of those that are left.
+    /// The indexes of the remaining entries.
     left: Range<usize>,
-    /// The first and the last of them, once they were looked up.
+    /// The first and last remaining entry, cached after lookup.
     first: Option<Found<'a>>,
     last: Option<Found<'a>>,
 }
@@ -327,7 +327,7 @@ impl<'a> Part<'a> {
 }
 
 impl Entries<'_> {
-    /// How many are left.
+    /// Returns the number of remaining entries.
     pub fn count_left(&self) -> usize {
         self.0.iter().map(|part| part.left.len()).sum()
     }
@@ -364,7 +364,7 @@ impl DoubleEndedIterator for Entries<'_> {
 }
 
 impl LogsEdit<'_> {
-    /// The node that writes.
+    /// Returns the ID of the writing node.
     pub fn node(&self) -> u64 {
         self.0.replica().node()
     }
@@ -378,7 +378,7 @@ impl LogsEdit<'_> {
         replica.node() ^ replica.incarnation().wrapping_mul(SPREAD)
     }
 
-    /// Puts an entry into the log of a node.
+    /// Inserts `entry` into the log with key `node`.
     pub fn put(&mut self, node: u64, id: Id, entry: &Entry) {
         OrMap::<u64, Log>::edit(self.0.reborrow())
             .entry(&node)
@@ -392,11 +392,11 @@ impl LogsEdit<'_> {
 }
 
 impl<'a> RedisStreamView<'a> {
-    /// The greatest id that was ever there, and how many entries were.
+    /// Returns the greatest ID ever added, and the total number of entries ever added.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if something is no entry.
+    /// [`PayloadError`] if an entry is malformed.
     pub fn end(&self) -> Result<(Id, u64), PayloadError> {
         let ended = self.ends().keys();
         let mut nodes: Vec<u64> = ended
@@ -410,11 +410,11 @@ impl<'a> RedisStreamView<'a> {
         })
     }
 
-    /// The state of a reader that has had everything.
+    /// Returns the position of a reader that has received every entry.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if something is no entry.
+    /// [`PayloadError`] if an entry is malformed.
     pub fn had_all(&self) -> Result<Had, PayloadError> {
         let last = |(node, _)| Some((node, self.entries().last_of(node)?.id));
         Ok(Had {
@@ -423,7 +423,7 @@ impl<'a> RedisStreamView<'a> {
         })
     }
 
-    /// The [end](Self::end) of what one node added.
+    /// Like [`end`](Self::end), but only for the log with key `node`.
     fn end_of(&self, node: u64) -> Result<(Id, u64), PayloadError> {
         let gone = self.ends().get(&node).and_then(|end| end.get());
         let gone = gone.map_or_else(Default::default, |(id, number)| (Id(id), number));
@@ -435,11 +435,11 @@ impl<'a> RedisStreamView<'a> {
 }
 
 impl RedisStreamEdit<'_> {
-    /// Adds an entry of fields and their values in turn.
+    /// Appends an entry to this incarnation's log. `fields` alternates field names and values.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if the last one is no entry.
+    /// [`PayloadError`] if the last entry of the log is malformed.
     pub fn add(&mut self, id: Id, fields: Vec<Blob>) -> Result<(), PayloadError> {
         let log = self.entries().incarnation_log();
         self.add_to(log, id, fields)
@@ -463,11 +463,12 @@ impl RedisStreamEdit<'_> {
         Ok(())
     }
 
-    /// Removes an entry of a node. What the stream knows of its end stays.
+    /// Removes the entry `id` from the log with key `node`, and returns whether it existed. The
+    /// stream's last ID and its count of added entries are preserved.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if it is none.
+    /// [`PayloadError`] if the last entry of the log is malformed.
     pub fn remove(&mut self, node: u64, id: Id) -> Result<bool, PayloadError> {
         let (last, number) = self.view().end_of(node)?;
         if last == id {
@@ -485,11 +486,12 @@ impl RedisStreamEdit<'_> {
         Ok(self.entries().remove(node, id))
     }
 
-    /// Sets the greatest id that was ever there, and how many entries were if that is given.
+    /// Sets the stream's last ID to `id` and, if `added` is given, the total number of entries ever
+    /// added.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if something is no entry.
+    /// [`PayloadError`] if an entry is malformed.
     pub fn set_end(&mut self, id: Id, added: Option<u64>) -> Result<(), PayloadError> {
         let node = self.entries().node();
         let (_, own) = self.view().end_of(node)?;
@@ -508,7 +510,7 @@ impl RedisStreamEdit<'_> {
     }
 }
 
-/// A stream, apart from the store.
+/// An owned copy of a stream, independent of the store.
 #[derive(Clone, Debug)]
 pub struct Copied {
     entries: Vec<(u64, Id, Entry)>,
@@ -527,11 +529,11 @@ struct CopiedGroup {
 }
 
 impl RedisStreamView<'_> {
-    /// Copies all of it.
+    /// Copies the whole stream, including its consumer groups.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if something can't be read.
+    /// [`PayloadError`] if any part of the stream is malformed.
     pub fn copy(&self) -> Result<Copied, PayloadError> {
         let entry = |found: Found<'_>| {
             let fields = found.fields()?.into_iter();
@@ -573,7 +575,7 @@ impl RedisStreamView<'_> {
 }
 
 impl RedisStreamEdit<'_> {
-    /// Adds all that a copy has.
+    /// Adds the contents of `copied` to this stream.
     pub fn put(&mut self, copied: &Copied) {
         for (node, id, entry) in &copied.entries {
             self.entries().put(*node, *id, entry);
@@ -602,7 +604,7 @@ impl RedisStreamEdit<'_> {
 }
 
 impl StreamGroupView<'_> {
-    /// Returns false if this is only what a concurrent read left of a destroyed group.
+    /// Returns false if this is only the remnant of a destroyed group, left by a concurrent read.
     pub fn exists(&self) -> bool {
         // Nodes that write no marks may have a group in use that has no start position.
         !self.begin().is_empty() || (self.marks().is_empty() && !self.passed().is_empty())
@@ -618,11 +620,11 @@ impl StreamGroupView<'_> {
         (stamp, begin)
     }
 
-    /// The entries that its consumers have had.
+    /// Returns the last ID delivered to the group from each log.
     ///
     /// # Errors
     ///
-    /// [`PayloadError`] if it has no id.
+    /// [`PayloadError`] if the start position is malformed.
     pub fn had(&self) -> Result<Had, PayloadError> {
         let passed = self.passed().iter();
         let mut of_nodes: BTreeMap<u64, Id> = passed
@@ -649,7 +651,7 @@ impl StreamGroupView<'_> {
 }
 
 impl StreamGroupEdit<'_> {
-    /// Has it go on behind an id.
+    /// Discards the group's progress, so that it resumes reading after `id`.
     pub fn begin_behind(&mut self, id: Id) {
         self.passed().clear();
         self.marks().clear();

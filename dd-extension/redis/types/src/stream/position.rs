@@ -14,7 +14,7 @@ use super::{
     StreamGroupView, below, found,
 };
 
-/// Decides which entries readers may get.
+/// Decides which entries can be delivered to readers.
 #[derive(Clone, Debug)]
 pub struct Horizon<'a> {
     /// The causal context of the state that is read.
@@ -90,7 +90,7 @@ impl Position {
         self.had.of_nodes.len() + self.ahead.len()
     }
 
-    /// Returns the position that contains only what both `self` and `other` contain.
+    /// Returns the position that covers only the entries covered by both `self` and `other`.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let mut both = Self::after(self.had.up_to.min(other.had.up_to));
@@ -187,7 +187,7 @@ impl<'a> LogsView<'a> {
         self.unread_within(position, ChildrenRef::len)
     }
 
-    /// Returns the entries that a reader at `position` may get now.
+    /// Returns the entries that can be delivered now to a reader at `position`.
     pub fn deliverable(self, position: &Position, horizon: &Horizon<'_>) -> Entries<'a> {
         self.unread_within(position, |log| horizon.deliverable_len(log))
     }
