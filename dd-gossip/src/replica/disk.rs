@@ -1,4 +1,5 @@
-//! The replica and its disk, which is waited for as a member is: tombstones are kept for it.
+//! Tracks which events have been persisted. The disk is treated like a member: tombstones are not
+//! collected until it has them.
 
 use crdt_core::{Context, ReplicaId, holds};
 
@@ -11,14 +12,14 @@ use crate::replica::peer::due::Due;
 use crate::replica::readers::Role;
 use crate::time::Time;
 
-/// The events on disk.
+/// The events that have been persisted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
-    /// Those in files that stay: tombstones are kept for them. `None` without a disk.
+    /// Events in the established files, which limit tombstone collection. `None` without a disk.
     kept: Option<Context>,
-    /// The same with commits that were made while a new base is written.
+    /// `kept`, plus the commits logged while a new snapshot file is being written.
     written: Context,
-    /// Writes are confirmed by disks.
+    /// Whether a write must be on a node's disk to count as confirmed by that node.
     acknowledges: bool,
 }
 
@@ -31,18 +32,21 @@ impl Disk {
         self.acknowledges
     }
 
-    /// Returns true if this node has its own writes where they count.
+    /// Returns `true` if this node counts as holding `events`: they are on disk, or memory is
+    /// sufficient.
     pub(super) fn confirms(&self, events: &Context) -> bool {
         !self.acknowledges || events.is_subset(&self.written)
     }
 
-    /// The events of a peer's process that are on disk, if there is anything to tell it.
+    /// Returns the persisted events that originate from `replica`, or `None` if there are none or
+    /// it is sealed.
     pub(super) fn events_of(&self, replica: ReplicaId) -> Option<Context> {
         let events = self.written.restrict([replica]);
         (!events.is_empty() && !events.is_sealed(replica)).then_some(events)
     }
 
-    /// The state after a reset: the files are those of the replica before.
+    /// Returns the state to use after a reset. The existing files belong to the previous replica,
+    /// so no event counts as persisted.
     pub(super) fn reset(&self) -> Self {
         Self {
             kept: self.kept.as_ref().map(|_| Context::new()),
@@ -53,14 +57,15 @@ impl Disk {
 }
 
 impl Replica {
-    /// Everything at this moment, to be written to disk. O(1).
+    /// Takes a snapshot of the whole state for writing to disk. O(1).
     pub fn disk_snapshot(&self) -> DiskSnapshot {
         DiskSnapshot {
             snapshot: self.keys.freeze(),
             fingerprint: self.keys.fingerprint(),
             leaps: Leaps {
                 nonce: self.config.nonce,
-                // A start would otherwise read the values that a reconciliation has ended: no event in the file says so.
+                // No event in the file records the removals made by a reconciliation. Without this
+                // count, a restart would load the removed values again.
                 count: if holds!("diskleaps") {
                     self.keys.rewrites()
                 } else {
@@ -72,19 +77,22 @@ impl Replica {
         }
     }
 
-    /// From now on each [snapshot](Self::disk_snapshot) names writes that the disk never had, because those of other nodes
-    /// replaced them before: [`Files::note_replaced`](crate::Files::note_replaced) is told of them.
+    /// Makes every later [snapshot](Self::disk_snapshot) list the writes that other nodes overwrote
+    /// before they reached the disk. They are reported to
+    /// [`Files::note_replaced`](crate::Files::note_replaced).
     pub fn note_replaced(&mut self) {
         self.keys.followed_mut().note_replaced();
     }
 
-    /// The cluster that the replica belongs to.
+    /// Returns the ID of this replica's cluster.
     pub fn cluster(&self) -> &ClusterId {
         &self.config.cluster
     }
 
-    /// So much is on disk by now. From the first call on the disk is waited for, so the first one is made before anything
-    /// is written: with what [`DiskLog::kept`](crate::DiskLog::kept) returns then.
+    /// Records that `kept` has been persisted.
+    ///
+    /// The replica only starts waiting for the disk after the first call. Make that call before any
+    /// write, passing the result of [`DiskLog::kept`](crate::DiskLog::kept).
     pub fn handle_kept(&mut self, now: Time, kept: &Kept) {
         if self.is_of_former(kept) {
             return;
@@ -94,7 +102,8 @@ impl Replica {
         self.handle_written(kept);
     }
 
-    /// So much is on disk while a new base is written. Writes are confirmed by it, but tombstones are still kept for the base.
+    /// Records that `kept` has been persisted while a new snapshot file is being written. This
+    /// confirms writes, but tombstones are still retained for the snapshot file.
     pub fn handle_written(&mut self, kept: &Kept) {
         if self.is_of_former(kept) {
             return;
@@ -107,66 +116,72 @@ impl Replica {
         }
     }
 
-    /// Returns true if it was under way when the replica was reset: it is the state of the one before.
+    /// Returns `true` if `kept` comes from a disk write that started before a reset, and so
+    /// describes the previous replica.
     fn is_of_former(&self, kept: &Kept) -> bool {
         let replica = kept.leaps.map(|leaps| leaps.nonce);
         replica.is_some_and(|nonce| nonce != self.config.nonce)
     }
 
-    /// From now on a write counts as confirmed by a node when it is on that node's disk. All members have to do so: what others
-    /// have in memory alone counts for nothing here.
+    /// Counts a write as confirmed by a node only once it is on that node's disk. All members must
+    /// enable this, because copies that peers hold only in memory are no longer counted.
     pub fn acknowledge_from_disk(&mut self) {
         self.disk.acknowledges = true;
     }
 
-    /// Returns true if writes are confirmed [by disks](Self::acknowledge_from_disk) and the one here lacks some events.
+    /// Returns `true` if writes are [confirmed from disk](Self::acknowledge_from_disk) and some
+    /// events have not reached the local disk yet.
     pub fn awaits_disk(&self) -> bool {
         !self.disk.confirms(self.keys.context())
     }
 
-    /// Tells all peers what is on disk.
+    /// Queues a report of the persisted events for every peer.
     fn tell_kept(&mut self) {
         for process in self.peers.processes_mut() {
             process.due.add(Due::Kept);
         }
     }
 
-    /// The number of events that are not on disk; `None` if there is none.
+    /// Returns the number of events not yet persisted, or `None` if there is no disk.
     pub fn events_not_on_disk(&self) -> Option<u64> {
         let disk = self.disk.kept()?;
         Some(self.keys.context().difference(disk).len())
     }
 
-    /// A replica that goes on with the state of its node's disk, as a new incarnation: the nonce in `config` must never have
-    /// been used. The incarnation is raised above all earlier ones of the node, whatever its clock says.
+    /// Creates a new incarnation from the state `restored` from this node's disk.
+    ///
+    /// The nonce in `config` must never have been used. The incarnation is raised above all earlier
+    /// incarnations of the node, regardless of the clock.
     pub fn resume(mut config: Config, restored: Restored, now: Time) -> Self {
         let context = restored.keys.context();
         let own = config.replica.node();
         let seen = context.iter().map(|(origin, _)| origin);
         let sealed = context.seals().iter().map(|(last, _)| last);
         let former = seen.chain(sealed).filter(|former| former.node() == own);
-        // A clock that was set back would otherwise give new events the names of old ones.
+        // If the clock was set back, new events could otherwise reuse the dots of old ones.
         if let Some(last) = former.map(ReplicaId::incarnation).max()
             && last >= config.replica.incarnation()
             && holds!("diskclock")
         {
-            // A millisecond later, with the random tail that it has.
+            // Advance by one millisecond and keep the random low bits.
             let tail = config.replica.incarnation() & 0xffff;
             let later = ((last >> 16).saturating_add(1) << 16) | tail;
             config.replica = ReplicaId::new(own, later);
         }
-        // It has what its node acknowledged before.
+        // The restored state includes the writes that this node acknowledged earlier.
         config.bootstrap |= restored.votes;
         let mut replica = Self::over(config, restored.keys, Role::Member, now);
         replica.start.has_resumed = true;
         replica
     }
 
-    /// Returns true if the disk has all events of these incarnations that were seen here, or there is no disk.
+    /// Returns `true` if every event we have seen from a node's incarnations up to `last` is
+    /// persisted, or if there is no disk.
     pub(super) fn is_on_disk(&self, last: ReplicaId) -> bool {
         let digest = |context: &Context| context.digest_up_to(last);
         let disk = self.disk.kept();
-        // A loss of power would otherwise leave a replica with less than was sealed, which has to be reset.
+        // Otherwise a power failure could leave us with fewer events than were sealed, which forces
+        // a reset.
         let has_all = |disk| digest(disk) == digest(self.keys.context()) || !holds!("diskseals");
         disk.is_none_or(has_all)
     }

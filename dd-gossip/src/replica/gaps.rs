@@ -1,5 +1,7 @@
-//! Gaps in the memory of the cluster: moments at which so many processes had lost what their nodes acknowledged that nobody
-//! knows what was confirmed before. Stores with [budgets](crate::budgets) remember them.
+//! Records possible losses of confirmed writes.
+//!
+//! A *gap* occurs when so many nodes have lost the writes they acknowledged that the cluster can't
+//! tell which writes were confirmed. Only stores that use [budgets](crate::budgets) track gaps.
 
 use std::sync::LazyLock;
 
@@ -9,18 +11,19 @@ use crate::keyspace::key_names::GAPS;
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
 
-/// How many there were, and when the last one was, by the members' clock.
+/// The number of gaps and the cluster time of the latest one.
 type Gaps = MaxRegister<(u64, u64)>;
 
 impl Replica {
-    /// How many gaps there were since somebody follows them, and when the last one was, by the members' clock.
+    /// Returns the number of gaps and the cluster time of the latest one, or `None` if gaps are not
+    /// tracked.
     pub(crate) fn gaps(&self) -> Option<(u64, u64)> {
-        // Each unit of a budget that is spent asks for it.
+        // Cached, because this runs for every budget unit spent.
         static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Gaps>);
         Gaps::view(self.value(GAPS, &SHAPE)).get()
     }
 
-    /// From now on gaps are noted.
+    /// Starts tracking gaps, unless they are tracked already.
     pub(crate) fn follow_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
         if self.gaps().is_some() {
             return Ok(());
@@ -28,8 +31,9 @@ impl Replica {
         self.raise_gaps(now, (0, 0))
     }
 
-    /// This process votes, and too few others had kept their memory. That is noted in the same step: others must not count on
-    /// its vote before.
+    /// Records a gap, because this process gained its vote although too few other nodes had kept
+    /// their state. This must happen in the same step, so that no peer relies on the vote before
+    /// the gap is recorded.
     pub(super) fn note_gap(&mut self, now: Time) {
         let Some((count, _)) = self.gaps().filter(|_| holds!("budgetgap")) else {
             return;

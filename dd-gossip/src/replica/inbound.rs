@@ -1,4 +1,4 @@
-//! Takes frames from the network: decodes each, checks it, and acts on it.
+//! Handles connection events, and decodes, validates and dispatches incoming frames.
 
 use bytes::Bytes;
 use crdt_core::{Context, ReplicaId, holds};
@@ -14,7 +14,7 @@ use crate::time::Time;
 use crate::wire::frame::{Ask, Body, Frame, FrameError, SyncKind};
 
 impl Replica {
-    /// A peer can be sent frames.
+    /// Handles a new connection to `node`.
     pub fn handle_connected(&mut self, now: Time, node: &NodeId) {
         if *node == self.config.node {
             return;
@@ -25,7 +25,7 @@ impl Replica {
         self.peers.reset(node, true, now);
     }
 
-    /// A peer is gone.
+    /// Handles the loss of the connection to `node`.
     pub fn handle_disconnected(&mut self, now: Time, node: &NodeId) {
         self.count_cut(node);
         self.note_known_own(node);
@@ -33,7 +33,7 @@ impl Replica {
             return;
         };
         self.scrub.forget_opinion(node);
-        // A reader would otherwise begin anew for what a former source lacked.
+        // Otherwise a read replica could reset because it was ahead of its previous source.
         if peer.member && holds!("lostsource") {
             self.role.forget_source();
         }
@@ -64,19 +64,21 @@ impl Replica {
         }
     }
 
-    /// A frame from a peer.
+    /// Handles a frame received from `node`.
     ///
     /// # Errors
     ///
-    /// [`FrameError`] if the frame can't be accepted. It changed nothing; the driver must end the
-    /// connection.
+    /// Returns [`FrameError`] if the frame is rejected. The driver must then close the connection.
+    /// A rejection discards the peer's incomplete syncs and buffered pushes. If the frame shows
+    /// that this process was rolled back, replication also stops until the replica is reset.
     pub fn handle_frame(
         &mut self,
         now: Time,
         node: &NodeId,
         frame: &Bytes,
     ) -> Result<(), FrameError> {
-        // `accept` consumes the frame, so count it in a copy first. The copy is kept only if the frame is accepted.
+        // `accept` consumes the frame, so count it first in a copy of the counters. The copy is
+        // stored only if the frame is accepted.
         let mut received = self.counts.received;
         let result = Frame::decode(frame).and_then(|decoded| {
             received.of(&decoded).count(frame.len());
@@ -97,9 +99,9 @@ impl Replica {
             Err(error) => {
                 self.counts.frames_refused += 1;
                 self.abandon_incoming(node);
-                // A reader has no say in what a member has made.
+                // Don't trust a read replica's claims about which events a member created.
                 let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
-                // Writes would otherwise get the names of events that others have already, and be lost.
+                // Otherwise new writes would reuse dots that peers already have, and be lost.
                 if holds!("setback") && never_made::ALL.contains(error) && !is_reader {
                     self.note_set_back();
                 }
@@ -123,12 +125,13 @@ impl Replica {
         }
         let Some(process) = &mut peer.process else {
             peer.hello_due = true;
-            return Ok(()); // its hello was lost
+            return Ok(()); // The peer's hello was lost.
         };
         let Frame::Bound { bind, body } = frame else {
-            return Ok(()); // of a kind from a later version
+            return Ok(()); // Unknown frame kind from a newer version.
         };
-        // A late frame of a former process would otherwise speak for the present one, which may have less.
+        // Don't attribute a delayed frame from the peer's previous process to the current one,
+        // which may have fewer events.
         let is_bound = bind == process.bind_in || !holds!("process");
         let (is_reader, reads_here) = (process.is_reader(), self.is_reader());
         if let Body::Features(features) = body {
@@ -142,15 +145,15 @@ impl Replica {
         }
         let process = self.process(node)?;
         match body {
-            // It was the source of this reader, which has another one now.
+            // The sender used to be our source, but we have switched to another one.
             Body::Data(_) if is_reader && reads_here => {}
             Body::Data(_) if is_reader => {
                 let why = "a reader sends events, and has none of its own";
                 return Err(FrameError::Untrue(why));
             }
-            // It was asked before it had said that it is one.
+            // We queried the peer before it identified itself as a read replica.
             Body::Answer { .. } if is_reader => {}
-            // From or for another incarnation.
+            // Sent by or addressed to another incarnation.
             _ if !is_bound => {}
             Body::Features(_) => {}
             Body::Digest {
@@ -211,7 +214,7 @@ impl Replica {
             }
             Body::Kept(context) => {
                 let context = context.restrict([self.config.replica]);
-                // A peer that has sealed this replica says so in its context as well.
+                // If the peer has sealed this replica, we also learn that from its context.
                 if !context.is_sealed(self.config.replica) {
                     self.check_context(&context)?;
                     self.process(node)?.kept.union(&context);
@@ -238,8 +241,8 @@ impl Replica {
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
-        // A reset replica keeps its connections, so its old hello may arrive after its new one. Accepting the old one
-        // would make us ignore the new incarnation.
+        // A reset replica keeps its connections, so its old hello may arrive after its new one.
+        // Accepting the old one would make us ignore the new incarnation.
         let is_former = |process: &Process| {
             holds!("latehello") && process.nonce != nonce && replica < process.replica
         };
@@ -253,7 +256,7 @@ impl Replica {
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
         process.is_far = peer.is_far;
-        // The gateway fetches the events of another region, once this replica has something.
+        // Once we have caught up, fetching events from other regions is left to the gateway.
         let compares = !peer.is_far || !is_caught_up || !holds!("farask");
         let begins = compares && (initiates || peer.is_far);
         process.due.add_if(begins, Due::Digest);
@@ -269,7 +272,7 @@ impl Replica {
             self.peers.mark(Mark::Relayed, node, true);
         }
         self.note_presence(must_answer);
-        // It has to say first that it takes heirs for what they are.
+        // Suspend counter inheritance until the new peer has advertised support for it.
         self.start.inherits = None;
         if is_far && self.quorum.has_writers() {
             self.ask_whether_it_has_all(node);
@@ -279,7 +282,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The peer states the hash of its context.
+    /// Handles a digest: the hash of the peer's context and the fingerprint of its live events.
     fn digest(
         &mut self,
         now: Time,
@@ -296,9 +299,9 @@ impl Replica {
         let process = self.process(node)?;
         let is_reader = process.is_reader();
         if is_reader && !caught_up && holds!("current") {
-            return Ok(()); // it would take this for all that there is
+            return Ok(()); // The read replica would mistake our partial state as complete.
         }
-        // So it learns the time of the members, and whether its state is as it should be.
+        // Our digest gives the read replica the cluster time and lets it verify its state.
         process
             .due
             .add_if(is_reader && process.is_fed(), Due::Digest);
@@ -313,7 +316,8 @@ impl Replica {
             self.compare_sums(node, fingerprint);
             self.compare_with_source(now, node);
             if reads_here && holds!("current") {
-                // The source may be as empty because it has just begun. It answers only when it has caught up.
+                // The source may match us only because it has just started and is empty too. Wait
+                // for its reply, which it sends only after catching up.
                 self.process(node)?.due.add_if(!caught_up, Due::Digest);
             } else {
                 self.note_caught_up(node);
@@ -326,7 +330,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The peer states its context, and perhaps asks for what it lacks.
+    /// Handles a peer's context report, which may also request the events the peer is missing.
     fn want(
         &mut self,
         now: Time,
@@ -351,7 +355,8 @@ impl Replica {
         let process = self.process(node)?;
         process.states(&context);
         process.comparison.digest = None;
-        // The peer states each seal only once. Check them all again, because this replica may have seen more since.
+        // The peer reports each seal only once. Check them all again, because we may have seen more
+        // events since.
         let known = process.known.whole();
         if self.is_sealed_by(node, &known) {
             return Ok(());
@@ -359,7 +364,7 @@ impl Replica {
         self.compare_with_source(now, node);
         self.answer_to(node, ask, snapshot)?;
         let process = self.process(node)?;
-        // A statement holds only what changed, so compare with everything that the peer is known to have.
+        // Reports are incremental, so compare with everything the peer is known to have.
         let known = process.known.whole();
         let lacking = !self.has_seen(&known);
         if lacking && !self.may_take_from(node) && !self.fetches(node, &known) {
@@ -373,7 +378,8 @@ impl Replica {
         let then = now.before(self.config.timing.retry);
         let process = self.process(node)?;
         if lacking && !process.catch_up.is_under_way(then) {
-            // Two replicas that both catch up with a third would otherwise tell each other without end how far they are.
+            // Otherwise two replicas that are both catching up from a third would exchange contexts
+            // endlessly.
             let answers = asks || ask != Ask::Nothing;
             let asks_now = asks || process.due.asks();
             let due = Due::Context { asks: asks_now };
@@ -384,12 +390,12 @@ impl Replica {
         Ok(())
     }
 
-    /// Begins what a peer asks for, or ends it.
+    /// Starts or cancels a sync to `node`, as requested by `ask`.
     fn answer_to(&mut self, node: &NodeId, ask: Ask, snapshot: Snapshot) -> Result<(), FrameError> {
         let (chunk, is_reader) = (self.sizes().chunk, self.is_reader());
         let process = self.process(node)?;
         match ask {
-            // A source takes nothing from its reader.
+            // A source never accepts events from its read replica.
             Ask::Everything if !is_reader => process.begin_sync(snapshot, chunk),
             Ask::Stop => {
                 process.outgoing.sync = None;

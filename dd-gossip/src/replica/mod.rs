@@ -1,7 +1,8 @@
-//! The replica: a state machine that is told what happens and asked what to do.
+//! The replica, a sans-I/O state machine.
 //!
-//! No clock, no randomness of its own, no threads, no I/O. Inputs are `handle_*` and the local calls;
-//! outputs are `poll_*`. Same inputs, times and seed: same outputs.
+//! It uses no clock, entropy source, threads or I/O. Its inputs are the `handle_*` methods and
+//! local operations, and its outputs come from the `poll_*` methods. Given the same inputs, times
+//! and seed, it produces the same outputs.
 
 mod anti_entropy;
 mod asking;
@@ -80,27 +81,27 @@ pub use tombstone_gc::{MAX_TOMBSTONES, MAX_TRANSACTIONS, TombstonesAwaited};
 pub use transaction::Transaction;
 pub use update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 
-/// A replica of the store, without I/O.
+/// A sans-I/O replica of the store.
 ///
-/// # How to drive it
+/// # Driving a replica
 ///
-/// A driver owns a replica, a clock and a transport, and loops:
+/// A driver owns a replica, a clock and a transport, and repeats these steps:
 ///
-/// 1. Hand in what happened: local calls, [`handle_connected`](Self::handle_connected),
+/// 1. Pass in the inputs: local operations, [`handle_connected`](Self::handle_connected),
 ///    [`handle_frame`](Self::handle_frame), [`handle_disconnected`](Self::handle_disconnected), and
-///    [`handle_timeout`](Self::handle_timeout) when [`poll_timeout`](Self::poll_timeout) is over.
-/// 2. For every connected peer whose transport takes more, send what
-///    [`poll_transmit`](Self::poll_transmit) gives, until it gives nothing. A peer that takes no more
-///    is simply not asked for: frames are made on demand, nothing piles up.
-/// 3. Tell subscribers what [`poll_event`](Self::poll_event) gives.
-/// 4. Wait for the next input, or until [`poll_timeout`](Self::poll_timeout).
+///    [`handle_timeout`](Self::handle_timeout) once the deadline from
+///    [`poll_timeout`](Self::poll_timeout) has passed.
+/// 2. For each connected peer whose transport has capacity, send frames from
+///    [`poll_transmit`](Self::poll_transmit) until it returns `None`. To apply backpressure, skip
+///    the peer. Frames are built on demand, so none accumulate.
+/// 3. Deliver the events from [`poll_event`](Self::poll_event) to subscribers.
+/// 4. Wait for the next input or the [`poll_timeout`](Self::poll_timeout) deadline.
 ///
-/// After an error from [`handle_frame`](Self::handle_frame) the driver ends the connection; the
-/// frame changed nothing.
+/// If [`handle_frame`](Self::handle_frame) returns an error, the driver must close the connection.
 #[derive(Clone, Debug)]
 pub struct Replica {
     config: Config,
-    /// How large values of peers may be.
+    /// Size limits for values received from peers.
     accepted: Limits,
     keys: KeySpace,
     clock: HybridClock,
@@ -118,94 +119,95 @@ pub struct Replica {
     owned: Owned,
     expiry: Expiry,
     regions: Regions,
-    /// The last push to those who take own events, and to those who are fed: others get the same.
+    /// The latest push for ordinary peers and for peers that we forward to, cached for reuse.
     shared_pushes: [Option<SharedPush>; 2],
     events: VecDeque<Event>,
     counts: Counts,
 }
 
-/// Events that are kept until they are asked for, at most; later ones are dropped and counted.
-/// Changes of keys are not among them: those are never lost.
+/// Maximum number of queued events. Further events are dropped and counted. Key changes are tracked
+/// separately and are never lost.
 pub const MAX_EVENTS: usize = 1024;
 
-/// Something that happened, for whoever drives the replica.
+/// A notification from the replica to its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// Values of keys changed, here or by what came in.
+    /// Values changed, through local writes or replication.
     Changed(Changed),
-    /// A peer can be talked to.
+    /// A peer has connected and identified itself.
     PeerUp(NodeId),
-    /// A peer is gone.
+    /// A peer has disconnected.
     PeerDown(NodeId),
-    /// The first catch-up is done: what peers had when this replica met them is here.
+    /// The initial catch-up is complete: this replica has the events that its peers had when it
+    /// connected to them.
     CaughtUp,
-    /// A peer with an equal context has another state: a fault in this replica or in the peer.
+    /// A peer has the same context but a different state, so one of the two replicas is corrupt.
     Diverged(NodeId),
-    /// This replica has found itself damaged. It has to be reset: see [`Replica::reset`].
+    /// This replica detected that it is damaged, and must be reset with [`Replica::reset`].
     Damaged(Damage),
 }
 
-/// Counts since the start.
+/// Cumulative statistics since the replica started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Counts {
-    /// Frames sent.
+    /// Number of frames sent.
     pub frames_sent: u64,
-    /// Bytes of frames sent.
+    /// Total size of sent frames, in bytes.
     pub bytes_sent: u64,
-    /// Frames received and accepted.
+    /// Number of frames received and accepted.
     pub frames_received: u64,
-    /// Bytes of frames received and accepted.
+    /// Total size of accepted frames, in bytes.
     pub bytes_received: u64,
     /// Sent frames, by kind.
     pub sent: TrafficByKind,
     /// Received and accepted frames, by kind.
     pub received: TrafficByKind,
-    /// Frames refused as errors of a peer.
+    /// Number of frames rejected as invalid.
     pub frames_refused: u64,
-    /// Syncs sent to their end.
+    /// Number of syncs sent completely.
     pub exchanges_sent: u64,
-    /// How often a sync went on from what had been written here meanwhile.
+    /// Number of times an outgoing sync switched to a newer snapshot to include recent writes.
     pub exchanges_renewed: u64,
-    /// Pushes sent to their end.
+    /// Number of pushes sent completely.
     pub flushes_sent: u64,
-    /// Reconciliations sent to their end.
+    /// Number of reconciliations sent completely.
     pub comparisons_sent: u64,
-    /// Events with what they brought that came in all of these, removals too.
+    /// Number of events received in syncs, pushes and reconciliations, including removals.
     pub events_received: u64,
-    /// Those of them that were here already.
+    /// Number of received events that this replica had already seen.
     pub events_known: u64,
-    /// Syncs taken over.
+    /// Number of incoming syncs completed.
     pub exchanges_received: u64,
-    /// Always 0: who joins gets everything from one peer.
+    /// Always 0, because a joining node syncs from a single peer.
     pub shares_received: u64,
-    /// Pushes applied.
+    /// Number of incoming pushes applied.
     pub flushes_received: u64,
-    /// Reconciliations committed.
+    /// Number of incoming reconciliations committed.
     pub comparisons_received: u64,
-    /// Syncs that broke because frames were missing, and were asked for anew.
+    /// Number of syncs restarted because frames were missing.
     pub sessions_broken: u64,
-    /// Syncs that ended before they were complete, here as the receiver.
+    /// Number of incoming syncs aborted before completion.
     pub exchanges_cut: u64,
-    /// Reconciliations that ended before they were complete, here as the receiver.
+    /// Number of incoming reconciliations aborted before completion.
     pub comparisons_cut: u64,
-    /// Ranges of events of which fingerprints came to be compared, in reconciliations.
+    /// Number of range fingerprints received for comparison in reconciliations.
     pub ranges_compared: u64,
-    /// Tombstones forgotten.
+    /// Number of tombstones garbage-collected.
     pub records_forgotten: u64,
-    /// Transactions forgotten.
+    /// Number of transaction records garbage-collected.
     pub transactions_forgotten: u64,
-    /// Keys whose deadline passed while this replica showed their values.
+    /// Number of keys whose deadline passed while their values were visible on this replica.
     pub keys_expired: u64,
-    /// Times that everything live was summed up and compared.
+    /// Number of finished scrub passes, each of which recomputes and checks the fingerprint.
     pub scrubs: u64,
-    /// Events that were dropped because nobody asked for them.
+    /// Number of notifications dropped because the event queue was full.
     pub events_dropped: u64,
 }
 
 impl Counts {
-    /// A sync of this kind ended early, here as the receiver.
+    /// Counts an aborted incoming sync of the given `kind`.
     fn cut(&mut self, kind: Option<SyncKind>) {
         match kind {
             Some(SyncKind::Ordinary) => self.exchanges_cut += 1,
@@ -216,13 +218,13 @@ impl Counts {
 }
 
 impl Replica {
-    /// An empty replica.
+    /// Creates an empty replica.
     pub fn new(config: Config, now: Time) -> Self {
         Self::restore(config, DotStore::new(), now)
     }
 
-    /// A replica that begins with a state that was kept, under a new incarnation: the replica id
-    /// and the nonce in `config` must never have been used.
+    /// Creates a new incarnation from a saved `state`. The replica ID and the nonce in `config`
+    /// must never have been used.
     pub fn restore(config: Config, state: DotStore, now: Time) -> Self {
         let keys = KeySpace::restore(state, Hashes::new(&config.cluster));
         Self::over(config, keys, Role::Member, now)
@@ -265,19 +267,19 @@ impl Replica {
         replica
     }
 
-    /// From now on values of peers are taken up to these limits, where they are greater than those of own writes, which are
-    /// the ones of the [`Config`]. A value beyond them can't be taken, and nothing of what its sender sends with it.
+    /// Accepts values from peers up to `limits`, where these exceed the limits for local writes in
+    /// [`Config`]. A larger value is rejected, along with everything sent with it.
     pub fn accept_values(&mut self, limits: Limits) {
         self.accepted = self.config.limits.max(limits);
     }
 
-    /// The state, to be kept. O(1).
+    /// Returns a copy of the state, for saving. O(1).
     pub fn state(&self) -> DotStore {
         self.keys.store().clone()
     }
 
-    /// A copy for tools that try everything that could happen next, with counts of zero. Of the two only one
-    /// may go on in earnest: both write under one id.
+    /// Clones the replica with zeroed statistics, for tools that explore every possible next step.
+    /// Only one of the two copies may be used for real, because both write under the same ID.
     pub fn fork(&self) -> Self {
         Self {
             shared_pushes: [None, None],
@@ -286,13 +288,15 @@ impl Replica {
         }
     }
 
-    /// Writes everything that what this replica does next depends on, so that tools can tell states apart: what
-    /// it holds, how it stands with each peer, its timers. Without counts, settings, what is derived, and the
-    /// keys that are noted for families of owned and of idle ones.
+    /// Writes all state that affects future behaviour to `out`, so that tools can distinguish
+    /// states.
+    ///
+    /// This covers the data, per-peer state and timers. It omits statistics, settings, derived
+    /// data, and the keys tracked for owned prefixes and idle timeouts.
     ///
     /// # Errors
     ///
-    /// Those of `out`.
+    /// Returns any error from `out`.
     pub fn write_state(&self, out: &mut impl fmt::Write) -> fmt::Result {
         write_store(self.keys.store(), out)?;
         let process = (
@@ -312,22 +316,22 @@ impl Replica {
         )
     }
 
-    /// The id under which this replica writes.
+    /// Returns the ID under which this replica writes.
     pub fn replica_id(&self) -> ReplicaId {
         self.config.replica
     }
 
-    /// This node.
+    /// Returns the local node's ID.
     pub fn node(&self) -> &NodeId {
         &self.config.node
     }
 
-    /// Counts since the start.
+    /// Returns the cumulative statistics.
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
-    /// The next thing that happened.
+    /// Returns the next pending event, if any.
     pub fn poll_event(&mut self) -> Option<Event> {
         if self.keys.has_changed() {
             return Some(Event::Changed(self.keys.take_changed()));
@@ -335,7 +339,8 @@ impl Replica {
         self.events.pop_front()
     }
 
-    /// Forgets which keys changed so far, instead of an [`Event::Changed`]: for a caller that has nobody to tell.
+    /// Discards pending key changes without producing an [`Event::Changed`]. Useful when there are
+    /// no subscribers.
     pub fn forget_changes(&mut self) {
         self.keys.forget_changes();
     }

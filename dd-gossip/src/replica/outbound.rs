@@ -1,4 +1,4 @@
-//! Makes the frames that are due to peers.
+//! Builds outgoing frames on demand. Control frames take priority over data.
 
 use bytes::Bytes;
 use crdt_core::Context;
@@ -14,11 +14,12 @@ use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
 
-/// With more origins or peers than this, peers say what they can do: it makes pushes and answers shorter.
+/// Number of origins or peers above which we advertise our features, which allow shorter pushes and
+/// responses.
 const FEW: usize = 8;
 
 impl Replica {
-    /// The next frame for a peer, made now. `None` if there is nothing to send.
+    /// Builds the next frame for `node`, or returns `None` if there is nothing to send.
     pub fn poll_transmit(&mut self, now: Time, node: &NodeId) -> Option<Bytes> {
         let Some(frame) = self.next_frame(now, node) else {
             self.settle_peer(node);
@@ -31,8 +32,9 @@ impl Replica {
         Some(bytes)
     }
 
-    /// The peers for which [`poll_transmit`](Self::poll_transmit) may give a frame, by name. For the others it gives none before
-    /// something is handed in, or [`poll_timeout`](Self::poll_timeout) is over.
+    /// Returns the peers for which [`poll_transmit`](Self::poll_transmit) may have a frame, ordered
+    /// by name. Other peers have none until the next input or the
+    /// [`poll_timeout`](Self::poll_timeout) deadline.
     pub fn ready_peers(&self) -> impl Iterator<Item = &NodeId> {
         let ready = self.peers.touched().filter(|peer| peer.connected);
         ready.map(|peer| &peer.node)
@@ -69,7 +71,7 @@ impl Replica {
         }
     }
 
-    /// Takes out what is due first, as far as it may go now.
+    /// Dequeues the first control frame that may be sent to `node` now.
     fn take_due(&mut self, node: &NodeId) -> Option<Due> {
         let context = self.keys.context();
         let many = context.origins().max(self.peers.len()) > FEW;
@@ -84,14 +86,15 @@ impl Replica {
         let (open, is_far) = (process.comparison.confirm, process.is_far);
         process.due.take_first(|due| match due {
             Due::Query => self.quorum.waits_for(node),
-            // A far peer is asked one after the other: where writes come faster than answers, each question would take the place
-            // of the one before. A near one has what it is asked for.
+            // Keep only one request outstanding to a peer in another region. If writes outpace
+            // responses, each request would otherwise supersede the previous one. A peer in our
+            // region already has the events in question.
             Due::Confirm { number, .. } => !is_far || open.is_none_or(|of| of.number == *number),
             _ => true,
         })
     }
 
-    /// Makes a frame that is due. `None` if there is nothing to say.
+    /// Builds the control frame for `due`, or returns `None` if there is nothing to send.
     fn due_frame(&mut self, now: Time, node: &NodeId, due: Due) -> Option<Body> {
         let votes = self.votes();
         Some(match due {
@@ -102,7 +105,7 @@ impl Replica {
                 wall => Body::Clock(wall),
             },
             Due::Kept => {
-                // A peer asks for no more than its own events.
+                // A peer only needs to know about its own events.
                 let replica = self.process(node).ok()?.replica;
                 let context = self.disk.events_of(replica)?;
                 Body::Kept(context)
@@ -142,7 +145,8 @@ impl Replica {
         })
     }
 
-    /// The answer to a peer's question for the context, of which it has the one with a hash.
+    /// Builds the response to context query `number`. `asked` is the hash of the requester's
+    /// context.
     fn answer(&mut self, node: &NodeId, number: u64, asked: u128) -> Option<Body> {
         let (votes, hashes) = (self.votes(), self.keys.hashes());
         let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
@@ -164,7 +168,7 @@ impl Replica {
         })
     }
 
-    /// A question for a peer's context: the one before, if that was not answered.
+    /// Builds a query for the peer's context. Repeats the previous query if it is unanswered.
     fn query(&mut self, now: Time, node: &NodeId) -> Option<Body> {
         let covers = self.quorum.last();
         let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
@@ -189,7 +193,8 @@ impl Replica {
         Some(Body::Query { number, hash })
     }
 
-    /// The next part of a statement of the context. With the last one the peer is asked for what is lacking, if it is to be.
+    /// Builds the next part of our context report. If `asks` is set, the last part also requests
+    /// the events we are missing.
     fn next_part_of_context(&mut self, now: Time, node: &NodeId, asks: bool) -> Option<Body> {
         let own = self.config.replica;
         let context = self.keys.context().clone();
@@ -199,7 +204,8 @@ impl Replica {
             comparison.untold = context_chunks::parts(&context, &comparison.told);
         }
         let mut part = comparison.untold.pop_front().unwrap_or_default();
-        // Never left out: the peer relies on knowing what was made here by now.
+        // Always include our own entry: the peer relies on knowing every event we have created so
+        // far.
         part.set(own, context.get(own).cloned().unwrap_or_default());
         comparison.told.union(&part);
         let is_last = comparison.untold.is_empty();
@@ -224,7 +230,7 @@ impl Replica {
         }
     }
 
-    /// Returns true if this replica sends events to a peer.
+    /// Returns `true` if this replica sends events to `node`.
     pub(super) fn sends_to(&self, node: &NodeId) -> bool {
         let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
         !self.gives_nothing() && (!self.is_reader() || is_fed())
@@ -241,7 +247,8 @@ impl Replica {
             self.process(node).ok()?.outgoing.sync = Some(sync);
         }
         self.rebase_sync(now, node);
-        // A message may have a large value in it, and nothing is written meanwhile.
+        // Encoding a large value may be slow. No writes happen meanwhile, so readers can use a
+        // view.
         let is_made = self.process(node).ok()?.outgoing.sync.as_ref()?.is_made();
         let _shown = (!is_made).then(|| self.keys.show());
         let process = self.process(node).ok()?;
@@ -259,13 +266,14 @@ impl Replica {
                 SyncKind::Push => self.counts.flushes_sent += 1,
                 SyncKind::Reconciliation => self.counts.comparisons_sent += 1,
             }
-            // Writes during the sync go with the next push.
+            // Writes made during the sync go out with the next push.
             self.schedule_push(now, node);
         }
         Some(data)
     }
 
-    /// Rebases a sync that is under way on a newer snapshot, so that new events do not wait for its end.
+    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
+    /// finish.
     fn rebase_sync(&mut self, now: Time, node: &NodeId) {
         let interval = self.config.timing.flush;
         let peer = self.peers.get_mut(node);

@@ -1,17 +1,26 @@
-//! Quorums: whether other nodes have this replica's writes, and whether this one has theirs.
+//! Write and read quorums.
 //!
-//! Votes are those of nodes, not of processes; what a process acknowledged counts as long as it runs.
-//! A process that may have lost what its node acknowledged before, as every new one of an in-memory
-//! store may, has no vote in reads until it has what a majority of the others had after it started.
-//! Without that rule a write confirmed by A and B is missed by a read of B and C, if B was restarted
-//! in between.
+//! A *confirmation* waits until other nodes have our writes. A *refresh* waits until we have
+//! theirs. Both are called barriers.
 //!
-//! Nor are acknowledgements of several nodes enough. Of five nodes, B acknowledges a write of A, is
-//! restarted and gets its vote from C, D and E, which have not got the write; then C acknowledges. A,
-//! which has not noticed, counts A, B and C, and a read of B, D and E misses the write. There has to be
-//! one moment at which as many processes have it: those that acknowledged are asked once more, and
-//! count when they answer as the same processes. With one acknowledgement beside the own process the
-//! moment is that of the acknowledgement.
+//! # Votes
+//!
+//! Votes belong to nodes, but an acknowledgement is only valid while the process that sent it is
+//! running. A new process may have lost writes that its node acknowledged, as is always possible in
+//! an in-memory store. It has no vote in reads until it has the events that a majority of the other
+//! nodes had after it started. Otherwise a read from B and C would miss a write confirmed by A and
+//! B if B restarted in between.
+//!
+//! # Second round
+//!
+//! Counting acknowledgements is not enough either. Suppose there are five nodes. B acknowledges a
+//! write from A, restarts, and regains its vote from C, D and E, none of which has the write. Then
+//! C acknowledges. A has not noticed the restart and counts A, B and C, yet a read from B, D and E
+//! misses the write.
+//!
+//! Enough processes must hold the write at the same moment. We therefore ask the nodes that
+//! acknowledged a second time, and count them only if the same process responds. If only one other
+//! node is needed, its acknowledgement is such a moment, so the second round is skipped.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,39 +35,39 @@ use crate::time::Time;
 use crate::wire::frame::{Answer, FrameError};
 use crate::{Consistency, NodeId};
 
-/// Barriers that wait for other nodes at one time, at most, of each kind.
+/// Maximum number of pending barriers of each kind (confirmations and refreshes).
 pub const MAX_BARRIERS: usize = 4096;
 
-/// A read that waits for what other nodes have; see [`Replica::begin_refresh`].
+/// Handle for a pending quorum read. See [`Replica::begin_refresh`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Refresh(u64);
 
-/// Writes that wait until other nodes have them; see [`Replica::begin_confirm`].
+/// Handle for a pending write confirmation. See [`Replica::begin_confirm`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Confirm(u64);
 
-/// Too many barriers wait: [`MAX_BARRIERS`].
+/// Error returned when [`MAX_BARRIERS`] barriers are already pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{MAX_BARRIERS} calls wait for other nodes already: wait for some of them first")]
 pub struct TooManyBarriers;
 
-/// Each node's answer to a question.
+/// Responses to a context query, by node.
 type Statements = BTreeMap<NodeId, Statement>;
 
 #[derive(Clone, Debug)]
 struct Statement {
-    /// The process that stated it.
+    /// Nonce of the responding process.
     nonce: u64,
     votes: bool,
     context: Context,
     lacking: Lacking,
 }
 
-/// The part of a statement that was not here when that was looked at last.
+/// The part of a reported context that we were missing at the last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lacking {
     Nothing,
-    /// Before this event has come there is no need to look at the others.
+    /// The first missing event. The rest need not be checked until it arrives.
     Event(Dot),
     Seals,
 }
@@ -77,59 +86,61 @@ impl Lacking {
 #[derive(Clone, Debug)]
 struct Confirmation {
     needed: usize,
-    /// The level from which `needed` is recomputed when the members change. `None` for a plain
+    /// The level from which `needed` is recomputed when the membership changes. `None` for a fixed
     /// number of copies.
     level: Option<Consistency>,
     events: Context,
-    /// The processes that have them.
+    /// The peer processes that hold `events`.
     holders: Processes,
     again: Option<Again>,
 }
 
-/// Nodes with the nonces of their processes.
+/// Maps each node to the nonce of its process.
 type Processes = BTreeMap<NodeId, u64>;
 
-/// The question to those who have acknowledged.
+/// The second round of a confirmation, sent to the nodes that acknowledged.
 #[derive(Clone, Debug)]
 struct Again {
-    /// Without those that ended before they answered.
+    /// The processes we asked, except any that went away before responding.
     asked: Processes,
     answered: BTreeSet<NodeId>,
     number: u64,
-    /// The question for the contexts of all, if too few take the short one.
+    /// Fallback query for all members' contexts, used if too few support the short request.
     refresh: Option<Refresh>,
 }
 
 impl Confirmation {
-    /// Returns true if those who acknowledged it are asked once more, as they need not have run at the same time.
+    /// Returns `true` if a second round is needed, because the acknowledging processes may not have
+    /// been running at the same time.
     fn is_asked_again(&self) -> bool {
         holds!("again") && self.needed > 2
     }
 }
 
-/// The votes of this process and what it waits for.
+/// This process's voting status and pending barriers.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quorum {
     votes: bool,
     pub(super) voters: Voters,
-    /// The statements since each refresh began. A question carries the number of the newest refresh, and its answer
-    /// counts for all up to that one.
+    /// The responses received since each refresh began. A query covers the newest refresh at the
+    /// time it is sent, and its response counts for all refreshes up to that one.
     refreshes: BTreeMap<Refresh, Statements>,
     confirmations: BTreeMap<Confirm, Confirmation>,
     last: u64,
-    /// Statements of which something was lacking.
+    /// Responses that include events or seals we are still missing.
     incomplete: Vec<(Refresh, NodeId)>,
-    /// So many statements have to come, or to be complete, before it is worth counting whether this process may vote.
+    /// Minimum number of responses that must arrive or become complete before this process could
+    /// gain its vote. Avoids needless recounts.
     awaited: usize,
 }
 
 const NOT_ASKED: &str = "an answer to what was not asked";
 
-/// The refresh that gives a new process its vote.
+/// The refresh through which a new process gains its vote.
 const RECOVERY: Refresh = Refresh(0);
 
 impl Quorum {
-    /// `votes`: nothing can have been acknowledged by this node before.
+    /// Creates the initial state. Set `votes` if this node can't have lost acknowledged writes.
     pub(super) fn new(votes: bool) -> Self {
         let recovery = (!votes).then(|| (RECOVERY, Statements::new()));
         Self {
@@ -139,8 +150,8 @@ impl Quorum {
         }
     }
 
-    /// The state after a reset in the same process: callers that wait for barriers of the former replica must not take
-    /// others for them.
+    /// Returns the state to use after a reset. Numbering continues, so that callers still waiting
+    /// on old barriers don't mistake new ones for theirs.
     pub(super) fn reset(&self) -> Self {
         Self {
             last: self.last,
@@ -153,17 +164,17 @@ impl Quorum {
         self.votes
     }
 
-    /// The number of the newest refresh.
+    /// Returns the latest number assigned to a barrier or request.
     pub(super) fn last(&self) -> u64 {
         self.last
     }
 
-    /// Whether anybody waits until others have what was written here.
+    /// Returns `true` if any confirmation is pending.
     pub(super) fn has_writers(&self) -> bool {
         !self.confirmations.is_empty()
     }
 
-    /// Whether anybody waits for other nodes, beside this process for its vote.
+    /// Returns `true` if any refresh other than `RECOVERY` is pending.
     pub(super) fn has_readers(&self) -> bool {
         self.readers() > 0
     }
@@ -172,7 +183,7 @@ impl Quorum {
         self.refreshes.len() - usize::from(!self.votes)
     }
 
-    /// Whether a node that votes has not answered yet.
+    /// Returns `true` if some refresh still lacks a response from `node` as a voter.
     pub(super) fn waits_for(&self, node: &NodeId) -> bool {
         let votes = |statements: &Statements| statements.get(node).is_some_and(|of| of.votes);
         !self.refreshes.values().all(votes)
@@ -180,22 +191,22 @@ impl Quorum {
 }
 
 impl Replica {
-    /// The events that were seen here.
+    /// Returns the set of events that this replica has seen.
     pub fn context(&self) -> &Context {
         self.keys.context()
     }
 
-    /// Whether all of these events are here.
+    /// Returns `true` if this replica has seen all of `events`.
     pub fn has_seen(&self, events: &Context) -> bool {
         events.is_subset(self.keys.context())
     }
 
-    /// Waits until so many nodes, this one included, have everything that this replica wrote so far.
-    /// Whoever waits ends it with [`end_confirm`](Self::end_confirm).
+    /// Starts waiting until `needed` nodes, including this one, have all of this replica's writes
+    /// so far. The caller must release the barrier with [`end_confirm`](Self::end_confirm).
     ///
     /// # Errors
     ///
-    /// [`TooManyBarriers`].
+    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already pending.
     pub fn begin_confirm(&mut self, needed: usize) -> Result<Confirm, TooManyBarriers> {
         self.begin_confirmation(needed, None)
     }
@@ -240,8 +251,8 @@ impl Replica {
         Ok(confirm)
     }
 
-    /// Asks the members of other regions whether they have what was written here: nothing is pushed to them, so they acknowledge
-    /// nothing.
+    /// Asks the peers in other regions whether they have our writes. We don't push to them, so they
+    /// send no acknowledgements.
     pub(super) fn ask_far_members(&mut self) {
         let far = self.peers.values().filter(|peer| peer.is_far);
         let far: Vec<NodeId> = far.map(|peer| peer.node.clone()).collect();
@@ -250,9 +261,10 @@ impl Replica {
         }
     }
 
-    /// As [`ask_far_members`](Self::ask_far_members), for one. Returns the number of the question.
+    /// Asks `node` whether it has all our writes, and returns the request number.
     pub(super) fn ask_whether_it_has_all(&mut self, node: &NodeId) -> u64 {
-        // A late answer to a question before must not count for what was written since.
+        // Use a new number, so that a late response to an earlier request can't confirm newer
+        // writes.
         self.quorum.last += 1;
         let number = self.quorum.last;
         let newest = self.keys.context().max(self.config.replica);
@@ -262,7 +274,7 @@ impl Replica {
         number
     }
 
-    /// Answers the peers of which all events that they asked for are here.
+    /// Responds to the confirmation requests whose events have all arrived.
     pub(super) fn answer_awaited(&mut self) {
         if self.peers.marked(Mark::Asks).is_empty() {
             return;
@@ -283,8 +295,8 @@ impl Replica {
         }
     }
 
-    /// The nodes that have what was written, this one first. It is confirmed when there are as many as
-    /// it needs.
+    /// Returns the nodes that have the writes of `confirm`, starting with this one if it counts.
+    /// The writes are confirmed once the list reaches the required length.
     pub fn confirmed_by(&self, confirm: Confirm) -> Vec<NodeId> {
         let Some(confirmation) = self.quorum.confirmations.get(&confirm) else {
             return Vec::new();
@@ -303,7 +315,7 @@ impl Replica {
         match &confirmation.again {
             None => {
                 let holders = confirmation.holders.keys().cloned();
-                // One short of a majority until they have answered once more.
+                // Stay one short of the quorum until the second round completes.
                 let most = match confirmation.is_asked_again() {
                     true => confirmation.needed - 1,
                     false => usize::MAX,
@@ -325,7 +337,7 @@ impl Replica {
         }
     }
 
-    /// Members came or went: finds out anew who has what is to be confirmed.
+    /// Recomputes the holders of every pending confirmation, for example after a membership change.
     pub(super) fn ask_holders_again(&mut self) {
         let mut confirmations = std::mem::take(&mut self.quorum.confirmations);
         for confirmation in confirmations.values_mut() {
@@ -348,7 +360,8 @@ impl Replica {
         self.ask_where_enough();
     }
 
-    /// A frame of this peer came, or it is gone: it may have more of what is to be confirmed, or be another process.
+    /// Updates pending confirmations after a frame from `node` or its disconnection. It may now
+    /// have more of the writes, or be a different process.
     pub(super) fn note_holder(&mut self, node: &NodeId) {
         if self.quorum.confirmations.is_empty() {
             return;
@@ -373,8 +386,8 @@ impl Replica {
         self.ask_where_enough();
     }
 
-    /// Where enough processes have acknowledged a write, they are asked once more. If too few of those
-    /// still run, others are waited for.
+    /// Starts the second round for confirmations that have enough acknowledgements. If too few of
+    /// the processes asked are still running, cancels the round and waits for other holders.
     fn ask_where_enough(&mut self) {
         let mut to_ask = Vec::new();
         let mut to_end = Vec::new();
@@ -458,7 +471,7 @@ impl Replica {
         }
     }
 
-    /// A peer says that it has the events that the question of this number is about.
+    /// Handles a peer's response that it has the events of confirmation request `number`.
     fn has_answered(&mut self, now: Time, node: &NodeId, number: u64) -> Result<(), FrameError> {
         if number > self.quorum.last {
             return Err(FrameError::Untrue(NOT_ASKED));
@@ -473,7 +486,7 @@ impl Replica {
         }
         let again = self.quorum.confirmations.values_mut();
         for again in again.filter_map(|confirmation| confirmation.again.as_mut()) {
-            // An answer to a former question is older than some acknowledgement.
+            // A response to an earlier request predates at least one of the acknowledgements.
             let is_asked = again.number <= number || !holds!("question");
             if is_asked && again.asked.get(node) == Some(&nonce) {
                 again.answered.insert(node.clone());
@@ -482,7 +495,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Nobody waits for it any more.
+    /// Releases `confirm`, whether or not it has completed.
     pub fn end_confirm(&mut self, confirm: Confirm) {
         self.end_question(confirm);
         self.quorum.confirmations.remove(&confirm);
@@ -499,16 +512,16 @@ impl Replica {
         }
     }
 
-    /// The other nodes whose present processes said that they have these events.
+    /// Returns the other members whose current processes reported having `events`.
     fn holders(&self, events: &Context) -> Processes {
         let holder = |node: &NodeId| Some((node.clone(), self.holds(node, events)?));
         self.others().filter_map(holder).collect()
     }
 
-    /// The nonce of a member's process if that said that it has these events.
+    /// Returns the nonce of `node`'s process if it is a member and reported having `events`.
     fn holds(&self, node: &NodeId, events: &Context) -> Option<u64> {
         let peer = self.peers.get(node).filter(|peer| self.is_counted(peer))?;
-        // A reader may have the name of a node that was a member, and that nobody removed.
+        // A read replica may be using the name of a past member that was never removed.
         let counts = |process: &&Process| !process.is_reader() || !holds!("readerholds");
         let process = peer.process.as_ref().filter(counts)?;
         let has = match self.disk.acknowledges() {
@@ -518,17 +531,17 @@ impl Replica {
         has.then_some(process.nonce)
     }
 
-    /// Whether this process has a vote in reads.
+    /// Returns `true` if this process has a vote in quorum reads.
     pub fn votes(&self) -> bool {
         self.quorum.votes
     }
 
-    /// Asks the other nodes what they have now. Whoever waits ends it with
-    /// [`end_refresh`](Self::end_refresh).
+    /// Starts a quorum read by querying the other nodes for their current contexts. The caller must
+    /// release the barrier with [`end_refresh`](Self::end_refresh).
     ///
     /// # Errors
     ///
-    /// [`TooManyBarriers`].
+    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] refreshes are already pending.
     pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
         let questions = self.quorum.confirmations.values();
         let questions = questions.filter_map(|confirmation| confirmation.again.as_ref()?.refresh);
@@ -539,7 +552,7 @@ impl Replica {
         Ok(self.ask_all())
     }
 
-    /// As [`begin_refresh`](Self::begin_refresh), for the replica itself.
+    /// Like [`begin_refresh`](Self::begin_refresh), but for internal use and without a limit.
     pub(super) fn ask_all(&mut self) -> Refresh {
         self.quorum.last += 1;
         let refresh = Refresh(self.quorum.last);
@@ -551,8 +564,8 @@ impl Replica {
         refresh
     }
 
-    /// The nodes that vote and of which everything that they had when they were asked is here; this one
-    /// first, if it votes.
+    /// Returns the voting nodes that responded to `refresh` and whose reported events have all
+    /// arrived. This node comes first, if it votes.
     pub fn refreshed_by(&self, refresh: Refresh) -> Vec<NodeId> {
         let own = self.quorum.votes.then_some(&self.config.node);
         let others = self.caught_up_with(refresh).filter(|(_, votes)| *votes);
@@ -560,31 +573,31 @@ impl Replica {
         all.cloned().collect()
     }
 
-    /// The context that a node had when it was asked.
+    /// Returns the context that `node` reported for `refresh`.
     pub(super) fn answer_of(&self, refresh: Refresh, node: &NodeId) -> Option<&Context> {
         let statements = self.quorum.refreshes.get(&refresh)?;
         Some(&statements.get(node)?.context)
     }
 
-    /// Nobody waits for it any more.
+    /// Releases `refresh`, whether or not it has completed.
     pub fn end_refresh(&mut self, refresh: Refresh) {
         self.quorum.refreshes.remove(&refresh);
     }
 
-    /// The nodes of which everything that they had when they were asked is here, and whether they
-    /// vote.
+    /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
+    /// votes.
     fn caught_up_with(&self, refresh: Refresh) -> impl Iterator<Item = (&NodeId, bool)> {
         let statements = self.quorum.refreshes.get(&refresh);
         let statement = move |node: &NodeId| statements.and_then(|all| all.get(node));
         self.others().filter_map(move |node| {
             let of = statement(node)?;
-            // A read would otherwise miss a confirmed write that is still on its way.
+            // Otherwise a read could miss a confirmed write that is still in flight.
             let is_here = of.lacking == Lacking::Nothing || !holds!("statement");
             is_here.then_some((node, of.votes))
         })
     }
 
-    /// A peer answers the question of this number.
+    /// Handles a peer's response to request `number`.
     pub(super) fn answered(
         &mut self,
         now: Time,
@@ -599,7 +612,7 @@ impl Replica {
             Answer::Has => return self.has_answered(now, node, number),
             Answer::Moved { since, moved, hash } => {
                 let Some(context) = process.replied(since, &moved, hash, &hashes) else {
-                    return Ok(()); // it is asked again after a while
+                    return Ok(()); // The query is retried after a timeout.
                 };
                 Answer::Context(context)
             }
@@ -610,10 +623,11 @@ impl Replica {
         }
         let asked = process.comparison.question.as_mut();
         let Some(asked) = asked.filter(|asked| asked.number == number && !asked.answered) else {
-            return Ok(()); // once more
+            return Ok(()); // Duplicate or stale response.
         };
         asked.answered = true;
-        // A read would otherwise miss a write that was confirmed after the question.
+        // Count the response only for refreshes that began before the query. Otherwise a read could
+        // miss a write confirmed after the query.
         let covers = match holds!("covers") {
             true => asked.covers,
             false => u64::MAX,
@@ -642,7 +656,7 @@ impl Replica {
         process.comparison.heard = Some(context.clone());
         process.due.add_if(uncovered, Due::Query);
         if lacking != Lacking::Nothing {
-            // Mostly it is on its way.
+            // The missing events are usually in flight, so wait before requesting them.
             let lacking = &mut process.catch_up.lacking;
             lacking.get_or_insert((now, context.clone()));
         }
@@ -667,7 +681,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Events came in: perhaps all of some statements are here now. Returns whether this process may have its vote with that.
+    /// Rechecks incomplete responses after events have arrived. Returns `true` if this process may
+    /// now qualify for its vote.
     pub(super) fn note_arrivals(&mut self) -> bool {
         let here = self.keys.context();
         let Quorum {
@@ -696,8 +711,9 @@ impl Replica {
         *awaited == 0
     }
 
-    /// A process votes when it has what a majority of the others had after it started, if those vote, or
-    /// what all of them had: what none of them has is lost whatever anybody does.
+    /// Grants this process its vote once it has caught up with a voting majority of the other
+    /// nodes, or with all of them. In the second case, any write that none of them has is lost
+    /// anyway. Only contexts reported after this process started count.
     pub(super) fn recover(&mut self, now: Time) {
         if self.quorum.votes {
             return;
@@ -708,7 +724,8 @@ impl Replica {
             .fold((0, 0), |(all, voters), (_, votes)| {
                 (all + 1, voters + usize::from(votes))
             });
-        // Reads of a majority would otherwise count a process that lost a confirmed write when it restarted.
+        // Otherwise a majority read could count a process that lost a confirmed write when it
+        // restarted.
         let enough = if holds!("voters") { others / 2 } else { 0 };
         if all == others || voters > enough || !holds!("vote") {
             self.quorum.votes = true;
@@ -717,11 +734,12 @@ impl Replica {
                 self.note_gap(now);
             }
         }
-        // A statement makes one more of either.
+        // Each response raises either count by at most one.
         self.quorum.awaited = (others - all).min(enough + 1 - voters.min(enough));
     }
 
-    /// When a peer is asked again: a frame may have been lost, or it may vote by now.
+    /// Returns when to query `peer` again, in case a frame was lost or it has since gained its
+    /// vote.
     pub(super) fn ask_again_at(&self, peer: &Peer) -> Option<Time> {
         let timing = self.config.timing;
         let process = peer.process.as_ref()?;

@@ -1,12 +1,17 @@
-//! Readers: replicas that hold everything and write nothing.
+//! Read replicas, which hold all data but never write.
 //!
-//! A reader takes everything from one source, a member or another reader. That feeds it: its pushes bring the new events of all
-//! origins. Nobody waits for a reader. It has no part in majorities and seals, and tombstones and atomic groups are forgotten
-//! without it. So it may lack a collected tombstone, which costs a reconciliation, or have an event that is lost elsewhere.
+//! A read replica gets its data from a single *source*, either a member or another read replica.
+//! The source *feeds* it by pushing new events from all origins. The cluster never waits for a read
+//! replica: it takes no part in quorums or sealing, and does not delay the collection of tombstones
+//! and atomic groups. It may therefore miss a collected tombstone, which costs a reconciliation, or
+//! hold an event that the cluster has lost.
 //!
-//! Two rules make up for the latter. A source sends nothing to a reader that has events which the source lacks. So the state of a
-//! reader is one that its source had, and the reader needs no tombstones to get there. A reader that stays ahead of its
-//! source begins anew: the last member that had those events is gone.
+//! Two rules handle lost events:
+//!
+//! * A source sends nothing to a read replica that has events the source lacks. The read replica's
+//!   state is thus always one that its source had, and it needs no tombstones to reach it.
+//! * A read replica that stays ahead of its source is reset, because the last member that had those
+//!   events is gone.
 
 use std::time::Duration;
 
@@ -24,14 +29,15 @@ use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Ask, Body, FrameError};
 
-/// How long a reader may have events that its source lacks. They are mostly on their way to the source.
+/// How long a read replica may have events that its source lacks before it is reset. Usually the
+/// events are just in flight to the source.
 const AHEAD: Duration = Duration::from_secs(60);
 
-/// The part of a replica in its cluster.
+/// A replica's role in the cluster.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Role {
     Member,
-    /// It only reads. `ahead`: since when it has had events that its source lacks.
+    /// A read replica. `ahead` is the time since which it has had events that its source lacks.
     Reader {
         ahead: Option<Time>,
     },
@@ -40,7 +46,8 @@ pub(super) enum Role {
 impl Role {
     const READER: Self = Self::Reader { ahead: None };
 
-    /// The source is gone, or is another one, which may have what the former one lacked.
+    /// Clears the `ahead` timer when the source disconnects or changes. The next source may have
+    /// the events that the previous one lacked.
     pub(super) fn forget_source(&mut self) {
         if let Self::Reader { ahead } = self {
             *ahead = None;
@@ -49,9 +56,10 @@ impl Role {
 }
 
 impl Replica {
-    /// A replica that reads what others write, and begins with nothing or with the state of its node's disk. Its members
-    /// are its source alone: see [`set_members`](Self::set_members). It refuses to write
-    /// ([`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly)).
+    /// Creates a read replica, either empty or with the state `restored` from disk.
+    ///
+    /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
+    /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
     pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
         let has_resumed = restored.is_some();
         let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
@@ -61,12 +69,13 @@ impl Replica {
         replica
     }
 
-    /// Returns true if this replica only reads.
+    /// Returns `true` if this is a read replica.
     pub fn is_reader(&self) -> bool {
         matches!(self.role, Role::Reader { .. })
     }
 
-    /// The features that a peer is told: a reader asks its source to be fed, and so does a gateway.
+    /// Returns the feature bits to advertise to `node`. Read replicas and gateways set `FED` for
+    /// their source.
     pub(super) fn features_for(&self, node: &NodeId) -> u64 {
         let is_source = match self.is_reader() {
             true => self.peers.get(node).is_some_and(|peer| peer.member),
@@ -80,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// A peer says what it can do, and perhaps that it is a reader.
+    /// Records the features that `node` advertised, including whether it is a read replica.
     pub(super) fn note_features(&mut self, node: &NodeId, features: u64) {
         let reads_here = self.is_reader();
         let Some(peer) = self.peers.get_mut(node) else {
@@ -99,15 +108,15 @@ impl Replica {
         self.peers.mark(Mark::Fed, node, is_fed);
     }
 
-    /// Returns true if nothing is to be heard from a peer, or said to it: a reader has to do with its source, and with the
-    /// readers that it feeds itself.
+    /// Returns `true` if we should ignore `node`. A read replica only communicates with its source
+    /// and with the read replicas that it feeds.
     pub(super) fn is_stranger(&self, node: &NodeId) -> bool {
         let peer = self.peers.get(node);
         self.is_reader() && peer.is_none_or(|peer| !peer.member && !peer.is_reader())
     }
 
-    /// A peer that a reader takes nothing from learns that it is a reader, and nothing else: the peer would wait for it
-    /// otherwise.
+    /// Returns the one frame sent to an ignored peer, which identifies us as a read replica.
+    /// Without it, the peer would wait for us.
     pub(super) fn next_for_stranger(&mut self, node: &NodeId) -> Option<Body> {
         let features = self.features_for(node);
         let process = self.process(node).ok()?;
@@ -115,24 +124,25 @@ impl Replica {
         (!is_told).then_some(Body::Features(features))
     }
 
-    /// Returns true if readers may take everything from here.
+    /// Returns `true` if this replica can serve as a source: it has caught up and is still
+    /// replicating.
     pub fn is_current(&self) -> bool {
         self.is_caught_up() && !self.gives_nothing()
     }
 
-    /// Returns true if a peer only reads. Nobody takes from it what was written here.
+    /// Returns `true` if `node` is a read replica. It does not pass our writes on to any member.
     pub fn is_read_by(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(Peer::is_reader)
     }
 
-    /// Returns true if a peer is connected from which this replica could get everything after a [reset](Self::reset): a member,
-    /// or the source of a reader.
+    /// Returns `true` if this replica could catch up after a [reset](Self::reset), because a member
+    /// (or, for a read replica, its source) is connected.
     pub fn can_catch_up(&self) -> bool {
         let gives = |peer: &Peer| peer.connected && peer.member && !peer.is_reader();
         self.peers.values().any(gives)
     }
 
-    /// A reader states its context, and perhaps asks for what it lacks.
+    /// Handles a read replica's context report, which may also request the events it is missing.
     pub(super) fn reader_wants(
         &mut self,
         now: Time,
@@ -146,7 +156,8 @@ impl Replica {
         process.states(context);
         process.comparison.digest = None;
         process.wants_sync |= ask == Ask::Everything;
-        // So the reader learns that it is ahead. Of a replica that is still catching up each reader is.
+        // Our context lets the read replica detect that it is ahead. Don't send it while we are
+        // catching up, when every read replica would appear to be ahead.
         if caught_up || !holds!("current") {
             process.due.add(Due::Context { asks: false });
         }
@@ -154,7 +165,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Begins the syncs that readers wait for, as far as this replica has all that they have.
+    /// Starts the requested sync for each waiting read replica whose events we all have.
     fn answer_readers(&mut self, now: Time) {
         let waits = |node: &&NodeId| {
             let process = self.peers.process(node);
@@ -172,7 +183,7 @@ impl Replica {
                 continue;
             };
             let known = process.known.whole();
-            // A value would otherwise come back that this reader has seen removed.
+            // Otherwise a value that the read replica has seen removed could reappear.
             if known.is_subset(snapshot.store.context()) || !holds!("ahead") {
                 process.wants_sync = false;
                 process.begin_sync(snapshot, chunk);
@@ -180,7 +191,9 @@ impl Replica {
         }
     }
 
-    /// Returns true if this replica shows no effect without its cause. Otherwise readers would, and say that they are current.
+    /// Returns `true` if our state is causally consistent, meaning that no catch-up is in progress.
+    /// Otherwise read replicas would expose effects without their causes while reporting that they
+    /// are current.
     pub(super) fn may_feed(&self, now: Time) -> bool {
         let then = now.before(self.config.timing.retry);
         let mut processes = self.peers.processes();
@@ -188,7 +201,7 @@ impl Replica {
         self.is_caught_up() && !comes
     }
 
-    /// Events of others came: readers get them.
+    /// Forwards newly received events to the peers that we feed.
     pub(super) fn feed(&mut self, now: Time) {
         if self.peers.marked(Mark::Fed).is_empty() {
             return;
@@ -199,7 +212,8 @@ impl Replica {
         }
     }
 
-    /// The source of this reader has stated its context.
+    /// Checks whether this read replica is ahead of its source `node`, which has just reported its
+    /// context.
     pub(super) fn compare_with_source(&mut self, now: Time, node: &NodeId) {
         let process = self.peers.process(node);
         if let (Some(process), Role::Reader { ahead }) = (process, &mut self.role) {
@@ -208,7 +222,7 @@ impl Replica {
         }
     }
 
-    /// When this reader begins anew if its source still lacks what it has.
+    /// Returns when this read replica must reset if its source is still behind.
     pub(super) fn begins_anew_at(&self) -> Option<Time> {
         match self.role {
             Role::Member => None,
@@ -216,7 +230,7 @@ impl Replica {
         }
     }
 
-    /// Begins anew, if it is time to.
+    /// Stops replication and requests a reset if we have been ahead of the source for too long.
     pub(super) fn begin_anew(&mut self, now: Time) {
         if self.begins_anew_at().is_some_and(|at| at <= now) {
             self.role.forget_source();

@@ -1,15 +1,18 @@
-//! Scrubbing: a replica looks for damage in its own memory.
+//! Detects corruption of the in-memory state.
 //!
-//! It keeps a fingerprint, the sum of the hashes of all live events. Replicas with equal contexts have equal fingerprints. So a
-//! fault in memory, or in this code, shows in two ways:
+//! Each replica maintains a fingerprint, the sum of the hashes of all live events. Replicas with
+//! equal contexts must have equal fingerprints. Memory faults and bugs are detected in two ways:
 //!
-//! * *Scrubbing* computes the fingerprint anew from a snapshot, in steps, and checks that the context has every live event.
-//! * *Comparing* happens with every digest. If a peer has an equal context and another fingerprint, one of the two is damaged.
-//!   The replica then asks the others. It is the damaged one if no peer agrees with it, and two agree with each other.
+//! * *Scrubbing* incrementally recomputes the fingerprint from a snapshot, and checks that the
+//!   context contains every live event.
+//! * *Comparison* happens on every digest. If a peer has the same context but a different
+//!   fingerprint, one of the two is damaged, and we consult the other peers. A member considers
+//!   itself damaged if no peer agrees with it and two agree with each other. For a read replica, a
+//!   single mismatch with its source is enough.
 //!
-//! A damaged replica says so once ([`Event::Damaged`]), and its driver has to [reset](Replica::reset) it. If two replicas
-//! disagree and there is no third one, that is [reported](Event::Diverged) and nothing is reset, because the damaged one could
-//! win.
+//! A damaged replica emits [`Event::Damaged`] once, and its driver must [reset](Replica::reset) it.
+//! If two members disagree and there is no third, the mismatch is [reported](Event::Diverged) but
+//! neither is reset, because the damaged one could win.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,30 +29,35 @@ use crate::replica::peer::due::Due;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 
-/// Live events that are summed up at one time, for which readers wait some tenths of a millisecond.
+/// Number of live events hashed per step. A step blocks readers for a few tenths of a millisecond.
 const STEP: usize = 256;
-/// Between two steps.
+/// Delay between two scrub steps.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// Damage that a replica found in itself.
+/// The reason why a replica considers itself damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Damage {
-    /// The sum that is kept is not that of what is live.
+    /// The stored fingerprint does not match the live events.
     Sum,
-    /// A live event is not in the context.
+    /// A live event is missing from the context.
     Index,
-    /// Two others of the same context agree with each other and not with this replica.
+    /// Two peers with the same context agree on a fingerprint that differs from ours. On a read
+    /// replica, a mismatch with the source is enough.
     Others,
-    /// The others have [sealed](crate::Status::origins) this replica's incarnation: they had removed its node
-    /// and took the process for gone. They take nothing that it writes. Or they have sealed another incarnation, of which this
-    /// replica has seen other events: a removal among them can't be told from a collected one.
+    /// The cluster removed this node, presumed its process dead and
+    /// [sealed](crate::Status::origins) its incarnation, so peers reject its writes.
+    ///
+    /// Also reported if the cluster sealed another incarnation from which this replica has seen
+    /// different events. A removal among those events can't be distinguished from a
+    /// garbage-collected one.
     Sealed,
-    /// Peers have seen more events of this replica than it has made: its process was set back to an earlier state of its
-    /// memory, as a virtual machine is by a snapshot. What it has written since is other than what they have under the
-    /// same events, and is lost.
+    /// Peers have seen more events from this replica than it has created. The process's memory was
+    /// rolled back, for example by restoring a virtual machine snapshot. Writes made since then
+    /// reuse dots that peers hold for other writes, and are lost.
     SetBack,
-    /// This reader had events for a minute that its source lacks: the last member that had them is gone.
+    /// This read replica has had events that its source lacks for a minute, or has seen a removal
+    /// that the cluster lost. The last member that had those events is gone.
     Ahead,
 }
 
@@ -57,30 +65,31 @@ pub enum Damage {
 pub(super) struct Scrub {
     due: Time,
     pass: Option<ScrubPass>,
-    /// The sum that each peer had when its context was equal to the one of this hash.
+    /// For each peer, the last context hash that matched ours and its fingerprint at that point.
     opinions: BTreeMap<NodeId, (u128, u64)>,
     damaged: bool,
-    /// Up to here this node's incarnations are sealed elsewhere.
+    /// The latest incarnation of this node that a peer has sealed.
     sealed: Option<ReplicaId>,
-    /// The peer by which this replica learnt that it has more of an incarnation than was sealed.
+    /// The peer whose seal conflicted with the events we have seen.
     sealed_by: Option<NodeId>,
-    /// Right after a reset for that: the one peer that is asked for everything, and until when.
+    /// After a reset caused by a seal: the only peer to resync from, and when that restriction
+    /// expires.
     pub(super) teacher: Option<(NodeId, Time)>,
-    /// It was found to have been set back.
+    /// Whether we detected that this process was rolled back.
     set_back: bool,
-    /// This replica takes and gives nothing any more: it waits for being reset.
+    /// Whether replication has stopped in both directions, pending a reset.
     over: bool,
-    /// Own events that a peer was known to have when its connection ended.
+    /// Our events that some peer was known to have when it disconnected.
     shared: Context,
 }
 
-/// One pass over everything that is live.
+/// A scrub pass over all live events.
 #[derive(Clone, Debug)]
 struct ScrubPass {
     snapshot: Snapshot,
     kept: u128,
     sum: u128,
-    /// The place that was summed up last.
+    /// The last path hashed, after which the next step resumes.
     done: Option<Path>,
 }
 
@@ -92,7 +101,7 @@ impl Scrub {
         }
     }
 
-    /// Drops the opinion of a peer's former process.
+    /// Forgets the fingerprint reported by the peer's previous process.
     pub(super) fn forget_opinion(&mut self, node: &NodeId) {
         self.opinions.remove(node);
     }
@@ -103,7 +112,7 @@ impl Scrub {
 }
 
 impl ScrubPass {
-    /// Sums up some more. Answers at the end, or at the first thing that is wrong.
+    /// Hashes the next batch of events. Returns `Some` when the pass completes or finds damage.
     fn step(&mut self, hashes: &Hashes) -> Option<Result<(), Damage>> {
         let store = &self.snapshot.store;
         let (sum, mut unseen, mut room) = (&mut self.sum, false, Writer::new());
@@ -125,13 +134,16 @@ impl ScrubPass {
 }
 
 impl Replica {
-    /// Whether this replica has found itself damaged; see [`Event::Damaged`].
+    /// Returns `true` if this replica has detected damage. See [`Event::Damaged`].
     pub fn is_damaged(&self) -> bool {
         self.scrub.damaged
     }
 
-    /// Own events that no peer is known to have: they are lost if this replica goes now. Of one that has to be reset, those
-    /// that no peer was ever known to have. What readers have is lost as well, as nobody takes anything from them.
+    /// Returns the number of local events that no peer is known to have, and that would be lost if
+    /// this replica stopped now.
+    ///
+    /// If the replica is awaiting a reset, events held by peers that have since disconnected count
+    /// as shared too. Copies on read replicas never count, because members don't sync from them.
     pub fn unshared(&self) -> u64 {
         let mut own = self.keys.context().restrict([self.config.replica]);
         if self.scrub.set_back || self.scrub.over {
@@ -144,9 +156,12 @@ impl Replica {
         own.len()
     }
 
-    /// An empty replica in the place of this one, under a new incarnation and nonce that were never used: it
-    /// catches up with its peers, to which it has to be connected anew. The clock and the members are to be
-    /// told again. Where the incarnation is not a later one, because a clock was set back say, it is raised.
+    /// Returns an empty replica to replace this one. `replica` and `nonce` must never have been
+    /// used.
+    ///
+    /// The caller must reconnect the peers, from which the new replica catches up, and supply the
+    /// clock and members again. If `replica` is not a later incarnation, for example because the
+    /// clock was set back, its incarnation is raised.
     pub fn reset(&self, replica: ReplicaId, nonce: u64, now: Time) -> Self {
         let former = self.scrub.sealed.max(Some(self.config.replica));
         let later = former.map_or(0, |former| former.incarnation().saturating_add(1));
@@ -164,12 +179,13 @@ impl Replica {
         } else {
             Self::new(config, now)
         };
-        // Others may have to begin anew too, and would give it what it had.
+        // Resync from the peer that reported the seal. Other peers may need a reset too, and would
+        // give us our old state back.
         let until = now + self.config.timing.retry;
         let teacher = self.scrub.sealed_by.clone().filter(|_| holds!("teacher"));
         reborn.scrub.teacher = teacher.map(|node| (node, until));
         reborn.accepted = self.accepted;
-        // The process goes on, and so do its own keys.
+        // The process is still running, so it keeps its owned keys.
         reborn.take_own_keys_over(now, &self.owned);
         reborn.keys.take_stale_views_over(self.keys.stale_views());
         if self.keys.followed().notes_replaced() {
@@ -181,7 +197,7 @@ impl Replica {
         reborn
     }
 
-    /// Goes on with scrubbing, if that is due.
+    /// Runs the next scrub step if it is due.
     pub(super) fn scrub(&mut self, now: Time) {
         if now < self.scrub.due || self.scrub.damaged {
             return;
@@ -208,7 +224,7 @@ impl Replica {
         }
     }
 
-    /// A peer has an equal context, and this sum.
+    /// Compares our fingerprint with `theirs`, reported by a peer with the same context.
     pub(super) fn compare_sums(&mut self, node: &NodeId, theirs: u64) {
         let (hash, own) = (self.keys.context_hash(), self.keys.fingerprint() as u64);
         let opinion = (hash, theirs);
@@ -218,7 +234,7 @@ impl Replica {
         }
         self.emit(Event::Diverged(node.clone()));
         if known != Some(opinion) {
-            // Others are told this replica's sum, and so tell it theirs.
+            // Send every peer a digest, which prompts it to send us its fingerprint.
             for process in self.peers.processes_mut() {
                 process.due.add(Due::Digest);
             }
@@ -228,20 +244,20 @@ impl Replica {
             let agree = opinions.filter(|(node, of)| **of == (hash, sum) && self.is_up(node));
             agree.count()
         };
-        // A reader has what its source has, or is damaged.
+        // A read replica that differs from its source always considers itself damaged.
         if agree(own) == 0 && agree(theirs) >= 2 || self.is_reader() {
             self.be_damaged(Damage::Others);
         }
     }
 
-    /// Compares seals with a peer of this context. Returns true if nothing may be taken over from it, because this replica or the
-    /// peer has to be reset.
+    /// Compares our seals with those in `node`'s `context`. Returns `true` if we must not accept
+    /// its data, because one of us has to be reset.
     ///
-    /// If two sides of a partition sealed each other's processes, all replicas could be reset, and none would be left to catch
-    /// up with. So only one side's are.
+    /// If both sides of a partition sealed each other's processes, only one side is reset.
+    /// Otherwise there might be no replica left to catch up from.
     ///
-    /// A reader gets a reconciliation instead, which costs less than all values. If it has removed something that its source still
-    /// has, their sums differ afterwards.
+    /// A read replica is reconciled instead, which is cheaper than a full transfer. If it has
+    /// removed a value that its source still has, their fingerprints differ afterwards.
     pub(super) fn is_sealed_by(&mut self, node: &NodeId, context: &Context) -> bool {
         if self.is_reader() {
             return self.scrub.over;
@@ -250,7 +266,8 @@ impl Replica {
         let sealed = context.seals().digest_of(own).map(|(last, _)| last);
         self.scrub.sealed = self.scrub.sealed.max(sealed);
         let here = self.keys.context();
-        // A removal that the seal does not cover would otherwise keep values from this replica for good.
+        // Otherwise a removal that the seal does not cover would permanently hide values from this
+        // replica.
         if sealed.is_some() || holds!("sealmore") && here.contradicts(context) {
             let process = self.peers.process(node);
             let its_is = process.is_some_and(|process| here.is_sealed(process.replica));
@@ -264,7 +281,7 @@ impl Replica {
         self.scrub.over
     }
 
-    /// A connection ends: what its peer has of the own events is known for the last time.
+    /// Records which of our events `node` has, before the disconnect discards that knowledge.
     pub(super) fn note_known_own(&mut self, node: &NodeId) {
         let process = self.peers.process(node);
         if let Some(process) = process.filter(|process| !process.is_reader()) {
@@ -273,10 +290,10 @@ impl Replica {
         }
     }
 
-    /// A peer has seen own events that were never made here.
+    /// Handles a rollback: a peer has seen events with our ID that we never created.
     pub(super) fn note_set_back(&mut self) {
         self.scrub.set_back = true;
-        // Others may not have seen those yet, and would take what was written since for them.
+        // Peers that have not seen those events yet would mistake our newer writes for them.
         self.stop_replicating(Damage::SetBack);
     }
 
@@ -285,7 +302,8 @@ impl Replica {
         self.scrub.over
     }
 
-    /// Stops replicating until the replica is reset. The damage is reported again if it was known before.
+    /// Stops replicating until the replica is reset. Reports `damage` even if other damage was
+    /// reported while we were still replicating.
     pub(super) fn stop_replicating(&mut self, damage: Damage) {
         if !std::mem::replace(&mut self.scrub.over, true) {
             self.scrub.damaged = false;
@@ -336,7 +354,8 @@ mod tests {
         replica
     }
 
-    /// Drives it for as long as a scrub may take, from the time that one is due.
+    /// Drives `replica` through its next scrub pass. Returns the number of steps and any damage
+    /// found.
     fn scrubbed(replica: &mut Replica) -> (usize, Option<Damage>) {
         let mut now = replica.scrub.due;
         let end = now + Duration::from_secs(60);

@@ -1,69 +1,72 @@
-//! The status of a replica.
+//! Status reporting for a replica and its peers.
 
 use crdt_core::{Context, ReplicaId};
 
 use crate::NodeId;
 use crate::replica::{Counts, Replica};
 
-/// How a replica is doing.
+/// A snapshot of a replica's status.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
-    /// This node.
+    /// The local node's ID.
     pub node: NodeId,
-    /// Its incarnation.
+    /// The ID of the current incarnation.
     pub replica: ReplicaId,
     /// Number of keys.
     pub keys: usize,
-    /// The events seen.
+    /// The events that this replica has seen.
     pub context: Context,
-    /// Hash of the context: equal on replicas that have seen the same events.
+    /// Hash of the context. Equal on replicas that have seen the same events.
     pub context_hash: u128,
-    /// Sum over everything live: equal on replicas with equal contexts.
+    /// Sum of the hashes of all live events. Equal on replicas with equal contexts.
     pub fingerprint: u128,
-    /// Live dots and tombstones.
+    /// Number of live dots plus tombstones.
     pub events_indexed: usize,
-    /// Processes in the context of which each takes room, and nodes of which former ones are sealed.
+    /// Number of incarnations with their own context entry, and number of nodes with sealed
+    /// incarnations.
     pub origins: (usize, usize),
-    /// Tombstones that are still kept.
+    /// Number of tombstones not yet collected.
     pub records: usize,
-    /// Transactions that are still kept, to be sent as one.
+    /// Number of transactions still tracked so that they can be sent atomically.
     pub transactions: usize,
-    /// Whether the first catch-up is done.
+    /// Whether the initial catch-up is complete.
     pub caught_up: bool,
-    /// Whether this process has a vote in reads of a majority: it began the cluster, or has caught up with enough others.
+    /// Whether this process has a vote in majority reads, because it bootstrapped the cluster or
+    /// has caught up with enough members.
     pub votes: bool,
-    /// The peers.
+    /// The status of each peer.
     pub peers: Vec<PeerStatus>,
-    /// Counts since the start.
+    /// Cumulative statistics since the replica started.
     pub counts: Counts,
 }
 
-/// The state of a peer.
+/// A peer's status, as seen by the local replica.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PeerStatus {
-    /// The peer.
+    /// The peer's node ID.
     pub node: NodeId,
-    /// Whether it is connected and said who it is.
+    /// Whether the peer is connected and has identified itself.
     pub up: bool,
-    /// Its incarnation, if it is up.
+    /// The peer's incarnation, if it is up.
     pub replica: Option<ReplicaId>,
-    /// How many of the events seen here it is not known to have. `None` if it is not up.
+    /// Number of our seen events that the peer is not known to have. `None` if it is not up.
     pub behind: Option<u64>,
-    /// How far its wall clock is ahead of the own one, in milliseconds, as it stated it last, give or take the
-    /// time that a frame takes.
+    /// How far the peer's wall clock is ahead of ours, in milliseconds, as last reported. Accurate
+    /// to within the network delay.
     pub skew: Option<i64>,
-    /// The same, also of a peer that is not up: as far as it was known when it was last heard.
+    /// Like `behind`, but uses the last known context if the peer is not up.
     pub unconfirmed: u64,
-    /// How many events it is known to have had that are not here.
+    /// Number of events that the peer is known to have had and that we are missing.
     pub ahead: u64,
-    /// Events that its process brought in syncs and reconciliations, those that were here already too.
+    /// Number of events received from the peer's process in syncs and reconciliations, including
+    /// duplicates.
     pub brought: u64,
 }
 
 impl Replica {
-    /// How the replica is doing. O(tombstones + peers × origins).
+    /// Returns the replica's status. O(tombstones + peers × origins).
     pub fn status(&mut self) -> Status {
         let context_hash = self.keys.context_hash();
         let context = self.keys.context().clone();
@@ -101,8 +104,8 @@ impl Replica {
         }
     }
 
-    /// The fingerprint computed anew from everything that is live. O(store). Unequal to the one in
-    /// [`status`](Self::status), it shows a fault in this replica's memory.
+    /// Recomputes the fingerprint from all live events. O(store). A mismatch with the fingerprint
+    /// in [`status`](Self::status) indicates memory corruption.
     pub fn recompute_fingerprint(&self) -> u128 {
         self.keys.recompute_fingerprint()
     }

@@ -1,4 +1,4 @@
-//! Timers: what is late is sent, or asked for, again.
+//! Timeout handling: per-peer retries and scheduling of periodic work.
 
 use std::time::Duration;
 
@@ -13,34 +13,34 @@ use crate::sync::sender::OutgoingSync;
 use crate::time::Time;
 use crate::{NodeId, Timing};
 
-/// A timer of a peer. If several are over, the first of them goes first.
+/// A per-peer timer. Expired timers are handled in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Timer {
-    /// It has not said who it is.
+    /// The peer's hello has not arrived.
     Hello,
-    /// It has not said whether it has own events.
+    /// The peer has not confirmed that it has our events.
     Confirm,
-    /// A sync from it that takes much memory goes on no more.
+    /// An incoming sync that holds a lot of memory has stalled.
     Stuck,
-    /// Own events are to be pushed.
+    /// A push to the peer is due.
     Push,
-    /// It may lack what others sent.
+    /// The peer may be missing events that we received from other nodes.
     Relay,
-    /// It has not stated its context, or may vote by now.
+    /// The peer has not reported its context, or may have gained its vote since.
     Query,
-    /// Events that it has, and that should be on their way, did not come.
+    /// Events that the peer reported, and that should be in flight, have not arrived.
     Lacking,
-    /// It has not answered what a sync to it asked.
+    /// The peer has not responded to a request in our outgoing sync.
     Answer,
-    /// Its pushes wait for an earlier one.
+    /// The peer's buffered pushes are still waiting for an earlier one.
     Held,
-    /// It was asked for what is lacking here, and sends nothing.
+    /// We requested missing events, but the peer is not sending any.
     Asked,
 }
 
 impl Replica {
-    /// Does what is due by now. To be called when [`poll_timeout`](Self::poll_timeout) is over;
-    /// earlier or later does no harm.
+    /// Runs all work that is due at `now`. Call this at the deadline returned by
+    /// [`poll_timeout`](Self::poll_timeout). Calling it early or late is harmless.
     pub fn handle_timeout(&mut self, now: Time) {
         for node in self.peers.to_look_at(now) {
             self.handle_peer_timeout(now, &node);
@@ -60,7 +60,8 @@ impl Replica {
         self.forget_if_due(now);
     }
 
-    /// When [`handle_timeout`](Self::handle_timeout) is due, or a frame will be.
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or a frame
+    /// becomes due.
     pub fn poll_timeout(&self) -> Time {
         let own = [
             self.tombstone_gc.poll_timeout(),
@@ -79,7 +80,7 @@ impl Replica {
         all.fold(self.anti_entropy.poll_timeout(), Time::min)
     }
 
-    /// The timers of a peer that run, and when each is over.
+    /// Returns the active timers of `peer` with their deadlines.
     fn timers(&self, peer: &Peer) -> impl Iterator<Item = (Timer, Time)> + use<> {
         let Timing { hold, retry, .. } = self.config.timing;
         let hello = peer.hello_sent.filter(|_| peer.process.is_none());
@@ -112,20 +113,20 @@ impl Replica {
         all.filter_map(|(timer, since, wait)| Some((timer, since? + wait)))
     }
 
-    /// When the first timer of a peer is over.
+    /// Returns the earliest timer deadline of `peer`.
     fn first_timer(&self, peer: &Peer) -> Option<Time> {
         let timers = self.timers(peer).filter(|_| peer.connected);
         timers.map(|(_, at)| at).min()
     }
 
-    /// There is nothing to send to a peer now.
+    /// Marks `node` as having nothing to send until its next timer expires.
     pub(super) fn settle_peer(&mut self, node: &NodeId) {
         let due = self.peers.get(node).and_then(|peer| self.first_timer(peer));
         self.peers.settle(node, due);
     }
 
     fn handle_peer_timeout(&mut self, now: Time, node: &NodeId) {
-        // Its timers are looked up anew afterwards.
+        // Mutable access marks the peer as touched, so its timers are recomputed afterwards.
         self.peers.get_mut(node);
         let Some(peer) = self.peers.get(node).filter(|peer| peer.connected) else {
             return self.settle_peer(node);
@@ -151,7 +152,7 @@ impl Replica {
             Timer::Confirm => {
                 let question = process.comparison.confirm;
                 if process.due.confirms().is_some() {
-                    // That one is asked instead.
+                    // A queued request replaces the unanswered one.
                     process.comparison.confirm = None;
                 } else if let Some(ConfirmQuestion { number, newest, .. }) = question {
                     process.due.add(Due::Confirm { number, newest });
@@ -180,19 +181,19 @@ impl Replica {
                 process.due.add_if(is_lacking, Due::Digest);
             }
             Timer::Answer => {
-                // Contexts are compared anew.
+                // Start over by comparing contexts.
                 process.outgoing.sync = None;
                 process.due.add(Due::Digest);
                 self.counts.sessions_broken += 1;
             }
             Timer::Held => {
                 self.counts.sessions_broken += 1;
-                // The peer is up, so asking can't fail.
+                // The peer is up, so this can't fail.
                 let _ = self.ask_anew(now, node);
             }
             Timer::Asked => {
                 process.catch_up.asked = None;
-                // It may not have heard what it was told.
+                // Our context report may have been lost, so send it in full next time.
                 process.comparison.told = Context::new();
                 process.comparison.untold.clear();
                 let then = now.before(timing.retry);

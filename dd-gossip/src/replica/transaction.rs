@@ -1,7 +1,8 @@
-//! Transactions: local updates of several keys as one.
+//! Transactions: atomic local updates of several keys.
 //!
-//! They follow the lives of keys too. A life begins with the first write to a key that shows no value. It begins without a
-//! deadline: if there is a word about the end of the key, or one of an absent member may come, the write says "never".
+//! Transactions also maintain expiry records. A key's *life* begins with a write to a key that has
+//! no visible value, and starts without a deadline. If the key has an expiry record, or one may
+//! still arrive from an absent member, the write overrides it with `NEVER`.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -22,71 +23,73 @@ use crate::replica::update_error::{UpdateError, check_key};
 use crate::replica::writes::Refused;
 use crate::time::Time;
 
-/// The changes of a transaction so far; see [`Replica::transaction`].
+/// A transaction in progress. See [`Replica::transaction`].
 #[derive(Debug)]
 pub struct Transaction<'a> {
     inner: kernel::Transaction<'a>,
     notes: &'a mut Notes,
 }
 
-/// The facts about deadlines that a transaction needs.
+/// The expiry state that a transaction needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lives {
-    /// The members' clock.
+    /// The current cluster time.
     pub(super) wall: u64,
-    /// It was compared with those of most members.
+    /// Whether our clock has been compared with the clocks of most members.
     pub(super) has_compared: bool,
-    /// Two of them differ, and nobody knows which one is right.
+    /// Whether two clocks disagree and we can't tell which is right.
     pub(super) is_disputed: bool,
-    /// All deadlines may pass, and not only those that this process wrote.
+    /// Whether any deadline may expire, rather than only those written by this process.
     pub(super) knows_time: bool,
     pub(super) clock: MembersClock,
-    /// Number of keys that show nothing.
+    /// Number of keys with no visible value.
     pub(super) hidden: usize,
-    /// Some key of the store had a deadline.
+    /// Whether any key in the store has ever had a deadline.
     pub(super) is_used: bool,
-    /// A member is away.
+    /// Whether a member is absent.
     pub(super) is_away: bool,
 }
 
-/// Notes of a transaction beside its writes.
+/// A transaction's bookkeeping, apart from its writes.
 #[derive(Debug)]
 struct Notes {
-    /// `None` if deadlines are not looked at.
+    /// `None` if deadlines are ignored.
     lives: Option<Lives>,
-    /// The edit whose outcome is not known yet.
+    /// The edit whose outcome is not yet known.
     open: Option<OpenEdit>,
-    /// The keys with a word that were changed, and whether each showed nothing before.
+    /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,
-    /// The deadlines that this process wrote by its own clock, and those of this transaction.
+    /// Deadlines that this process wrote based on its local clock. `new_deadlines` holds the ones
+    /// added by this transaction.
     own_deadlines: ByKey,
     new_deadlines: Vec<(Name, u64)>,
-    /// The first key that was refused.
+    /// The error for the first invalid key.
     refused: OnceCell<UpdateError>,
     paths: Paths,
 }
 
-/// An edit that was given out last.
+/// The edit most recently handed to the caller.
 #[derive(Debug)]
 struct OpenEdit {
     key: Name,
     shows: bool,
-    /// The word that the key had.
+    /// The key's expiry record before the edit.
     word: Option<u64>,
-    /// Since then that word was removed for it, with ended values.
+    /// Savepoint from before the expiry record and expired values were cleared for this edit.
     cleared: Option<Savepoint>,
-    /// The events before it.
+    /// The transaction's event count before the edit.
     events: u64,
 }
 
-/// The state of a key.
+/// A key's value and expiry status.
 #[derive(Clone, Copy, Debug, Default)]
 struct Look {
     has_value: bool,
     word: Option<u64>,
-    /// The deadline has passed.
+    /// Whether the deadline is known to have passed.
     is_over: bool,
-    /// It has by the own clock, by which reads go also while the members' one is not known.
+    /// Whether the deadline has passed by the local clock, which reads use even while the cluster
+    /// time is unknown.
     is_hidden: bool,
 }
 
@@ -97,8 +100,8 @@ impl Look {
 }
 
 impl Transaction<'_> {
-    /// An edit of the value of type `T` under a key: of one whose deadline has passed, from empty. If the key is
-    /// refused, so is the whole transaction when its closure returns.
+    /// Returns an editor for the value of type `T` at `key`. An expired value starts out empty. If
+    /// `key` is invalid, the whole transaction fails when its closure returns.
     pub fn edit<T: Crdt>(&mut self, key: &[u8]) -> T::Edit<'_> {
         self.settle(None);
         if self.check(key) && self.notes.lives.is_some_and(|lives| lives.is_used) {
@@ -107,14 +110,14 @@ impl Transaction<'_> {
         T::edit(self.inner.at_path(self.notes.paths.of::<T>(key)))
     }
 
-    /// The value of type `T` under a key, with what this transaction did so far; empty if its deadline has passed. A key
-    /// that is refused is so here too, as of [`edit`](Self::edit).
+    /// Returns the value of type `T` at `key`, including this transaction's writes. An expired
+    /// value is empty. An invalid key fails the transaction, as in [`edit`](Self::edit).
     pub fn view<T: Crdt>(&self, key: &[u8]) -> T::View<'_> {
         T::view(self.value(key, &Shape::of::<T>()))
     }
 
-    /// The tree under a key for one shape, with what this transaction did so far; none if its deadline has passed. A key
-    /// that is refused is so here too, as of [`edit`](Self::edit).
+    /// Returns the tree for `shape` at `key`, including this transaction's writes, or `None` if it
+    /// is absent or expired. An invalid key fails the transaction, as in [`edit`](Self::edit).
     pub fn value(&self, key: &[u8], shape: &Shape) -> Option<NodeRef<'_>> {
         if !self.check(key) {
             return None;
@@ -129,7 +132,7 @@ impl Transaction<'_> {
         self.inner.context()
     }
 
-    /// All values, with what this transaction did so far.
+    /// Returns all values, including this transaction's writes.
     #[inline]
     pub fn values(&self) -> Values<'_> {
         let lives = self.notes.lives.filter(|lives| lives.is_used);
@@ -142,7 +145,7 @@ impl Transaction<'_> {
         values.with_touched(&self.notes.touched)
     }
 
-    /// Deletes everything seen under a key, of every type. Returns whether there was anything to be seen.
+    /// Deletes all observed values at `key`, of every type. Returns `true` if any was visible.
     pub fn delete(&mut self, key: &[u8]) -> bool {
         self.settle(None);
         let look = self.look(key);
@@ -155,7 +158,8 @@ impl Transaction<'_> {
         remove_values(&mut self.inner, key)
     }
 
-    /// As [`delete`](Self::delete), of a key that another member owns, which is told that this is meant.
+    /// Like [`delete`](Self::delete), for a key owned by another member. Writes `TAKEN`, so that
+    /// the owner knows the deletion is intentional.
     pub(super) fn take(&mut self, key: &[u8]) -> bool {
         let was_there = self.delete(key);
         if was_there {
@@ -164,8 +168,9 @@ impl Transaction<'_> {
         was_there
     }
 
-    /// Puts what stood under a key in [another state](Replica::former_values) in the place of what is there. What others write
-    /// there at the same time stays beside it. Returns whether that changed anything.
+    /// Replaces the contents of `key` with `former`, taken from [another
+    /// state](Replica::former_values). Concurrent writes from other nodes are preserved. Returns
+    /// `true` if anything changed.
     pub fn put_back(&mut self, key: &[u8], former: KeyValues<'_>) -> bool {
         self.settle(None);
         let present = self.values().key(key);
@@ -186,8 +191,11 @@ impl Transaction<'_> {
         true
     }
 
-    /// The value under a key ends at a time, in milliseconds since 1970; or does not any more. Returns whether there is a
-    /// value, also one that this transaction wrote: without one there is nothing to end, and no event.
+    /// Sets the deadline of `key`, in milliseconds since the Unix epoch, or clears it if `deadline`
+    /// is `None`.
+    ///
+    /// Returns `true` if the key has a value, including one written by this transaction. Otherwise
+    /// does nothing and creates no event.
     pub fn expire_at(&mut self, key: &[u8], deadline: Option<u64>) -> bool {
         self.settle(deadline.and(Some(key)));
         let look = self.look(key);
@@ -198,7 +206,8 @@ impl Transaction<'_> {
                 let at = self.members_time(key, at);
                 self.say(key, look.word, at);
             }
-            // A deadline that is still on its way would otherwise end the key all the same.
+            // Normally we write `NEVER` instead. If the record is only removed, a deadline still in
+            // flight would expire the key anyway.
             None if look.word.is_some() && !holds!("lifenever") => {
                 let word = [Name::new(key), Name::new(DEADLINE)];
                 self.inner.at(&word).remove();
@@ -209,14 +218,15 @@ impl Transaction<'_> {
         stands
     }
 
-    /// Lets other nodes see all of this transaction from one moment to the next, as of
-    /// [`transaction`](Replica::transaction), if it turns out not to write too many keys.
+    /// Makes this transaction atomically visible on other nodes, as
+    /// [`transaction`](Replica::transaction) does, unless it ends up writing too many keys.
     pub fn make_atomic_if_few(&mut self) {
         self.inner.make_atomic_if_few();
     }
 
-    /// The value under a key, which this transaction wrote, stands in the place of what was there: it ends at a time, in
-    /// milliseconds since 1970, or not at all, whatever was said of the end of the key before.
+    /// Marks the value that this transaction wrote at `key` as a replacement, overriding any
+    /// earlier expiry. It expires at `deadline`, in milliseconds since the Unix epoch, or never if
+    /// that is `None`.
     pub fn begin_life(&mut self, key: &[u8], deadline: Option<u64>) {
         let is_used = self.notes.lives.is_some_and(|lives| lives.is_used);
         if deadline.is_none() && !is_used {
@@ -228,7 +238,8 @@ impl Transaction<'_> {
         let is_away = self.notes.lives.is_some_and(Lives::may_be_told);
         match deadline {
             _ if !stands => {}
-            // A word that is older than the value may be overruled by one that is not here yet.
+            // Always write a new record. One that predates the value could lose to a record that
+            // has not arrived yet.
             Some(at) => {
                 let at = self.members_time(key, at);
                 self.say(key, None, at);
@@ -250,7 +261,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Writes the word of a key, unless it is the same.
+    /// Writes `word` as the expiry record of `key`, unless it equals `former`.
     fn say(&mut self, key: &[u8], former: Option<u64>, word: u64) {
         if former == Some(word) {
             return;
@@ -264,19 +275,19 @@ impl Transaction<'_> {
         }
     }
 
-    /// The deadline of a key, which is told by the own clock, as the members reckon.
+    /// Converts the deadline `own` of `key` from the local clock to cluster time.
     fn members_time(&mut self, key: &[u8], own: u64) -> u64 {
         let lives = self.notes.lives;
         let clock = lives.map(|lives| lives.clock).unwrap_or_default();
         let at = clock.to_members(own);
-        // It is said anew when a wrong clock is set right.
+        // Remember the deadline, so that it can be rewritten if the clock is corrected.
         if lives.is_some_and(Lives::may_be_wrong) {
             self.notes.new_deadlines.push((Name::new(key), at));
         }
         at
     }
 
-    /// The present state of a key.
+    /// Returns the current value and expiry status of `key`.
     fn look(&self, key: &[u8]) -> Look {
         let Some(place) = self.inner.node(&[Name::new(key)]) else {
             return Look::default();
@@ -295,7 +306,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// Notes whether a key with a word shows something, before that changes.
+    /// Records whether a key with an expiry record is hidden, before the transaction changes that.
     fn touch(&mut self, key: &[u8]) {
         if !self.notes.touched.contains_key(key) {
             let look = self.look(key);
@@ -304,7 +315,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// An edit of a key begins: from empty, if what is there has ended.
+    /// Starts an edit of `key`, first clearing any expired contents.
     fn open(&mut self, key: &[u8]) {
         let look = self.look(key);
         if look.word.is_some() {
@@ -321,8 +332,8 @@ impl Transaction<'_> {
         });
     }
 
-    /// Ends the edit that was given out last. Only now it is known whether it has begun a life. `told`: a key whose word is
-    /// written next.
+    /// Finishes the open edit. Only now can we tell whether it began a new life. `told` is a key
+    /// whose expiry record the caller is about to write.
     #[inline]
     fn settle(&mut self, told: Option<&[u8]>) {
         if let Some(open) = self.notes.open.take() {
@@ -332,7 +343,8 @@ impl Transaction<'_> {
 
     fn close(&mut self, open: OpenEdit, told: Option<&[u8]>) {
         if self.inner.events() == open.events {
-            // Ended values may be prolonged elsewhere.
+            // Nothing was written, so restore the expired values. Another node may extend their
+            // deadline.
             if let Some(before) = &open.cleared {
                 self.inner.go_back(before);
             }
@@ -344,15 +356,16 @@ impl Transaction<'_> {
         let repeats = repeats && look.has_value && holds!("liferepeat");
         let begins = look.has_value && !open.shows;
         let deadline = open.word.filter(|at| *at < NEVER);
-        // A deadline of the former value that comes late would otherwise end the new one.
+        // Otherwise a late deadline for the previous value would expire the new one.
         let had_word = holds!("lifebegin") && open.word.is_some();
         if begins && (had_word || is_away) && told != Some(&open.key) {
             self.say(&open.key, None, NEVER);
         } else if let (false, None, Some(at)) = (look.has_value, look.word, deadline) {
-            // Nothing has begun in the end.
+            // The edit left no value, so restore the deadline.
             self.say(&open.key, None, at);
         } else if repeats && told != Some(&open.key) && look.word.is_some_and(|at| at < NEVER) {
-            // The key may have ended, and be cleared elsewhere: without a deadline this write would stay there for ever.
+            // The key may already have expired and been cleared on another node. Without a
+            // deadline, this write would stay there forever.
             repeat_word(&mut self.inner, &open.key);
         } else if !look.has_value && look.word.is_some_and(|word| word >= NEVER) {
             let word = [open.key, Name::new(DEADLINE)];
@@ -360,12 +373,12 @@ impl Transaction<'_> {
         }
     }
 
-    /// Does a part of this transaction. A part that fails, names a key that is refused or passes a limit writes nothing, and
-    /// the transaction goes on.
+    /// Runs `part` as a nested transaction. If it fails, uses an invalid key or exceeds a limit,
+    /// its writes are rolled back and the outer transaction can continue.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`UpdateError`].
+    /// Returns the closure's error, or an [`UpdateError`] for an invalid key or an exceeded limit.
     pub fn attempt<R, E: From<UpdateError>>(
         &mut self,
         part: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
@@ -386,7 +399,7 @@ impl Transaction<'_> {
         done.map_err(Refused::into_error)
     }
 
-    /// Runs a closure, and finds out whether all of its keys were taken.
+    /// Runs the closure, and fails if it used an invalid key.
     fn run<R, E: From<UpdateError>>(
         &mut self,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
@@ -401,18 +414,19 @@ impl Transaction<'_> {
         }
     }
 
-    /// How many events it made so far.
+    /// Returns the number of events created so far.
     pub fn events(&self) -> u64 {
         self.inner.events()
     }
 
-    /// Returns true if the register that was set last is known to be all that stands under its key.
+    /// Returns `true` if the most recently set register is known to be the only entry under its
+    /// key.
     #[inline]
     pub fn is_only_value(&self) -> bool {
         self.inner.is_only_place()
     }
 
-    /// The same transaction, for a shorter time.
+    /// Reborrows the transaction for a shorter lifetime.
     pub fn reborrow(&mut self) -> Transaction<'_> {
         Transaction {
             inner: self.inner.reborrow(),
@@ -433,35 +447,38 @@ impl Transaction<'_> {
 }
 
 impl Lives {
-    /// The members' clock may turn out to be another one.
+    /// Returns `true` if our estimate of the cluster clock may later be corrected.
     fn may_be_wrong(self) -> bool {
         !self.has_compared || self.is_disputed || self.clock.ahead != 0
     }
 
-    /// A member is away, and may have said when a key ends. A store whose keys never had a deadline is spared the words.
+    /// Returns `true` if an absent member may have written a deadline that we have not seen. A
+    /// store that has never had a deadline skips the extra expiry records.
     fn may_be_told(self) -> bool {
         holds!("lifeaway") && self.is_away && self.is_used
     }
 }
 
 impl Replica {
-    /// Changes the values under several keys as one. `wall` is as of [`update`](Self::update); all
-    /// writes have the same timestamp.
+    /// Atomically updates several keys. All writes share one timestamp. See
+    /// [`update`](Self::update) for `wall`.
     ///
-    /// Every node shows all of it, or at each of its keys something newer, from one moment to the next:
-    /// also one that is sent the events by others than this replica, piece by piece, after a cut, or in a
-    /// reconciliation. That is all that is promised. Nothing is locked or compared: concurrent
-    /// transactions merge write by write. Of two transactions a node may see the later one first, as of any
-    /// two updates.
+    /// On every node, the writes become visible together, except where a key already has a newer
+    /// value. This holds even if the events arrive through other nodes, in pieces, after a network
+    /// partition, or in a reconciliation.
     ///
-    /// Until all nodes have its events, a transaction costs its paths on each of them; beyond
-    /// [`MAX_TRANSACTIONS`](crate::MAX_TRANSACTIONS) nodes that are behind get a reconciliation.
+    /// There are no other guarantees. Nothing is locked or compared, and concurrent transactions
+    /// merge write by write. As with any two updates, a node may see the later of two transactions
+    /// first.
+    ///
+    /// Every node stores a transaction's paths until all nodes have its events. Beyond
+    /// [`MAX_TRANSACTIONS`](crate::MAX_TRANSACTIONS), nodes that are behind get a reconciliation.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`UpdateError`]: that of the first key that was refused, or if a limit was passed,
-    /// that of [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys too. Nothing was written then, nor if the
-    /// closure panics.
+    /// Returns the closure's error, or an [`UpdateError`] for the first invalid key or an exceeded
+    /// limit, including the limit of [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys.
+    /// Nothing is written on error, or if the closure panics.
     pub fn transaction<R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -473,12 +490,12 @@ impl Replica {
         self.run_transaction(now, clock, Some(lives), true, run)
     }
 
-    /// As [`transaction`](Self::transaction), for writes that other nodes may see one after the other. It costs them nothing,
-    /// and may be over any number of keys.
+    /// Like [`transaction`](Self::transaction), but other nodes may see the writes one at a time.
+    /// This adds no overhead on those nodes, and allows any number of keys.
     ///
     /// # Errors
     ///
-    /// As [`transaction`](Self::transaction).
+    /// See [`transaction`](Self::transaction).
     pub fn update_keys<R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -490,11 +507,12 @@ impl Replica {
         self.run_transaction(now, clock, Some(lives), false, run)
     }
 
-    /// As [`transaction`](Self::transaction), at a reading of the caller's own clock. Deadlines are not looked at.
+    /// Like [`transaction`](Self::transaction), but with a timestamp from the caller's clock.
+    /// Ignores deadlines.
     ///
     /// # Errors
     ///
-    /// As [`transaction`](Self::transaction).
+    /// See [`transaction`](Self::transaction).
     pub fn transaction_at<R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -512,7 +530,7 @@ impl Replica {
         is_seen_together: bool,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        // Those that this transaction says are right.
+        // Correct old deadlines first, because the ones this transaction writes need no correction.
         if self.has_to_restate() {
             self.restate_deadlines(now);
         }

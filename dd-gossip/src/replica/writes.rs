@@ -1,4 +1,4 @@
-//! Local calls: updates, reads, deletes, lists of keys.
+//! Local operations: updating, reading, deleting and listing keys.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +14,15 @@ use crate::replica::update_error::{UpdateError, check_key};
 use crate::time::Time;
 
 impl Replica {
-    /// Changes the value of type `T` under a key, as one unit. `wall` is the wall clock in
-    /// milliseconds since 1970; it only orders concurrent last-writer-wins writes.
+    /// Atomically updates the value of type `T` at `key`.
+    ///
+    /// `wall` is the wall-clock time in milliseconds since the Unix epoch. It orders concurrent
+    /// last-writer-wins writes and determines whether the key has expired.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`UpdateError`]. Nothing was written then, nor if the closure panics.
+    /// Returns the closure's error, or an [`UpdateError`] if the write is rejected. Nothing is
+    /// written on error, or if the closure panics.
     pub fn update<T: Crdt, R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -38,11 +41,12 @@ impl Replica {
         })
     }
 
-    /// As [`update`](Self::update), at a reading of the caller's own clock.
+    /// Like [`update`](Self::update), but with a timestamp from the caller's clock. Ignores
+    /// deadlines.
     ///
     /// # Errors
     ///
-    /// As [`update`](Self::update).
+    /// See [`update`](Self::update).
     pub fn update_at<T: Crdt, R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -54,7 +58,7 @@ impl Replica {
         self.write_at::<T, R, E>(now, clock, key, update)
     }
 
-    /// As [`update_at`](Self::update_at), for any key.
+    /// Like [`update_at`](Self::update_at), but does not validate `key`.
     pub(super) fn write_at<T: Crdt, R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -68,10 +72,11 @@ impl Replica {
         })
     }
 
-    /// Runs a local update, and sees to it that its events are pushed.
+    /// Runs a local update and schedules pushes for its events.
     ///
-    /// All writes of callers come through here, so this is the place to refuse one. Events of other nodes must not be refused for
-    /// a limit of this node: its replica would differ from the others for good.
+    /// Every local write goes through this function, so this is the place to reject writes. Events
+    /// from other nodes must not be rejected because of a local limit, or the replica would diverge
+    /// permanently.
     pub(super) fn write<R, E: From<UpdateError>>(
         &mut self,
         now: Time,
@@ -99,99 +104,103 @@ impl Replica {
         Ok(value)
     }
 
-    /// Deletes everything seen under a key, of every type. Returns whether there was anything; no
-    /// event if not. The key can be used again at once.
+    /// Deletes all observed values at `key`, of every type. Returns `false`, and creates no event,
+    /// if there were none. The key can be reused immediately.
     ///
     /// # Errors
     ///
-    /// [`UpdateError::Key`].
+    /// Returns [`UpdateError::Key`] if `key` is invalid, or [`UpdateError::ReadOnly`] on a read
+    /// replica.
     pub fn delete(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
         check_key(key)?;
         let wall = self.expiry.wall(now);
         let is_over = wall.is_some_and(|wall| self.is_over(key, wall));
-        // It is cleared when nothing can prolong it any more.
+        // An expired key is cleaned up later, once its deadline can no longer be extended.
         Ok(!is_over && self.remove_key(now, key)?)
     }
 
-    /// Removes the values of any key.
+    /// Removes the values at `key` without validating it.
     pub(super) fn remove_key(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
         let _shown = self.keys.show_if_large(&[Name::new(key)]);
         self.write(now, Timestamp::ZERO, |tx| Ok(remove_values(tx, key)))
     }
 
-    /// Removes everything at and under a path.
+    /// Removes the subtree at `path`.
     pub(super) fn remove_at(&mut self, now: Time, path: &[Name]) -> Result<bool, UpdateError> {
         let _shown = self.keys.show_if_large(path);
         self.write(now, Timestamp::ZERO, |tx| Ok(tx.at(path).remove()))
     }
 
-    /// The value of type `T` under a key.
+    /// Returns a view of the value of type `T` at `key`.
     pub fn view<T: Crdt>(&self, key: &[u8]) -> T::View<'_> {
         T::view(self.keys.value(key, &Shape::of::<T>()))
     }
 
-    /// The tree under a key for one shape; [`NodeRef::to_node`] takes an O(1) snapshot.
+    /// Returns the tree for `shape` at `key`. Use [`NodeRef::to_node`] for an O(1) snapshot.
     pub fn value(&self, key: &[u8], shape: &Shape) -> Option<NodeRef<'_>> {
         self.keys.value(key, shape)
     }
 
-    /// All values, by a wall clock in milliseconds since 1970.
+    /// Returns all values that are unexpired at `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
         let moment = self.expiry.moment(wall);
         Values::new(Some(self.keys.store().root().as_ref()), moment)
     }
 
-    /// All values of another state, as of a backup, without those whose deadline has passed since.
+    /// Returns the values in `restored`, such as a backup, except those expired at `wall`.
     pub fn former_values<'a>(&self, restored: &'a Restored, wall: u64) -> Values<'a> {
         let moment = self.expiry.moment_of_others(wall);
         Values::new(Some(restored.keys.store().root().as_ref()), moment)
     }
 
-    /// Readers of [`stale_views`](Self::stale_views) see everything as it is now, for as long as the result lives: for a
-    /// transaction that takes long.
+    /// Publishes the current state to [`stale_views`](Self::stale_views) until the returned guard
+    /// is dropped. Use this to keep serving reads during a long transaction.
     #[must_use = "it ends when this is dropped"]
     pub fn show(&self) -> impl Sized + use<> {
         self.keys.show()
     }
 
-    /// Everything as it is now, to be read later. O(1).
+    /// Returns a snapshot of the current state for later reads. O(1).
     pub fn freeze(&self) -> View {
         View::of(self.keys.store(), self.expiry.latest())
     }
 
-    /// The shapes that have a value under a key: more than one if nodes disagreed on its type.
+    /// Returns the shapes that have a value at `key`. There is more than one if nodes disagreed on
+    /// its type.
     pub fn shapes(&self, key: &[u8]) -> Vec<Shape> {
         self.keys.shapes(key)
     }
 
-    /// Keys that got values of more than one shape since [`take_conflicts`](Self::take_conflicts) was called last.
+    /// Returns the keys that acquired values of several shapes since the last call to
+    /// [`take_conflicts`](Self::take_conflicts).
     pub fn untold_with_several_shapes(&self) -> impl Iterator<Item = &Name> {
         self.keys.conflicts().iter()
     }
 
-    /// Takes the keys that got values of more than one shape, up to 1024 of them.
+    /// Returns and clears the set of keys that acquired values of several shapes. The set holds at
+    /// most 1024 keys.
     pub fn take_conflicts(&mut self) -> BTreeSet<Name> {
         self.keys.take_conflicts()
     }
 
-    /// Whether there are values of more than one shape under a key, without making a list of them.
+    /// Returns `true` if `key` has values of several shapes, without listing them.
     pub fn has_several_shapes(&self, key: &[u8]) -> bool {
         self.keys.has_several_shapes(key)
     }
 
-    /// Up to `limit` keys that begin with `prefix` and come after `after`, in order.
+    /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let root = self.keys.store().root().as_ref();
         Values::new(Some(root), self.expiry.latest()).page(prefix, after, limit)
     }
 
-    /// Where readers find what was there before, while a step of this replica takes long.
+    /// Returns the handle through which readers get the previous state during a slow operation.
     pub fn stale_views(&self) -> &StaleViews {
         self.keys.stale_views()
     }
 }
 
-/// Tells the closure's own error from ours.
+/// Distinguishes the closure's errors from edit errors.
 pub(super) enum Refused<E> {
     Caller(E),
     Edit(EditError),

@@ -1,4 +1,4 @@
-//! The state that a replica keeps for one peer. All that it knows of the peer's process dies with that.
+//! Per-peer state. Knowledge about a peer's process is discarded when that process goes away.
 
 pub(crate) mod catch_up;
 pub(crate) mod comparison;
@@ -20,29 +20,34 @@ use crate::sync::sender::OutgoingSync;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
-/// A process cuts the runs of heirs. Bits of a [`Body::Features`](crate::wire::frame::Body::Features).
+/// The peer supports the run cuts used by counter inheritance. This and the following constants are
+/// bits of [`Body::Features`](crate::wire::frame::Body::Features).
 pub(crate) const CARRIES_CUTS: u64 = 1;
-/// It takes pushes that count from the end of the sync before ([`Moved`](crate::wire::moved::Moved)).
+/// The peer accepts pushes encoded relative to the end of the previous sync
+/// ([`Moved`](crate::wire::moved::Moved)).
 pub(crate) const COUNTS_FROM_LAST: u64 = 2;
-/// It only reads.
+/// The peer is a read replica.
 pub(crate) const READS: u64 = 4;
-/// It wants to be fed: a reader, or a gateway of another region.
+/// The peer wants us to forward other nodes' events. Set by read replicas and by gateways of other
+/// regions.
 pub(crate) const FED: u64 = 8;
-/// It says which events came, instead of its whole context ([`Answer::Moved`](crate::wire::frame::Answer::Moved)).
+/// The peer can answer with a context delta instead of its whole context
+/// ([`Answer::Moved`](crate::wire::frame::Answer::Moved)).
 pub(crate) const REPLIES: u64 = 16;
-/// It takes pushes that end with a [hash by the sum](crate::keyspace::fingerprint::Hashes::context_by_sum) of the seals.
+/// The peer accepts pushes that end with a [sum-based
+/// hash](crate::keyspace::fingerprint::Hashes::context_by_sum) of the seals.
 pub(crate) const SUMS_SEALS: u64 = 32;
-/// All that this version does.
+/// All optional features that this version supports.
 pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUMS_SEALS;
 
-/// The events that are pushed to a peer.
+/// Selects which events are pushed to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Takes {
-    /// Those of this replica, and what it brings on from other regions.
+    /// Our own events, and events that we forward from other regions.
     Own,
-    /// All: it is a reader.
+    /// All events. Used for read replicas.
     All,
-    /// Those of this replica's region: it is the gateway of another one.
+    /// Events from our region. Used for the gateway of another region.
     Region,
     Nothing,
 }
@@ -50,74 +55,77 @@ pub(crate) enum Takes {
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
-    /// Whether it belongs to the cluster. One that does not may be connected, and is talked to.
+    /// Whether the peer is a cluster member. We also communicate with connected non-members.
     pub(crate) member: bool,
-    /// It was removed a short time ago, and may return with what it wrote.
+    /// Whether the peer was removed recently and may still return with its writes.
     pub(crate) may_return: bool,
-    /// Whether membership takes it to run.
+    /// Whether the membership protocol considers the peer alive.
     pub(crate) alive: bool,
-    /// Whether membership hears it: it is not even suspected.
+    /// Whether the peer responds to the membership protocol and is not suspected.
     pub(crate) answers: bool,
     pub(crate) connected: bool,
     pub(crate) region: Option<Region>,
-    /// It is in another region.
+    /// Whether the peer is in another region.
     pub(crate) is_far: bool,
-    /// When it was last heard, or its last connection ended.
+    /// When we last heard from the peer, or when its last connection closed.
     pub(crate) seen: Time,
     pub(crate) hello_due: bool,
     pub(crate) hello_sent: Option<Time>,
     pub(crate) process: Option<Process>,
-    /// The context of its process when it was last heard. Only for people: its next process may have nothing.
+    /// The peer's last known context. Used only for status reports, because its next process may
+    /// start empty.
     pub(crate) left_with: Context,
 }
 
-/// One process of a peer.
+/// State for one run of a peer's process.
 #[derive(Clone, Debug)]
 pub(crate) struct Process {
-    /// When it said who it is.
+    /// When we received the process's hello.
     pub(crate) since: Time,
     pub(crate) nonce: u64,
     pub(crate) replica: ReplicaId,
     pub(crate) bind_out: u64,
     pub(crate) bind_in: u64,
-    /// It is in another region.
+    /// Whether the peer is in another region.
     pub(crate) is_far: bool,
-    /// Its features, as it said.
+    /// The feature bits that the peer advertised.
     pub(crate) said: u64,
-    /// Those that count here, and whether it was told those of this process.
+    /// The advertised bits that apply to us. `knows_features` records whether we have sent ours.
     pub(crate) features: u64,
     pub(crate) knows_features: bool,
-    /// Its wall clock less the own one, in milliseconds, as it stated it last.
+    /// The peer's wall clock minus ours, in milliseconds, as last reported.
     pub(crate) skew: Option<i64>,
-    /// How often in a row it has stated a slower clock since.
+    /// Number of consecutive reports since then that showed a slower clock.
     pub(crate) slower: u8,
     pub(crate) known: Known,
-    /// The contexts that it stated itself, each with all that it had made by then. What was sent
-    /// to it and acknowledged is none: it may have made events before that are still on their way.
+    /// Union of the contexts that the peer reported, each of which covers all events it had created
+    /// by then. Acknowledgements don't count, because earlier events from the peer may still be in
+    /// flight.
     pub(crate) stated: Context,
-    /// The events of this replica that it said are on its disk.
+    /// Our events that the peer reported as persisted.
     pub(crate) kept: Context,
-    /// The events that it had stated when all of them were here last. Nothing comes from it any more that was made without them.
+    /// The latest reported context whose events we have all received. Any event still to come from
+    /// the peer was created after it had seen these.
     pub(crate) settled: Context,
     pub(crate) due: DueFrames,
     pub(crate) comparison: ContextComparison,
     pub(crate) catch_up: CatchUp,
     pub(crate) push: Push,
     pub(crate) outgoing: Outgoing,
-    /// It is a reader that waits for a sync until this replica has all that it has.
+    /// Whether this is a read replica whose sync is on hold until we have all of its events.
     pub(crate) wants_sync: bool,
 }
 
-/// Syncs to a peer, one after the other.
+/// State of the outgoing syncs to a peer, which run one at a time.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outgoing {
     pub(crate) syncs: u64,
     pub(crate) sync: Option<OutgoingSync>,
-    /// This replica's context at the end of the last one, or when both were equal last.
+    /// Our context at the end of the last sync, or when both contexts were last equal.
     pub(crate) base: Option<Context>,
-    /// The same at the end of the last one alone: the peer may count from it.
+    /// Our context at the end of the last sync, which the peer can use as a delta base.
     pub(crate) last_end: Option<Context>,
-    /// This replica's floor as the last one stated it.
+    /// Our floor as sent in the last sync.
     pub(crate) floor: VersionVector,
 }
 
@@ -144,18 +152,20 @@ impl Peer {
         self.process.as_ref().is_some_and(Process::is_reader)
     }
 
-    /// Returns true if nothing that can't be undone is decided without it: it may bring writes that nobody else has. Majorities
-    /// count [members](Self::member) alone.
+    /// Returns `true` if irreversible decisions must wait for this peer, because it may hold writes
+    /// that no other node has. Majorities count only [members](Self::member).
     pub(crate) fn must_answer(&self) -> bool {
         self.member || self.may_return
     }
 
-    /// Returns true if it must answer and is not here. A reader that took its name does not answer for it.
+    /// Returns `true` if the peer must answer but is not up. A read replica that uses its name does
+    /// not count.
     pub(crate) fn is_absent(&self) -> bool {
         self.must_answer() && (self.process.is_none() || self.is_reader())
     }
 
-    /// Finds out whether it is a reader to this replica. To a reader its source is none, whatever that is to others.
+    /// Recomputes the peer's effective features. `is_reader` is whether *we* are a read replica, in
+    /// which case our source never counts as one, whatever it is to other nodes.
     pub(crate) fn note_role(&mut self, is_reader: bool) {
         let is_source = is_reader && self.member;
         if let Some(process) = &mut self.process {
@@ -164,11 +174,11 @@ impl Peer {
         }
     }
 
-    /// A connection came or went: nothing of the former one counts any more.
+    /// Discards the previous connection's state after a connect or disconnect.
     pub(crate) fn reset(&mut self, connected: bool, now: Time) {
         (self.connected, self.seen) = (connected, now);
         (self.hello_due, self.hello_sent) = (connected, None);
-        // The next process may have nothing, and would otherwise be sent only news.
+        // The next process may start empty, and would otherwise be sent only new events.
         if holds!("process") {
             self.process = None;
         }
@@ -207,12 +217,12 @@ impl Process {
         }
     }
 
-    /// Returns true if it only reads.
+    /// Returns `true` if the peer is a read replica.
     pub(crate) fn is_reader(&self) -> bool {
         self.features & READS != 0
     }
 
-    /// The events that are pushed to it.
+    /// Returns which events we push to the peer.
     pub(crate) fn takes(&self) -> Takes {
         let is_fed = self.features & FED != 0;
         match (self.is_reader(), self.is_far) {
@@ -227,18 +237,18 @@ impl Process {
         self.takes() != Takes::Nothing
     }
 
-    /// Returns true if it takes the events of others from here too.
+    /// Returns `true` if we also forward other nodes' events to the peer.
     pub(crate) fn is_fed(&self) -> bool {
         matches!(self.takes(), Takes::All | Takes::Region)
     }
 
-    /// It had this context at one moment.
+    /// Records a context that the peer reported.
     pub(crate) fn states(&mut self, context: &Context) {
         self.known.say(context);
         self.stated.union(context);
     }
 
-    /// Both had this context at one moment.
+    /// Records that both replicas had exactly `context` at some point.
     pub(crate) fn set_equal(&mut self, context: &Context) {
         self.states(context);
         self.catch_up.incoming.set_equal(context);
@@ -249,7 +259,7 @@ impl Process {
         }
     }
 
-    /// Begins a sync of everything that it lacks.
+    /// Starts a sync of all events in `snapshot` that the peer is missing.
     pub(crate) fn begin_sync(&mut self, snapshot: Snapshot, chunk: usize) {
         self.outgoing.syncs += 1;
         let (id, known) = (self.outgoing.syncs, self.known.whole());
@@ -257,7 +267,7 @@ impl Process {
         self.push.unacknowledged.clear();
     }
 
-    /// It has everything up to the push or sync of this number.
+    /// Marks all pushes and syncs up to `sync` as acknowledged.
     pub(crate) fn acknowledge(&mut self, sync: u64) {
         let unacknowledged = &mut self.push.unacknowledged;
         while let Some((_, context)) = unacknowledged.pop_front_if(|(id, _)| *id <= sync) {
