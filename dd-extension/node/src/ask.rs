@@ -1,4 +1,4 @@
-//! Commands for a node that runs on this machine.
+//! Admin subcommands, which talk to a running local node over its control socket.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -22,95 +22,100 @@ use crate::settings::read_file;
 use crate::who::Writes;
 use crate::{Failure, NO_ANSWER};
 
-/// How long a node takes at most to say how it is. One that does not has stopped, or is too busy to serve.
+/// Timeout for status and member requests. A node that takes longer has hung or is too busy to
+/// serve.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The file with the options of the node that the packages install.
+/// Path of the configuration file that the packages install.
 const CONFIG: &str = "/etc/dd-node/dd-node.toml";
-/// Keys that are named beside an answer, at most; with --json there are all.
+/// Maximum number of skipped keys to list after a revert. `--json` lists all of them.
 const FEW: usize = 10;
 
 #[derive(Subcommand)]
 pub(crate) enum Ask {
-    /// Lists the members of the running node's cluster, where each is and how, and the readers with the nodes that feed them
+    /// Lists the cluster's members with their address and state, and its read replicas with their
+    /// sources
     Members(Node),
-    /// Says what is wrong with the running node and its cluster, with what to do, and how the node is doing
+    /// Shows the running node's status, and any problems of the node or cluster with their remedies
     Status {
-        /// Only print a line for monitors. The exit status is 0 if all is well, 1 after a warning, 2 if something is critical, 3 if
-        /// no node answers
+        /// Print a single line for monitoring. Exits with 0 if healthy, 1 on a warning, 2 on a
+        /// critical problem, or 3 if the node does not respond
         #[arg(long)]
         check: bool,
         #[command(flatten)]
         node: Node,
     },
-    /// Copies everything that the running node has into an empty folder, from which a node can start. `-` writes it to standard
-    /// output instead, as one file that `restore` and `verify` read: dd-node backup - | ssh host 'cat > monday.dd'
+    /// Backs up the running node to an empty directory, from which a node can start. Use `-` to
+    /// write a single file for `restore` and `verify` to standard output: dd-node backup - | ssh
+    /// host 'cat > monday.dd'
     Backup {
         folder: PathBuf,
         #[command(flatten)]
         node: Node,
     },
-    /// Removes a member that will not come back. Don't remove one that is only down: the others wait for it
+    /// Removes a member permanently. Don't remove a member that is only temporarily down: the
+    /// cluster waits for it
     Remove {
         name: String,
         #[command(flatten)]
         node: Node,
     },
-    /// Makes the running node hand over what it has, leave its cluster for good, and stop. Started again with its folder, it waits
-    /// until it gets --rejoin
+    /// Makes the running node hand over its data, leave the cluster permanently and stop. If
+    /// restarted with the same data directory, it waits until it is given --rejoin
     Leave {
-        /// Leave even if no other member has confirmed all data of this node
+        /// Leave even if no other member has confirmed all of this node's data
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         node: Node,
     },
-    /// Makes the running node read its certificates, passwords and tokens anew
+    /// Makes the running node reload its certificates, passwords and tokens
     Renew(Node),
-    /// Prints the values under a key
+    /// Prints the values stored at a key
     Get {
         key: String,
         #[command(flatten)]
         node: Node,
     },
-    /// Says which node wrote what stands under a key, and when as far as that is known
+    /// Shows which nodes wrote a key's current values, and when, if known
     Who {
         key: String,
         #[command(flatten)]
         node: Node,
     },
-    /// Lists keys, all or those that begin with a prefix
+    /// Lists all keys, or the keys that start with a prefix
     Keys {
         #[arg(default_value = "", hide_default_value = true, value_parser = prefix)]
         prefix: String,
         #[command(flatten)]
         node: Node,
     },
-    /// Gives keys the values that they had at a time or have in a backup, on all nodes, and lists those that this changed.
-    /// Other keys, and those that were not there then, stay as they are
+    /// Restores keys on all nodes from a backup or an earlier time, and lists the changed keys.
+    /// Other keys, including keys that did not exist then, are left unchanged
     RestoreKeys {
-        /// The beginning of the keys; "" for all
+        /// The key prefix, or "" for all keys
         #[arg(value_parser = prefix)]
         prefix: String,
-        /// Only the key with exactly this name
+        /// Restore only the key with exactly this name
         #[arg(long)]
         exact: bool,
         #[command(flatten)]
         former: Former,
-        /// Only list the keys that it would change
+        /// List the keys that would change, without changing them
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
         node: Node,
     },
-    /// Takes back what one node wrote since a time, on all nodes, and lists the keys. Those that others wrote as well stay as
-    /// they are. The node that is asked needs --history
+    /// Undoes one node's writes since a given time, on all nodes, and lists the keys. Keys that
+    /// other nodes also wrote are left unchanged. The node that runs the command needs --history
     Revert {
-        /// The node that wrote
+        /// The node whose writes to undo
         name: String,
-        /// The time: 14:03 (UTC), 14:03+02:00, "2026-12-22 14:03" or 10m, which is ten minutes ago
+        /// Undo writes after this time: 14:03 (UTC), 14:03+02:00, "2026-12-22 14:03" or 10m (ten
+        /// minutes ago)
         #[arg(long, value_name = "TIME", value_parser = past_time)]
         since: SystemTime,
-        /// Only list the keys that it would change
+        /// List the keys that would change, without changing them
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
@@ -118,28 +123,29 @@ pub(crate) enum Ask {
     },
 }
 
-/// The state to go back to.
+/// The state to restore from.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct Former {
-    /// The backup: any folder or .dd file of a node
+    /// Restore from a backup: any node's data directory or .dd file
     #[arg(long, value_name = "FOLDER")]
     from: Option<PathBuf>,
-    /// The time, if the node runs with --history: 14:03 (UTC), 14:03+02:00, "2026-12-22 14:03" or 10m, which is ten minutes ago
+    /// Restore the state at this time (needs --history): 14:03 (UTC), 14:03+02:00, "2026-12-22
+    /// 14:03" or 10m (ten minutes ago)
     #[arg(long, value_name = "TIME", value_parser = past_time)]
     at: Option<SystemTime>,
 }
 
-/// Which node to ask. Without any of these options it is the one that the file says.
+/// Selects the node to contact. Defaults to the node in the configuration file.
 #[derive(Args)]
 pub(crate) struct Node {
-    /// The node's folder, its --data
+    /// The node's data directory (its --data option)
     #[arg(long, value_name = "FOLDER", env = "DD_NODE_DATA")]
     data: Option<PathBuf>,
-    /// The node's socket, its --control
+    /// The node's control socket (its --control option)
     #[arg(long, value_name = "PATH", env = "DD_NODE_CONTROL")]
     control: Option<PathBuf>,
-    /// The file with the node's options
+    /// The node's configuration file
     #[arg(
         long,
         value_name = "FILE",
@@ -152,7 +158,7 @@ pub(crate) struct Node {
     json: bool,
 }
 
-/// The reason why there is no answer.
+/// Why the node could not be reached.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
     #[error(
@@ -233,7 +239,7 @@ impl Ask {
             confirm(&socket, &look)?;
         }
         let said = match (ask(&socket, &request), self) {
-            // Monitors read standard output.
+            // Monitoring tools read standard output, so report the error there.
             (Err(error), Self::Status { check: true, .. }) => return unanswered(&error),
             (said, _) => said?,
         };
@@ -292,7 +298,7 @@ impl Ask {
     }
 }
 
-/// A program that has read enough, such as `head`, is no error.
+/// Treats a broken pipe as success, for consumers such as `head` that exit early.
 fn until_closed<T: Default>(done: Result<T, Failure>) -> Result<T, Failure> {
     let is_closed = |error: &Failure| {
         let error = error.downcast_ref::<io::Error>();
@@ -304,7 +310,7 @@ fn until_closed<T: Default>(done: Result<T, Failure>) -> Result<T, Failure> {
     }
 }
 
-/// The line for monitors where there is no status, and the exit status.
+/// Prints the monitoring line for a failed status request and returns the exit code.
 fn unanswered(error: &Failure) -> Result<ExitCode, Failure> {
     let (word, status) = match error.is::<NoAnswer>() {
         true => ("UNKNOWN", NO_ANSWER),
@@ -331,7 +337,8 @@ impl Node {
         socket.ok_or_else(|| "which node? Give --data FOLDER, as the node has it".into())
     }
 
-    /// Completes the commands in a status, so that each works as it stands when it is typed here.
+    /// Rewrites the suggested commands in `status` so that they can be pasted into the caller's
+    /// shell.
     fn complete(&self, status: &mut Value) -> Result<(), Failure> {
         let own = std::env::args().next().ok_or("this program has no name")?;
         let sudo = std::env::var_os("SUDO_USER").map_or("", |_| "sudo ");
@@ -356,12 +363,12 @@ impl Node {
     }
 }
 
-/// A `*` at the end says the same as none, as on lines.
+/// Parses a key prefix. A trailing `*` is ignored, as in the line-based command language.
 fn prefix(text: &str) -> Result<String, std::convert::Infallible> {
     Ok(text.strip_suffix('*').unwrap_or(text).to_owned())
 }
 
-/// Says that a backup is of another cluster, which may not be meant.
+/// Warns if `backup` is from a different cluster, which may be a mistake.
 fn doubt(socket: &Path, backup: &Path) -> Result<(), Failure> {
     let Ok(backup) = dd_store::verify(backup) else {
         return Ok(());
@@ -376,7 +383,7 @@ fn doubt(socket: &Path, backup: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks whoever types at a terminal whether to change so many keys, which nothing takes back.
+/// Runs the dry run `look` and asks the user to confirm, because the change can't be undone.
 fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
     let said = ask(socket, look)?;
     let keys = said.as_array().or(said["keys"].as_array());
@@ -393,12 +400,12 @@ fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
     }
 }
 
-/// Asks the node at a socket.
+/// Sends `request` to the node at `socket` and returns its reply.
 fn ask(socket: &Path, request: &Request) -> Result<Value, Failure> {
     Ok(converse(socket, request)?.0)
 }
 
-/// The same, with the connection, if more follows the answer.
+/// Like `ask`, but also returns the connection, for data that follows the reply.
 pub(crate) fn converse(
     socket: &Path,
     request: &Request,
@@ -471,7 +478,7 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// A value for people.
+/// Formats a JSON value as human-readable text.
 pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::String(text) => printable(text).into_owned(),
@@ -479,7 +486,8 @@ pub(crate) fn text(value: &Value) -> String {
     }
 }
 
-/// A line for each member and each reader, in columns. The last one has the region, if there is one, or the source of a reader.
+/// Formats a table with one row per member or read replica. The last column holds a member's
+/// region, if any, or a read replica's source.
 fn members(said: &Value) -> Result<String, Failure> {
     let members = said.as_array().ok_or("the node names no members")?;
     let column = |name: &str| {
@@ -505,14 +513,15 @@ fn members(said: &Value) -> Result<String, Failure> {
     Ok(out)
 }
 
-/// The values of a key, a line for each type.
+/// Formats a key's values, one line per type.
 fn values(said: &Value) -> String {
     let values = said["values"].as_array().map_or(&[][..], Vec::as_slice);
     let lines = values.iter().map(|value| text(value) + "\n");
     lines.collect()
 }
 
-/// A line for each key. Their number is for people, and not among the lines.
+/// Formats the changed keys, one per line. Prints their count to standard error, to keep it out of
+/// the list.
 fn restored(said: &Value, only_look: bool) -> String {
     let keys = said.as_array().map_or(&[][..], Vec::as_slice);
     let done = if only_look { "would change" } else { "changed" };
@@ -522,7 +531,8 @@ fn restored(said: &Value, only_look: bool) -> String {
         .collect()
 }
 
-/// A key as it can be typed behind a command. A shell would take the backslashes of one that is no text.
+/// Formats `key` as a command-line argument. Binary keys are quoted, because a shell would strip
+/// their backslash escapes.
 fn key_as_word(key: &str) -> Cow<'_, str> {
     match *key_of_text(key) == *key.as_bytes() {
         true => as_word(key),
@@ -531,7 +541,7 @@ fn key_as_word(key: &str) -> Cow<'_, str> {
     }
 }
 
-/// A word as a shell takes it.
+/// Quotes `word` for a shell, if necessary.
 fn in_shell(word: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
@@ -540,7 +550,7 @@ fn in_shell(word: &str) -> Cow<'_, str> {
     }
 }
 
-/// `name: value` for each fact.
+/// Formats each field of a JSON object as a `name: value` line.
 fn facts(said: &Value) -> String {
     let facts = said.as_object().into_iter().flatten();
     let lines = facts.map(|(name, value)| format!("{}: {}\n", name.replace('_', " "), text(value)));

@@ -1,6 +1,8 @@
-//! Commands from other programs on this machine, over a Unix socket that only the node's user can reach.
+//! The control socket: a Unix socket for admin commands, accessible only to the node's user and
+//! root.
 //!
-//! A request is a line of JSON, a [`Request`]; so is the answer, a [`Reply`].
+//! The client sends a [`Request`] as one line of JSON, and the node responds with a [`Reply`] in
+//! the same format.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,19 +26,19 @@ use crate::running::Running;
 use crate::value::describe;
 use crate::who::Writes;
 
-/// The socket in the folder of a node.
+/// File name of the socket in the data directory.
 pub(crate) const SOCKET: &str = "dd-node.sock";
-/// Keys of one answer at most; whoever asked goes on behind the last.
+/// Maximum number of keys per reply. The client requests the next page after the last key.
 const PAGE: usize = 1000;
-/// Most bytes of a request: a key may have some hundred.
+/// Maximum request size in bytes. A key can be a few hundred bytes long.
 const MAX_REQUEST: u64 = 64 * 1024;
-/// Requests that are answered at one time, at most.
+/// Maximum number of concurrent requests.
 const MAX_AT_ONCE: usize = 16;
-/// How long a request may take to arrive, and an answer to be read.
+/// Timeout for reading a request, writing a reply, or waiting for catch-up.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long to wait where no connection can be taken, as when too many files are open.
+/// Delay after `accept` fails, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How often it is looked whether another program deleted the socket.
+/// Interval between checks for whether another program deleted the socket.
 const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -44,7 +46,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub(crate) enum Request {
     Members,
     Status,
-    /// Everything that the node has follows the answer: see [`backup`].
+    /// The node's data is streamed after the reply. See [`backup`].
     Backup,
     Remove(String),
     Leave,
@@ -59,7 +61,7 @@ pub(crate) enum Request {
     RestoreKeys {
         former: Former,
         prefix: String,
-        /// The prefix is a whole key.
+        /// Treat `prefix` as a complete key.
         is_exact: bool,
         only_look: bool,
     },
@@ -71,7 +73,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Returns true if the answer has what the node holds: it would be wrong before the node has caught up.
+    /// Returns whether the reply contains stored data, which would be incomplete before catch-up.
     fn needs_everything(&self) -> bool {
         matches!(
             self,
@@ -79,7 +81,7 @@ impl Request {
         )
     }
 
-    /// The time to which it goes back, if it does.
+    /// Returns the point in time that this request restores, if any.
     pub(crate) fn former_time(&self) -> Option<SystemTime> {
         match self {
             Self::RestoreKeys {
@@ -91,7 +93,8 @@ impl Request {
         }
     }
 
-    /// The same without its changes, if these are such as nothing takes back.
+    /// Returns the dry-run version of an irreversible restore or revert, or `None` for other
+    /// requests.
     pub(crate) fn dry_run(&self) -> Option<Self> {
         let mut look = self.clone();
         match &mut look {
@@ -104,7 +107,7 @@ impl Request {
     }
 }
 
-/// The state to go back to.
+/// The state to restore from.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Former {
@@ -121,21 +124,22 @@ impl From<Former> for dd_store::Former {
     }
 }
 
-/// The answer as JSON, or why there is none.
+/// A JSON result or an error message.
 pub(crate) type Reply = Result<Value, String>;
 
-/// Answers requests until it is dropped.
+/// The control socket server. Serves requests until dropped.
 pub(crate) struct Control {
     path: PathBuf,
     task: AbortHandle,
     node: Asked,
 }
 
-/// The node, once it runs.
+/// The running node, set once it has started.
 type Asked = Arc<OnceLock<Arc<Running>>>;
 
 impl Control {
-    /// Answers why the node `waits`, until it [runs](Self::attend).
+    /// Starts listening at `path`. Until the node is [attached](Self::attend), requests fail with
+    /// the reason in `waits`.
     pub(crate) fn open(path: &Path, waits: watch::Receiver<String>) -> Result<Self, Failure> {
         let listener = listen(path).map_err(|error| format!("{}: {error}", path.display()))?;
         let node = Asked::default();
@@ -151,7 +155,7 @@ impl Control {
                         requests.spawn(answer(stream, Arc::clone(&asked), waits.clone()));
                     }
                     Err(_) if socket.exists() => {}
-                    // Its folder may be made again a moment later.
+                    // If binding fails, retry later: the directory may be recreated shortly.
                     Err(_) => listener = listen(&socket).unwrap_or(listener),
                     Ok(Err(error)) => {
                         tracing::warn!(%error, "a command could not be taken");
@@ -168,9 +172,9 @@ impl Control {
         })
     }
 
-    /// Asks this node from now on.
+    /// Routes all further requests to `node`.
     pub(crate) fn attend(&self, node: &Arc<Running>) {
-        // It starts once.
+        // The node only starts once.
         let _ = self.node.set(Arc::clone(node));
     }
 }
@@ -178,12 +182,14 @@ impl Control {
 impl Drop for Control {
     fn drop(&mut self) {
         self.task.abort();
-        // Commands that find a socket that is left say that no node answers, and the next node replaces it.
+        // A stale socket is harmless: clients report that no node responds, and the next node
+        // replaces it.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-/// Listens where nobody does. A socket may be left of a process that was killed.
+/// Binds `path` unless another node is listening there. Replaces a stale socket left by a killed
+/// process.
 fn listen(path: &Path) -> io::Result<UnixListener> {
     use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 
@@ -202,7 +208,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
 }
 
 async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<String>) {
-    // The permissions of the socket say the same, a moment after it is there.
+    // The socket's permissions enforce this too, but are only set just after it is created.
     let own = rustix::process::geteuid().as_raw();
     let may_ask = stream
         .peer_cred()
@@ -245,17 +251,18 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
 async fn say(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) {
     if let Ok(mut bytes) = serde_json::to_vec(reply) {
         bytes.push(b'\n');
-        // The program that asked may be gone, which changes nothing.
+        // Ignore errors, because the client may have disconnected.
         let _ = timeout(PATIENCE, write.write_all(&bytes)).await;
     }
 }
 
-/// Waits a while for a node that was just started. The store itself refuses what needs that, and says why.
+/// Gives a newly started node time to catch up. After a timeout, the store itself rejects the
+/// operation with an explanation.
 async fn catch_up(node: &Running) {
     let _ = timeout(PATIENCE, node.store.ready()).await;
 }
 
-/// The error with the time from which on there is a history.
+/// Converts `error`, adding the history's start time if the requested time precedes it.
 fn with_begin(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {

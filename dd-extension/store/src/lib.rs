@@ -1,12 +1,13 @@
-//! The store of `dd-extension`. Depend on that crate: it has everything from here under its own name.
+//! The store implementation behind `dd-extension`. Depend on that crate instead, which re-exports
+//! this API.
 
-// The status is one large object.
+// Needed for the large `json!` object that serializes the status.
 #![recursion_limit = "256"]
 
 #[macro_use]
 mod log;
 
-// The next one, so that the documentation of `Store` begins with its calls.
+// Declared first so that the documentation of `Store` starts with its core methods.
 mod store;
 
 mod backup;
@@ -91,7 +92,7 @@ pub use dd_transport_quic::{
     TokenError, TokenNames, TokenOptions,
 };
 
-/// The data types, and what goes with them. The page `docs/types.md` helps to choose one.
+/// The replicated data types and their supporting items. See `docs/types.md` for help choosing one.
 pub mod types {
     pub use crate::json::Json;
     #[doc(inline)]
@@ -106,7 +107,7 @@ pub mod types {
         RemoveWinsSet, RemoveWinsSetEdit, RemoveWinsSetView, ReplicaId, SetView, Shape,
         WrittenFrom, record,
     };
-    // Everything else of that crate stays reachable, its kernel too.
+    // Keep the rest of `crdt_core` reachable, including its kernel.
     #[doc(hidden)]
     pub use crdt_core::*;
 }

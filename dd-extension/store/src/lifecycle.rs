@@ -1,4 +1,4 @@
-//! The lifecycle: started once per process, the same handle for everyone.
+//! Starting and stopping the store. It is started once per process, and all callers share it.
 
 use std::sync::Arc;
 
@@ -25,11 +25,14 @@ use crate::store::hands::tend;
 use crate::store::shared::{Inner, Order};
 use crate::wall_clock::{is_paused, wall};
 
-/// The store of this process. Put it in a `static`; whoever needs the store asks it.
+/// Owns the process's store. Put it in a `static` to access the store from anywhere.
 ///
-/// Dropping it stops the store, as a crash would: nobody waits for that as [`stop`](Self::stop) does, and what the process
-/// [owned](crate::OwnedKeys) stays until the others have noticed. One that is dropped before the store was used, as the temporary
-/// in `DistributedData::new().start(…)` is, leaves the store to its handles: it runs until the last [`Store`] is dropped.
+/// Dropping it stops the store abruptly, like a crash. Unlike [`stop`](Self::stop), dropping
+/// doesn't wait for shutdown, and [owned keys](crate::OwnedKeys) remain until peers notice that the
+/// process is gone.
+///
+/// If it is dropped before the store has been used, like the temporary in
+/// `DistributedData::new().start(…)`, the store keeps running until the last [`Store`] is dropped.
 ///
 /// ```no_run
 /// use dd_extension::{Cluster, DistributedData, Key, StoreConfig, types::PnCounter};
@@ -67,7 +70,7 @@ struct Running {
 }
 
 impl DistributedData {
-    /// A store that was not started.
+    /// Creates an instance whose store has not been started.
     pub const fn new() -> Self {
         Self {
             state: Mutex::new(State::Idle),
@@ -75,18 +78,19 @@ impl DistributedData {
         }
     }
 
-    /// Starts the store, inside of the tokio runtime that is to run it. Started already with this
-    /// cluster, it answers the same handle, and the settings of the first start stand.
+    /// Starts the store on the current tokio runtime. If it is already running with `cluster`,
+    /// returns the same handle and ignores `config`.
     ///
-    /// Every start is a new incarnation. It begins with what is in the folder of the node, or without one with nothing,
-    /// and catches up with its peers: see [`Store::ready`].
+    /// Every start is a new incarnation. It loads the node's data directory, or starts empty
+    /// without one, and then catches up with its peers. See [`Store::ready`].
     ///
     /// # Errors
     ///
-    /// [`StartError`] says why it was not started. The node is a member by then, for which the others wait: a service that gives
-    /// up calls [`Cluster::leave`], unless the node [was a member before](Cluster::resumes).
+    /// Returns a [`StartError`] if the store can't be started. The node is already a member at that
+    /// point, and its peers will wait for it. An application that gives up should call
+    /// [`Cluster::leave`], unless the node [was a member before](Cluster::resumes).
     pub async fn start(&self, cluster: &Cluster, config: StoreConfig) -> Result<Store, StartError> {
-        // Only one reads the files at a time.
+        // Only one caller at a time may read the files.
         let _starting = self.starting.lock().await;
         if let Some(store) = self.running(cluster)? {
             return Ok(store);
@@ -111,7 +115,7 @@ impl DistributedData {
         Ok(store)
     }
 
-    /// The handle, if the store runs with this cluster.
+    /// Returns the handle if the store is already running with `cluster`.
     fn running(&self, cluster: &Cluster) -> Result<Option<Store>, StartError> {
         match &*self.state.lock() {
             State::Running(running) if running.is_over() => Ok(None),
@@ -127,11 +131,11 @@ impl DistributedData {
         }
     }
 
-    /// The handle.
+    /// Returns a handle to the running store.
     ///
     /// # Errors
     ///
-    /// [`NotStarted`] before `start` and after `stop`.
+    /// Returns [`NotStarted`] before `start` and after `stop`.
     pub fn get(&self) -> Result<Store, NotStarted> {
         match &*self.state.lock() {
             State::Running(running) if !running.is_over() => Ok(running.store.clone()),
@@ -139,24 +143,28 @@ impl DistributedData {
         }
     }
 
-    /// Whether the store runs.
+    /// Returns whether the store is running.
     pub fn is_started(&self) -> bool {
         self.get().is_ok()
     }
 
-    /// Stops the store: deletes what this process [owned](crate::OwnedKeys), gives back what it has in hand of
-    /// [budgets](Store::budgets), pushes what was written last to the peers that are connected, closes the connections, ends
-    /// subscriptions. Handles answer [`StoreError::Stopped`] from then on. Does
-    /// nothing if the store does not run. It can be started again afterwards.
+    /// Stops the store gracefully. Does nothing if it isn't running.
     ///
-    /// The node stays a member, which counts in majorities while it is away. One whose name does not come back, as in a container
-    /// that gets another at each start, calls [`Cluster::leave`] before this.
+    /// This deletes the process's [owned keys](crate::OwnedKeys), returns leased
+    /// [budget](Store::budgets) units, pushes the latest writes to connected peers, closes the
+    /// connections and ends subscriptions. Existing handles then return [`StoreError::Stopped`].
+    /// The store can be started again.
+    ///
+    /// The node remains a member and counts towards the quorum size while it is down. If its name
+    /// won't be reused, as with a container that gets a new name on each start, call
+    /// [`Cluster::leave`] first.
     ///
     /// [`StoreError::Stopped`]: crate::StoreError::Stopped
     ///
     /// # Errors
     ///
-    /// [`StopError`] if peers were not handed everything; the store is stopped all the same.
+    /// Returns a [`StopError`] if not all writes could be handed to peers or persisted. The store
+    /// is stopped regardless.
     pub async fn stop(&self) -> Result<(), StopError> {
         let running = {
             let mut state = self.state.lock();
@@ -168,7 +176,7 @@ impl DistributedData {
                 }
             }
         };
-        // Also when this future is dropped halfway, the store can be started again.
+        // Allow a restart even if this future is cancelled.
         let _idle = Idle(&self.state);
         running.store.end(Order::Stop);
         running.task.await.unwrap_or_else(|ended| {
@@ -205,7 +213,7 @@ impl Default for DistributedData {
     }
 }
 
-/// The other members by now.
+/// Returns the names of the current members known to `wire`.
 fn others(wire: &Wire) -> Vec<NodeId> {
     let members = wire.members().into_iter();
     let members = members.filter(|member| member.state.is_member());
@@ -220,7 +228,7 @@ impl Running {
     ) -> Result<Self, StartError> {
         config.validate()?;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        // The wall clock of a test goes with tokio's from the first write on.
+        // If a test has paused tokio's clock, make the wall clock follow it before the first write.
         is_paused();
         let random = || host::random().map_err(|error| StartError::Random(error.to_string()));
         let (nonce, tail) = (random()?, random()? as u16);
@@ -229,13 +237,13 @@ impl Running {
             .as_ref()
             .is_some_and(|opened| opened.restored.is_some());
         let settings = Config {
-            // A reader has only its source, which it is told of with its members.
+            // A read replica's only peer is its source, which it learns from the member list.
             peers: if cluster.is_reader() {
                 Vec::new()
             } else {
                 others(&wire)
             },
-            // Nobody can have written before, unless there is something on disk.
+            // A new cluster has no earlier writes, unless there is state on disk.
             bootstrap: cluster.takes_founding() && !has_state,
             timing: config.timing,
             limits: config.limits,
@@ -306,13 +314,13 @@ impl Running {
         })
     }
 
-    /// Whether the task ended by itself, because its runtime did.
+    /// Returns whether the task ended without a stop, because its runtime shut down.
     fn is_over(&self) -> bool {
         self.task.is_finished()
     }
 }
 
-/// Runs a store, and writes it to disk until it has stopped.
+/// Runs the driver and the lease task until the store stops, then makes the final disk commit.
 async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> {
     let tending = tokio::spawn(host::inherit(tend(Arc::clone(&driver.store))));
     let stopped = driver.run().await;
@@ -334,7 +342,7 @@ async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> 
     }
 }
 
-/// Reads the files of a store.
+/// Opens and loads the store files in the data directory.
 async fn open(
     cluster: &Cluster,
     folder: Arc<DataFolder>,
@@ -355,7 +363,7 @@ async fn open(
     let read = move || {
         let mut opened = DiskLog::open(files, &id, &node, seed)?;
         if config.durability != Durability::Acknowledged {
-            // From now on it acknowledges what is not on disk yet.
+            // From now on, this node acknowledges writes before they are on disk.
             opened.log.forget_vote()?;
         }
         Ok::<_, OpenError>(opened)

@@ -1,6 +1,7 @@
-//! The status of a store as metrics for Prometheus.
+//! Prometheus metrics derived from a store's status.
 //!
-//! A service adds them to the registry that it serves: one collector for all of its stores. The page `docs/metrics.md` says what each of them means.
+//! Register one collector for all stores in your application's registry. `docs/metrics.md`
+//! describes each metric.
 //!
 //! ```
 //! use dd_extension::metrics::StoreMetrics;
@@ -25,7 +26,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::{CertificateState, ProblemKind, Store, StoreStatus};
 
-/// The states that are shown also where no member has them.
+/// Member states that are reported even when their count is zero.
 const STATES: [MemberState; 5] = [
     MemberState::Up,
     MemberState::Suspect,
@@ -34,8 +35,8 @@ const STATES: [MemberState; 5] = [
     MemberState::Removed,
 ];
 
-/// The metrics of one store or several, for a registry of [`prometheus_client`]. Each look at them costs one
-/// [`Store::status`] of each. A store that was stopped has none.
+/// A [`prometheus_client`] collector for one or more stores. Each scrape calls [`Store::status`]
+/// once per store. Stopped stores are omitted.
 #[derive(Clone, Debug)]
 pub struct StoreMetrics {
     stores: Vec<Store>,
@@ -43,7 +44,7 @@ pub struct StoreMetrics {
 }
 
 impl StoreMetrics {
-    /// The metrics of this store.
+    /// Creates a collector for a single store.
     pub fn new(store: Store) -> Self {
         Self {
             stores: vec![store],
@@ -51,8 +52,11 @@ impl StoreMetrics {
         }
     }
 
-    /// The metrics of several stores of this process. Each has a label `store`, with the names of cluster and node: `shop/a`. A
-    /// registry takes one collector for all, as each metric stands once in what it serves.
+    /// Creates a collector for several stores. Samples get a `store` label with the cluster and
+    /// node name, such as `shop/a`.
+    ///
+    /// Use one collector for all stores, because each metric may appear only once in a registry's
+    /// output.
     ///
     /// ```
     /// # use dd_extension::{Store, metrics::StoreMetrics};
@@ -73,7 +77,7 @@ impl Collector for StoreMetrics {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut families = Families::default();
         for store in &self.stores {
-            // An error would take all other metrics of the service with it.
+            // Returning an error would fail the scrape of the application's other metrics too.
             let Ok(status) = store.status() else {
                 continue;
             };
@@ -96,14 +100,14 @@ impl Collector for StoreMetrics {
     }
 }
 
-/// The labels of a sample, by their names.
+/// A sample's labels, as name-value pairs.
 type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
-/// All metrics with their samples, in order.
+/// All metric families and their samples, in output order.
 #[derive(Default)]
 struct Families {
     all: Vec<Family>,
-    /// The store that the next samples are of, if there may be several.
+    /// The `store` label for subsequent samples, if this is a multi-store collector.
     of: Option<String>,
 }
 
@@ -149,7 +153,7 @@ impl Families {
         self.family(name, help, MetricType::Gauge, samples);
     }
 
-    /// The encoder ends the name with `_total`.
+    /// Adds a counter. The encoder appends `_total` to its name.
     fn counter<'l, const N: usize, V: Into<Number>>(
         &mut self,
         name: &'static str,
@@ -183,7 +187,7 @@ impl Families {
         }
     }
 
-    /// Nothing is said of a family without samples.
+    /// Encodes all families that have samples.
     fn encode(self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for family in self.all.iter().filter(|family| !family.samples.is_empty()) {
             let (name, help, kind) = (family.name, family.help, family.kind);
@@ -293,7 +297,7 @@ impl Families {
         );
     }
 
-    /// Nothing for a node without a region.
+    /// Adds region metrics, if the node is in a region.
     fn regions(&mut self, status: &StoreStatus) {
         let regions = || status.regions.iter();
         self.gauge(
@@ -363,7 +367,7 @@ impl Families {
         );
     }
 
-    /// The calls of the service that wait for other nodes, and its subscriptions.
+    /// Adds metrics for barriers (calls that wait for other nodes) and subscriptions.
     fn callers(&mut self, status: &StoreStatus) {
         let barriers = &status.barriers;
         self.counter(
@@ -388,7 +392,7 @@ impl Families {
         );
     }
 
-    /// Nothing for a node without a folder.
+    /// Adds disk metrics, if the node has a data directory.
     fn disk(&mut self, status: &StoreStatus) {
         let disk = || status.disk.iter();
         self.gauge(
@@ -462,7 +466,8 @@ impl Families {
         );
     }
 
-    /// Nothing where no clients of Redis are served, and of a certificate only where they are served with one.
+    /// Adds Redis metrics if the Redis server is running, and its certificate's expiry if it has
+    /// one.
     fn redis(&mut self, store: &Store) {
         let clients = store
             .0
@@ -483,7 +488,7 @@ impl Families {
     }
 }
 
-/// The peers that count as members. Others are forgotten, and their metrics end.
+/// Returns the peers that are current members. Metrics for other peers are no longer reported.
 fn members_among(status: &StoreStatus) -> impl Iterator<Item = &PeerStatus> {
     let peers = status.replica.peers.iter();
     peers.filter(|peer| {

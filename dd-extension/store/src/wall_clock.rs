@@ -1,5 +1,7 @@
-//! The wall clock: that of the system. Where a test has paused the clock of tokio, it goes on with that one from then on, so
-//! that a deadline in an hour has passed when the test has slept for an hour.
+//! The wall clock, which is normally the system clock.
+//!
+//! Once a test has paused tokio's clock, the wall clock follows that instead. A deadline one hour
+//! away has then passed after the test sleeps for an hour.
 
 use std::hint::spin_loop;
 use std::sync::OnceLock;
@@ -9,16 +11,16 @@ use tokio::time::Instant as TokioInstant;
 
 use crate::host;
 
-/// A moment of both clocks, from when tokio's was found paused first.
+/// Readings of both clocks, taken when tokio's clock was first found to be paused.
 static PAUSED: OnceLock<(SystemTime, Instant)> = OnceLock::new();
 
-/// The wall clock in milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub fn wall() -> u64 {
     let since = now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall clock.
+/// Returns the wall-clock time.
 pub(crate) fn now() -> SystemTime {
     if let Some(host) = host::current() {
         return host.now();
@@ -34,7 +36,7 @@ pub(crate) fn now() -> SystemTime {
     now.unwrap_or(*wall)
 }
 
-/// Returns true if the clock of tokio stands still while that of the system goes on.
+/// Returns whether tokio's clock is paused. If it is, the wall clock follows it from now on.
 pub(crate) fn is_paused() -> bool {
     if host::current().is_some() {
         return true;

@@ -1,4 +1,5 @@
-//! The thread that writes a store to disk. It gives snapshots to [`DiskLog`], which appends them to the files of the data directory.
+//! The disk writer thread. It passes snapshots of the replica to [`DiskLog`], which appends their
+//! changes to the files in the data directory.
 
 use std::io;
 use std::sync::Arc;
@@ -15,16 +16,16 @@ use crate::store::config::Durability;
 use crate::store::disk::{Attempt, Disk};
 use crate::store::shared::Inner;
 
-/// The pause after an attempt that found no room.
+/// Retry delay when the disk is full.
 const FULL: Duration = Duration::from_secs(5);
-/// The first pause after another failure, and the longest.
+/// Initial retry delay after any other failure. Doubles up to `MAX_RETRY`.
 const RETRY: Duration = Duration::from_secs(1);
 const MAX_RETRY: Duration = Duration::from_secs(60);
 
-/// The pause with [`Durability::Acknowledged`], where commits are made as there is something new.
+/// Idle commit interval with [`Durability::Acknowledged`], where new data is committed on demand.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The thread's view of a store that runs, and its files.
+/// State of the writer thread: the running store and its files.
 pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
     pub(crate) disk: Arc<Disk>,
@@ -68,8 +69,11 @@ impl Schedule {
     }
 }
 
-/// The thread that writes. Among those that a runtime has for blocking work it would take a place for as long as the store
-/// runs, and a runtime with one of them would never read a file or find an address.
+/// Handle to the writer thread.
+///
+/// A dedicated thread is used because `spawn_blocking` would occupy a slot in the blocking pool for
+/// the store's lifetime. A runtime with a single slot could then never read a file or resolve a
+/// name.
 pub(crate) struct DiskThread {
     disk: Arc<Disk>,
     thread: Option<JoinHandle<()>>,
@@ -84,7 +88,7 @@ impl DiskThread {
             // A thread would not follow virtual time.
             tokio::spawn(host::inherit(async move {
                 writer.run_as_task().await;
-                // Nobody waits if the store was dropped.
+                // The receiver is gone if the store was dropped.
                 let _ = ends.send(());
             }));
             return Ok(Self {
@@ -95,7 +99,7 @@ impl DiskThread {
         }
         let run = move || {
             writer.run();
-            // Nobody waits if the runtime has ended.
+            // The receiver is gone if the runtime has shut down.
             let _ = ends.send(());
         };
         let thread = thread::Builder::new().name("disk".to_owned()).spawn(run)?;
@@ -106,7 +110,8 @@ impl DiskThread {
         })
     }
 
-    /// Writes once more, after the connections were closed. Returns true if everything is on disk.
+    /// Makes a final commit after the connections have closed. Returns whether everything is on
+    /// disk.
     pub(crate) async fn stop(mut self) -> bool {
         self.disk.stop(true);
         let has_ended = (&mut self.ended).await.is_ok();
@@ -115,7 +120,8 @@ impl DiskThread {
 }
 
 impl Drop for DiskThread {
-    /// Also when the runtime ends without a stop, everything is on disk then, and the folder is free.
+    /// Flushes to disk and releases the data directory, even if the runtime shuts down without a
+    /// clean stop.
     fn drop(&mut self) {
         self.disk.stop(false);
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
@@ -125,7 +131,7 @@ impl Drop for DiskThread {
 }
 
 impl DiskWriter {
-    /// Commits until the store has stopped, and then once more.
+    /// Commits until the store stops, then makes a final commit.
     fn run(mut self) {
         let _ends = Ends(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
@@ -172,8 +178,10 @@ impl DiskWriter {
         self.disk.finish(number, error);
     }
 
-    /// `None` if the replica was reset and lacks events that the disk has: they stay there until it has caught up. `votes`:
-    /// nothing is acknowledged that is not on disk.
+    /// Commits the replica's current state. Set `votes` if everything acknowledged is on disk.
+    ///
+    /// Returns `None` if the replica was reset and is still missing events that are on disk. The
+    /// files are left untouched until it has caught up.
     fn commit(&mut self, votes: bool, interval: Duration) -> Option<Result<(), DiskError>> {
         let (snapshot, caught_up, is_reader) = {
             let replica = self.store.replica.read();
@@ -196,7 +204,8 @@ impl DiskWriter {
         let saved = saved.map_err(DiskError::of("writing the members"));
         let is_new = !self.log.has(&snapshot);
         let (store, disk) = (&self.store, &self.disk);
-        // The first commit in between is due at once, for those who wait for the attempt that came to a new base.
+        // The first interim commit is due immediately, so that callers waiting for this attempt
+        // don't have to wait for the new snapshot file.
         let (mut last, mut is_possible) = (None::<Instant>, true);
         let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<Kept>| {
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
@@ -238,8 +247,8 @@ impl DiskWriter {
 }
 
 impl DiskWriter {
-    /// Looks whether another program, such as a clean-up job, deleted or changed files of the folder. The commit writes them anew
-    /// then.
+    /// Checks whether another program, such as a cleanup job, deleted or modified files in the data
+    /// directory. If so, the commit rewrites them.
     fn look_for_files(&mut self) -> Result<(), DiskError> {
         let kept = self.folder.keep().map_err(io::Error::other);
         let is_kept = kept.map_err(DiskError::of("making the folder again"))?;
@@ -253,7 +262,7 @@ impl DiskWriter {
     }
 }
 
-/// `votes`: nothing is acknowledged that is not on disk.
+/// Takes a snapshot to commit. Set `votes` if everything acknowledged is on disk.
 fn snapshot(replica: &Replica, votes: bool) -> DiskSnapshot {
     let snapshot = replica.disk_snapshot();
     match votes && replica.votes() {
@@ -262,7 +271,7 @@ fn snapshot(replica: &Replica, votes: bool) -> DiskSnapshot {
     }
 }
 
-/// Tells those that wait when the thread ends, however that is.
+/// Guard that notifies waiters when the writer exits, even by a panic.
 struct Ends(Arc<Disk>);
 
 impl Drop for Ends {

@@ -1,4 +1,4 @@
-//! The task that runs a replica: between its transport, its clock and its subscribers.
+//! The driver task, which connects the sans-I/O replica to its transport, clock and subscribers.
 
 pub(crate) mod disk_writer;
 mod repair;
@@ -26,22 +26,24 @@ use crate::store::key_text::key_text;
 use crate::store::shared::{Inner, MAX_CONFLICTS, MAX_REFUSALS, Order};
 use crate::wall_clock::{is_paused, wall};
 
-/// Inputs that are handled before others get a turn.
+/// Maximum number of queued inputs to handle before yielding.
 const BATCH: usize = 64;
-/// The driver moves frames that count as so many bytes, and one more, before other work gets a turn.
+/// Byte budget per turn. The frame that exceeds it is still processed.
 const TURN_BYTES: usize = 64 * 1024;
-/// A short frame counts as so many bytes: a replica may have looked at thousands of places for it.
+/// Budget cost of a short frame, in bytes. The replica may have visited thousands of tree nodes to
+/// build it.
 const SHORT_FRAME: usize = 4 * 1024;
-/// A full frame counts as so many: it is cut from a message that is there.
+/// Budget cost of a full frame, in bytes. It is cheap because it is sliced from an existing
+/// message.
 const FULL_FRAME: usize = 1024;
-/// A turn may send so many bytes more for each event that clients wrote since the turn before. Otherwise a sync would fall behind busy
-/// clients, and the next one too, and the peer would never get pushes again.
+/// Extra send budget, in bytes, per event that clients wrote since the previous turn. Without it,
+/// every sync would fall behind busy clients and the peer would never return to receiving pushes.
 const BYTES_FOR_EVENT: usize = 256;
-/// Timers that are due so soon are not waited for: the runtime's would ring up to a millisecond too late.
+/// Deadlines this close are busy-waited, because runtime timers can fire up to a millisecond late.
 const BUSY_WAIT: Duration = Duration::from_micros(100);
-/// How long a stop waits for peers that say nothing, once another peer has everything.
+/// How long shutdown waits for silent peers once another peer has all our writes.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
-/// An active driver refreshes the round trips in the status this often.
+/// How often an active driver refreshes the round-trip times in the status.
 const ROUND_TRIPS: Duration = Duration::from_millis(100);
 
 pub(crate) struct Driver {
@@ -49,25 +51,25 @@ pub(crate) struct Driver {
     pub(crate) wire: Wire,
     orders: watch::Receiver<Order>,
     stop_timeout: Duration,
-    /// Connected peers, with the frame that did not fit last.
+    /// Connected peers, each with the frame that is waiting for room in its send queue, if any.
     pub(crate) peers: BTreeMap<NodeId, Option<Bytes>>,
     /// Input has arrived since waiting barriers were last woken.
     heard: bool,
-    /// When the round trips are to be asked for again.
+    /// When to refresh the round-trip times next.
     round_trips_at: Time,
     /// The time of the last turn.
     turned_at: Option<Time>,
     timer: Pin<Box<Sleep>>,
-    /// There was more to send than in one go, or something else is due soon.
+    /// The send budget ran out, or a timer is about to fire, so the driver must not sleep.
     more: bool,
-    /// The peer that sends first in the next turn.
+    /// The peer to serve first in the next turn.
     next: Option<NodeId>,
-    /// The node is to leave.
+    /// The node was asked to leave the cluster.
     leaves: bool,
     pub(crate) repairs: Repairs,
 }
 
-/// The cause that woke the driver.
+/// Why the driver woke up.
 enum Woken {
     Wire(WireEvent),
     Work,
@@ -94,7 +96,8 @@ impl Driver {
         store.member_log.lock().note(now, &store.node, &members);
         *store.members.lock() = members;
         *store.readers.lock() = wire.readers();
-        // The transport reports a repeated refusal only once, so take over those from before the store started.
+        // The transport reports a repeated refusal only once, so import the refusals that occurred
+        // before the store started.
         let refusals = wire.refusals();
         let count = refusals.len() as u64;
         store.refusal_count.store(count, Ordering::Relaxed);
@@ -118,7 +121,7 @@ impl Driver {
         }
     }
 
-    /// Runs until it is told to stop, then hands over what peers lack.
+    /// Runs until ordered to stop, then flushes outstanding writes to peers.
     pub(crate) async fn run(mut self) -> Result<(), StopError> {
         log!(info, node = %self.store.node, replica = %self.store.replica_id(), "store started");
         let pause = Arc::clone(&self.store.pause);
@@ -146,7 +149,7 @@ impl Driver {
         result
     }
 
-    /// Does what is due and sends what there is to send.
+    /// Runs one turn: handles timeouts, sends pending frames and dispatches events.
     fn turn(&mut self) {
         self.repair_later();
         let now = self.store.now();
@@ -161,7 +164,7 @@ impl Driver {
         }
         self.store.tell_memory(now, &mut replica);
         self.store.member_log.lock().warn(now);
-        // A paused clock goes on when nobody has anything to do, so this must not wait busily.
+        // A paused tokio clock only advances when all tasks are idle, so don't busy-wait on it.
         let is_paused = self.turned_at.replace(now) == Some(now) && is_paused();
         let soon = !is_paused && replica.poll_timeout() <= now + BUSY_WAIT;
         let awaits_disk = replica.awaits_disk();
@@ -193,7 +196,8 @@ impl Driver {
         let due = own.fold(due, Time::min);
         let late_from = due.max(self.store.now());
         let due = self.store.instant(due);
-        // Keep an earlier timer: waking too early now and then costs less than resetting it each time.
+        // Keep an earlier timer: an occasional early wakeup is cheaper than resetting it every
+        // time.
         if self.timer.is_elapsed() || due < self.timer.deadline() {
             self.timer.as_mut().reset(due);
         }
@@ -202,7 +206,7 @@ impl Driver {
             biased;
             _ = self.orders.wait_for(|order| *order != Order::Run) => Woken::Stop,
             event = poll_fn(|cx| wire.poll_event(cx)) => Woken::Wire(event),
-            // After the transport's own tasks and clients had their turn, also if a timer is over.
+            // Let transport tasks and clients run first, even if the timer has already fired.
             () = tokio::task::yield_now(), if more => Woken::Work,
             () = self.store.work.notified(), if !more => Woken::Work,
             () = poll_fn(|cx| timer.as_mut().poll(cx)), if !more => Woken::Work,
@@ -212,7 +216,7 @@ impl Driver {
         woken
     }
 
-    /// Takes what has come in the meantime, without waiting.
+    /// Handles a batch of inputs that are already queued, without waiting.
     async fn drain(&mut self) {
         let mut bytes = 0;
         for _ in 0..BATCH {
@@ -283,7 +287,7 @@ impl Driver {
                 }
             }
             TransportEvent::Refused { whom, reason } => {
-                // The log says once that a member is away.
+                // The member log already reports an unreachable member once.
                 if reason.starts_with(NOBODY_ANSWERED) && !self.peers.is_empty() {
                     log!(info, node = %self.store.node, whom, reason, "not reached");
                 } else {
@@ -308,19 +312,19 @@ impl Driver {
         refusals.push_back(((whom, reason), SystemTime::now()));
     }
 
-    /// Sends to every peer that takes it what the replica has for it, in turn, as much as may be sent in one go.
-    /// Returns whether there may be more.
+    /// Sends pending frames to writable peers, round-robin, until the turn's budget runs out.
+    /// Returns whether more may be pending.
     ///
-    /// A push of many events is made from a snapshot, without the replica's lock, as far as its first message goes: that has some
-    /// thousand small writes. Other frames are made under the lock, one at a time. Readers see the state before meanwhile, and a
-    /// writer waits.
+    /// The first message of a large push, which holds a few thousand small writes, is built from a
+    /// snapshot without the replica lock. Other frames are built under the lock, one at a time.
+    /// Meanwhile, readers see the previous state and writers wait.
     fn transmit(&mut self, now: Time) -> bool {
         let takes_more = |peer: &&NodeId| matches!(self.peers.get(*peer), Some(None));
         let replica = self.store.replica.read();
         let ready = replica.ready_peers().filter(takes_more);
         let mut ready: VecDeque<NodeId> = ready.cloned().collect();
         drop(replica);
-        // Where the turn before ended.
+        // Resume where the previous turn stopped.
         if let Some(next) = self.next.take() {
             let before = ready.partition_point(|peer| *peer < next);
             ready.rotate_left(before);
@@ -351,7 +355,7 @@ impl Driver {
         false
     }
 
-    /// Returns whether the peer takes more.
+    /// Sends `frame` to `peer`. Returns whether the peer can accept more frames.
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> bool {
         match self.wire.transport().send(peer, frame.clone()) {
             Ok(()) => true,
@@ -359,7 +363,7 @@ impl Driver {
                 self.peers.insert(peer.clone(), Some(frame));
                 false
             }
-            // Its `Disconnected` is on the way.
+            // A `Disconnected` event for this peer will follow.
             Err(error) => {
                 log!(debug, %peer, %error, "a frame was not taken");
                 false
@@ -367,13 +371,14 @@ impl Driver {
         }
     }
 
-    /// Tells subscribers and whoever waits what has happened.
+    /// Dispatches the replica's events to subscribers and waiting callers.
     fn tell(&mut self) {
         loop {
-            // Hold the lock while taking them. A status then finds each conflict either here or in the replica.
+            // Hold the lock while moving conflicts, so that a status finds each one either in this
+            // set or in the replica.
             let mut conflicts = self.store.conflicts.lock();
             let mut replica = self.store.replica.write();
-            // A later subscriber finds these changes in the values.
+            // A later subscriber will see these changes in its initial values.
             if self.store.subscribers.is_empty() {
                 replica.forget_changes();
             }
@@ -418,7 +423,7 @@ impl Driver {
     /// Reports keys that hold values of more than one type.
     fn note_conflicts(&self, known: &mut BTreeSet<Name>, found: BTreeSet<Name>) {
         let replica = self.store.replica.read();
-        // New ones take the places of those that are none any more.
+        // Make room by dropping conflicts that have been resolved.
         if known.len() + found.len() > MAX_CONFLICTS {
             known.retain(|key| replica.has_several_shapes(key));
         }
@@ -435,9 +440,9 @@ impl Driver {
         }
     }
 
-    /// Pushes what was written last, and closes the transport.
+    /// Flushes the latest writes to peers and closes the transport.
     async fn shut_down(&mut self) -> Result<(), StopError> {
-        // Barriers end: the store was stopped.
+        // Wake pending barriers so that they see that the store has stopped.
         self.store.progress.notify_waiters();
         let deadline = Instant::now() + self.stop_timeout;
         let is_ordered = *self.orders.borrow() == Order::Stop;
@@ -463,7 +468,8 @@ impl Driver {
         }
     }
 
-    /// Leaves the cluster for good. Nobody takes anything from a node that has left, so they have to have it before.
+    /// Leaves the cluster permanently. Peers accept no data from a node that has left, so they must
+    /// receive our writes first.
     async fn leave(&mut self) {
         let limit = self.stop_timeout;
         let hand_over = async {
@@ -477,7 +483,8 @@ impl Driver {
         self.wire.leave();
     }
 
-    /// Deletes what this process owns: it would stay until the others have noticed that the process is gone.
+    /// Deletes the keys owned by this process. They would otherwise remain until peers notice that
+    /// it is gone.
     async fn delete_owned(&mut self) {
         loop {
             let turn = self.store.pause.read().await;
@@ -490,8 +497,10 @@ impl Driver {
         }
     }
 
-    /// Goes on until every connected peer has all own writes, as `has` finds. A peer that was killed just before looks connected
-    /// for some seconds: while it is silent, another member that has everything is enough.
+    /// Runs until `has` reports that every connected member has all local writes.
+    ///
+    /// A peer that was just killed appears connected for a few seconds. We stop waiting for a
+    /// silent peer if another member has everything.
     async fn flush(&mut self, has: fn(&Replica, &NodeId) -> bool) {
         let mut silent_at = Instant::now() + SILENCE_LIMIT;
         let pause = Arc::clone(&self.store.pause);
@@ -529,8 +538,8 @@ impl Driver {
         }
     }
 
-    /// Connected members that do not have all own writes, and whether another one has them. Nobody waits for readers, or takes
-    /// anything from them.
+    /// Returns the connected members that are missing local writes, and whether any other member
+    /// has them all. Read replicas are ignored, because no member accepts data from them.
     fn lacking(&self, has: fn(&Replica, &NodeId) -> bool) -> (BTreeSet<NodeId>, bool) {
         let replica = self.store.replica.read();
         let peers = self.peers.iter();
@@ -544,7 +553,7 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Also when the runtime aborts the task, callers are told.
+    /// Notifies waiting callers, even if the runtime aborts the task.
     fn drop(&mut self) {
         self.store.stopped.store(true, Ordering::Release);
         self.store.subscribers.close();

@@ -1,4 +1,4 @@
-//! Resets a replica that has found itself damaged.
+//! Automatic repair: resets a replica that has detected damage in its own state.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,17 +10,19 @@ use crate::host;
 use crate::store::status::Repair;
 use crate::wall_clock::wall;
 
-/// A store resets its replica at most so often. Damage that comes back sooner has a cause that a reset does not mend.
+/// Minimum interval between repairs. Damage that recurs sooner has a cause that a reset can't fix.
 const REPAIR_EVERY: Duration = Duration::from_secs(60 * 60);
-/// A virtual machine may be set back several times, and cuts itself off until it is repaired. A peer that lies can make
-/// a store catch up so often.
+/// Minimum interval between repairs after a rollback. A virtual machine may be rolled back several
+/// times, and isolates itself until repaired. This also limits how often a lying peer can force a
+/// full catch-up.
 const SET_BACK_EVERY: Duration = Duration::from_secs(60);
-/// A reader that has to begin anew takes nothing until it does, and no fault is behind that.
+/// Minimum interval between resets of a read replica that is ahead of the members. This is not a
+/// fault, and the replica accepts no data until it is reset.
 const AHEAD_EVERY: Duration = Duration::from_secs(60);
-/// Repairs that are kept for the status, at most; the latest ones.
+/// Maximum number of recent repairs kept for the status.
 pub(crate) const MAX_REPAIRS: usize = 16;
 
-/// How long a repair is not followed by another one.
+/// Returns the minimum time since the last repair before `damage` can be repaired.
 fn every(damage: Damage) -> Duration {
     match damage {
         Damage::SetBack => SET_BACK_EVERY,
@@ -29,27 +31,29 @@ fn every(damage: Damage) -> Duration {
     }
 }
 
-/// Where a driver is with repairs.
+/// The driver's repair state.
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     last: Option<Instant>,
-    /// Damage that could not be repaired yet.
+    /// Damage whose repair was postponed.
     pub(crate) waits: Option<Damage>,
-    /// The new replica has not caught up yet: what it lacks is no news for subscribers.
+    /// The reset replica is still catching up, so its changes are hidden from subscribers.
     pub(crate) under_way: bool,
 }
 
 impl Repairs {
-    /// Whether the last repair is too short a time ago for another one.
+    /// Returns whether the last repair is too recent to allow another one.
     fn is_soon(&self, damage: Damage) -> bool {
-        // After a partition it may hear of one seal after the other. That comes to an end, and no fault is behind it.
+        // After a partition, a replica may learn of several seals in a row. Their number is finite
+        // and they indicate no fault, so they are not rate-limited.
         let last = self.last.filter(|_| damage != Damage::Sealed);
         last.is_some_and(|last| last.elapsed() < every(damage))
     }
 }
 
 impl Driver {
-    /// Makes the replica anew, as after a restart of the process, and lets it catch up.
+    /// Resets the replica, as if the process had restarted, and starts a catch-up. Postpones the
+    /// repair if it is rate-limited or no suitable peer is connected.
     pub(crate) fn repair(&mut self, damage: Damage) {
         let node = self.store.node.clone();
         let soon = self.repairs.is_soon(damage);
@@ -106,7 +110,7 @@ impl Driver {
         });
     }
 
-    /// Tries again what could not be repaired at once, when it may.
+    /// Retries a postponed repair once it is allowed.
     pub(crate) fn repair_later(&mut self) {
         if let Some(damage) = self.repairs.waits
             && !self.repairs.is_soon(damage)
@@ -117,13 +121,13 @@ impl Driver {
         }
     }
 
-    /// Whether a connected peer has what a new replica would lack. Where only readers are left, this one has the only copy that
-    /// counts.
+    /// Returns whether a connected peer can supply the data after a reset. If only read replicas
+    /// remain, this replica holds the only authoritative copy.
     fn can_catch_up(&self) -> bool {
         self.store.replica.read().can_catch_up()
     }
 
-    /// The first catch-up is done, of a new store or of one that was repaired.
+    /// Handles the end of the initial catch-up after a start or a repair.
     pub(crate) fn caught_up(&mut self) {
         log!(info, node = %self.store.node, "caught up");
         self.store.ready.send_replace(true);

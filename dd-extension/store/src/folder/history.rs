@@ -1,10 +1,12 @@
-//! The past of a store: the files in whose place newer ones came, and how long each was at which time.
+//! Point-in-time history: keeps superseded store files and records their length at each commit.
 //!
-//! `history/00000042.dd` is such a file. `history/00000042.times` has a line for each commit: the time, in milliseconds
-//! since 1970, and the length of the file behind that commit. So the store at a time is what stands in front of a length.
+//! `history/00000042.dd` is a superseded file. `history/00000042.times` has one line per commit,
+//! with the Unix time in milliseconds and the file length after that commit. The state at a given
+//! time is therefore a prefix of one file.
 //!
-//! Before the line of a commit there is one for each key with a write that others replaced before it came to the disk:
-//! `replaced`, the number of the node that wrote, and the key in hexadecimal digits.
+//! A commit's line is preceded by one line for each key with a write that another node overwrote
+//! before it reached the disk. Such a line contains `replaced`, the writer's node number and the
+//! key in hexadecimal.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::{self, File, OpenOptions};
@@ -22,23 +24,24 @@ use crate::wall_clock::wall;
 const FOLDER: &str = "history";
 const TIMES: &str = "times";
 const REPLACED: &str = "replaced ";
-/// A file that is moved from the store to the history and removed, to see whether that works. A start of the store removes one
-/// that is left.
+/// A probe file, moved from the data directory to the history to check that renaming works. A
+/// leftover probe is removed when the store starts.
 const PROBE: &str = "00000000.new";
 
-/// Keeps the past of a store. An error costs some of the past, and never a write of the store.
+/// Maintains a store's history. An error may leave a gap in it, but never fails a store write.
 #[derive(Debug)]
 pub(crate) struct History {
     folder: PathBuf,
     keep: Duration,
-    /// The times of the file that is written.
+    /// The name of the active store file, and its open `.times` file.
     times: Option<(String, File)>,
-    /// Writes that the next commit does not show.
+    /// Overwritten writes that won't appear in the next commit.
     replaced: Vec<(Name, ReplicaId)>,
 }
 
 impl History {
-    /// For the store in a folder. What is older than `keep` goes, a file at a time.
+    /// Opens the history of the data directory `store`. History older than `keep` is deleted, one
+    /// whole file at a time.
     pub(crate) fn open(store: &Path, keep: Duration) -> Result<Self, FolderError> {
         let folder = store.join(FOLDER);
         make_folder(&folder, &mut sync_folder)?;
@@ -62,13 +65,14 @@ impl History {
         })
     }
 
-    /// The next commit does not show these writes, which others replaced. They take the place of those that were told before:
-    /// what came to no commit is told again.
+    /// Records overwritten `writes` that won't appear in the next commit. Replaces the previous
+    /// list, because uncommitted entries are reported again.
     pub(crate) fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         self.replaced = writes.to_vec();
     }
 
-    /// A new file counts from now on. There may be something of another one that had its name, before the folder was emptied.
+    /// Starts tracking `file` as the active file. Removes any history left by a file of the same
+    /// name from before the directory was emptied.
     pub(crate) fn begin(&mut self, folder: &Path, file: &str) {
         if let Some((store, times)) = self.paths(file) {
             self.times = None;
@@ -78,7 +82,8 @@ impl History {
         }
     }
 
-    /// A commit ends where the file does now. Returns false if another program deleted what was noted before.
+    /// Records a commit that ends at the current length of `file`. Returns false if another program
+    /// deleted the earlier records.
     pub(crate) fn note(&mut self, folder: &Path, file: &str) -> bool {
         let Some((_, times)) = self.paths(file) else {
             return true;
@@ -112,7 +117,8 @@ impl History {
         Ok(())
     }
 
-    /// Takes a file that the store does not need any more. Returns whether it did.
+    /// Moves a superseded `file` into the history and prunes old files. Returns whether it was
+    /// moved.
     pub(crate) fn take(&mut self, folder: &Path, file: &str) -> bool {
         let Some((store, _)) = self.paths(file) else {
             return false;
@@ -126,19 +132,19 @@ impl History {
         has_moved
     }
 
-    /// Removes the files before the last one that ended before a time.
+    /// Removes all files that precede the last file whose final commit is older than `oldest`.
     fn forget(&self, oldest: u64) -> io::Result<()> {
         let files = files(&self.folder)?;
         let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
         let is_old = |at: &usize| {
-            // The clock was behind in a file that ended before the one in front of it.
+            // If a file ends earlier than its predecessor, the clock was behind, so don't trust it.
             ended(*at).is_some_and(|at| at < oldest) && ended(*at - 1) <= ended(*at)
         };
         let kept = (1..files.len()).rev().find(is_old).unwrap_or(0);
         files[..kept].iter().try_for_each(Noted::remove)
     }
 
-    /// Removes the oldest file, because the disk is full. Returns whether it did.
+    /// Removes the oldest file to free disk space. Returns whether a file was removed.
     pub(crate) fn give_way(&self) -> bool {
         let files = files(&self.folder).unwrap_or_else(|error| {
             self.warn(Err(error), FOLDER);
@@ -155,7 +161,7 @@ impl History {
         has_gone
     }
 
-    /// Since when it reaches back, for the store in a folder.
+    /// Returns the earliest time covered by the history of `folder`, in Unix milliseconds.
     pub(crate) fn begins(&self, folder: &Path) -> Option<u64> {
         let files = files(&self.folder).unwrap_or_default();
         let is_there = |file: &&Noted| {
@@ -165,7 +171,8 @@ impl History {
         files.iter().filter(is_there).find_map(Noted::begins)
     }
 
-    /// Where a file of the store and its times are in the history.
+    /// Returns the history paths of `file` and its `.times` file, or `None` if it isn't a store
+    /// file.
     fn paths(&self, file: &str) -> Option<(PathBuf, PathBuf)> {
         let path = self.folder.join(file);
         number(&path)?;
@@ -180,19 +187,20 @@ impl History {
     }
 }
 
-/// A file of the past, or of the present, with its times.
+/// A superseded or active store file, with its parsed `.times` file.
 struct Noted {
     store: PathBuf,
     times: PathBuf,
-    /// Times and lengths.
+    /// The time of each commit and the file length after it.
     commits: Vec<(u64, u64)>,
-    /// Keys and the numbers of nodes that wrote them, of writes that others replaced; each with the number of the commit in
-    /// which it would have been.
+    /// Overwritten writes: the index of the commit that would have held the write, its key and the
+    /// writer's node number.
     replaced: Vec<(usize, Name, u64)>,
 }
 
 impl Noted {
-    /// Reads the times of a file. A crash may have cut a line off, and the next one stands behind its rest.
+    /// Reads the `.times` file for `store`. Skips malformed lines: a crash may have truncated a
+    /// line, and the next line is then appended to the fragment.
     fn read(store: PathBuf) -> io::Result<Self> {
         let times = store.with_extension(TIMES);
         let text = match fs::read_to_string(&times) {
@@ -228,7 +236,7 @@ impl Noted {
     }
 }
 
-/// The numbers of the files in a folder that end so.
+/// Lists the numbered files in `folder` whose extension is in `ends`, each with its `.dd` path.
 fn numbers(folder: &Path, ends: &[&str]) -> io::Result<BTreeSet<(u64, PathBuf)>> {
     let mut found = BTreeSet::new();
     for entry in fs::read_dir(folder)? {
@@ -244,23 +252,25 @@ fn numbers(folder: &Path, ends: &[&str]) -> io::Result<BTreeSet<(u64, PathBuf)>>
     Ok(found)
 }
 
-/// The files of the history in a folder of a store, the oldest first: in the order of their numbers, since clocks jump.
+/// Lists the files in the history directory `folder`, oldest first. They are ordered by number,
+/// because clocks can jump.
 fn files(folder: &Path) -> io::Result<Vec<Noted>> {
     let store = folder.parent().unwrap_or(folder);
     let newest = numbers(store, &[STORE])?.pop_last();
     let newest = newest.map_or(u64::MAX, |(number, _)| number);
-    // Numbers begin anew in a folder of which somebody took the files away: greater ones are from before.
+    // Numbering restarts if the store files are deleted, so numbers above the active file's are
+    // older.
     let all = numbers(folder, &[STORE, TIMES])?.into_iter();
     let (before, since): (Vec<_>, Vec<_>) = all.partition(|(number, _)| *number > newest);
     let all = before.into_iter().chain(since);
     all.map(|(_, store)| Noted::read(store)).collect()
 }
-/// The number in the name of a file. What was set aside has none.
+/// Parses the number in a file name. Files that were set aside have none.
 fn number(path: &Path) -> Option<u64> {
     path.file_stem()?.to_str()?.parse().ok()
 }
 
-/// The time of a commit, and the length of the file behind it.
+/// Parses a commit line into its time and the file length after the commit.
 fn read_commit(line: &str) -> Option<(u64, u64)> {
     let (at, length) = line.split_once(' ')?;
     Some((at.parse().ok()?, length.parse().ok()?))
@@ -285,20 +295,20 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The store as it was at a time, and everything that came after it.
+/// The files that hold the store's state at a past time and all later changes.
 #[derive(Debug)]
 pub(crate) struct Past {
-    /// The bytes that counted of the first of the files.
+    /// Length of the first file at that time, in bytes.
     pub(crate) length: u64,
-    /// The file that counted at that time, and all that came in its place.
+    /// The file that was active at that time, followed by all its successors.
     pub(crate) files: Vec<PathBuf>,
-    /// Keys that were written since then, and the numbers of nodes that wrote them, where the files don't show it: others
-    /// replaced these writes before they came to the disk.
+    /// Later writes that are missing from the files because they were overwritten before reaching
+    /// the disk. Each is a key and the writer's node number.
     pub(crate) replaced: Vec<(Name, u64)>,
 }
 
 impl Past {
-    /// Finds the last commit before a time, for the store in a folder.
+    /// Finds the last commit at or before `at` in the data directory `store`.
     pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, RestoreKeysError> {
         let folder = store.join(FOLDER);
         let noted = match files(&folder) {
@@ -308,7 +318,7 @@ impl Past {
         let at = millis(at);
         let (mut files, mut replaced, mut begins) = (VecDeque::new(), Vec::new(), None);
         for file in noted.into_iter().rev() {
-            // The newest is where the store has it, until another one takes its place.
+            // The newest file stays in the data directory until it is superseded.
             let current = file.store.file_name().map(|name| store.join(name));
             let current = current.filter(|path| !file.store.exists() && path.exists());
             let path = current.unwrap_or(file.store);
@@ -355,7 +365,7 @@ mod tests {
 
     const KEEP: Duration = Duration::from_secs(3600);
 
-    /// A time that is later than everything before, and earlier than everything behind.
+    /// Returns a time strictly between all earlier and all later commits.
     fn now() -> SystemTime {
         sleep(Duration::from_millis(2));
         let now = SystemTime::now();
@@ -418,7 +428,7 @@ mod tests {
         };
         assert!(before < begins && begins < first);
 
-        // The disk is full: the oldest goes, and never the file that counts.
+        // On a full disk, the oldest file is removed, but never the active one.
         let history = History::open(place.path(), KEEP).unwrap();
         assert!(history.give_way() && !history.give_way());
         assert!(!former.exists() && current.exists());
@@ -445,7 +455,7 @@ mod tests {
         history.forget(201).unwrap();
         assert!(!kept("00000001.dd") && !kept("00000001.times"));
         assert!(kept("00000002.dd"), "it is what was there at 201");
-        // A folder whose files were taken away begins with the same names.
+        // File names are reused after the store files have been deleted.
         files.remove("00000003.dd").unwrap();
         replace(&mut files, "", "00000002.dd");
         assert!(!kept("00000002.dd"));
@@ -453,7 +463,7 @@ mod tests {
         assert_eq!(noted.commits.len(), 1);
     }
 
-    /// As after a boot before the clock was set, twice in this folder.
+    /// Simulates two boots at which the clock had not been set yet.
     #[test]
     fn a_clock_that_was_wrong_changes_neither_the_order_nor_what_is_kept() {
         let place = tempfile::tempdir().unwrap();
@@ -469,7 +479,7 @@ mod tests {
             replace(&mut files, &former, &format!("0000000{n}.dd"));
         }
         let path = |name: &str| place.path().join("history").join(name);
-        // The first began ahead, and the third far behind.
+        // The clock was ahead at the start of the first file, and far behind in the third.
         for (file, times) in [
             (1, "900 4\n100 8\n"),
             (2, "200 4\n"),
@@ -511,7 +521,7 @@ mod tests {
         assert_eq!(replaced, all);
     }
 
-    /// Where the machine has a second disk to try it with.
+    /// Only exercises the refusal if the machine has a second file system.
     #[cfg(target_os = "linux")]
     #[test]
     fn a_history_on_another_disk_is_refused() {

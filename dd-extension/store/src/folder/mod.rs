@@ -1,4 +1,4 @@
-//! The folder of a node: a lock, the members that it knew, and the files of its store.
+//! A node's data directory, which holds a lock file, the last known members and the store files.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
@@ -20,35 +20,35 @@ use history::History;
 
 const LOCK: &str = "lock";
 const MEMBERS: &str = "members";
-/// The ending of a file with a store.
+/// File extension of store files.
 pub(crate) const STORE: &str = "dd";
-/// A folder that file systems of Linux have from the start.
+/// A directory that Linux file systems contain from the start.
 const LOST_AND_FOUND: &str = "lost+found";
-/// The first line of the file of members: its format.
+/// First line of the members file, which identifies its format.
 const FORMAT: &str = "members 1";
-/// The same for a reader, which has no members. A node that would be one refuses the folder: readers forget tombstones that
-/// members need.
+/// First line of the members file of a read replica, which lists no members. A member refuses such
+/// a directory, because read replicas discard tombstones that members need.
 const READER: &str = "reader 1";
 
-/// The folder of a node, which no other process uses meanwhile.
+/// A data directory, locked for exclusive use by this process.
 #[derive(Debug)]
 pub(crate) struct DataFolder {
     path: PathBuf,
-    /// Locked as long as it is open.
+    /// The lock is held for as long as this file is open.
     lock: Mutex<File>,
-    /// The file of members as this process wrote it last.
+    /// The contents that this process last wrote to the members file.
     written: Mutex<Option<String>>,
-    /// Shared with the files of the store while one uses them.
+    /// Cloned into `FolderFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
     history_begins: Arc<HistoryBegins>,
 }
 
-/// Since when the history reaches back, in milliseconds since 1970; 0 where none is kept. The thread that writes tells it
-/// here, so that nobody else waits for the disk.
+/// Earliest time covered by the history, in Unix milliseconds, or 0 if there is none. The writer
+/// thread publishes it so that other threads needn't wait for the disk.
 pub(crate) type HistoryBegins = AtomicU64;
 
 impl DataFolder {
-    /// Opens the folder, and makes it if it is not there.
+    /// Opens and locks the directory, creating it if necessary.
     pub(crate) fn open(path: &Path) -> Result<Self, FolderError> {
         make_folder(path, &mut sync_folder)?;
         store_files(path)?;
@@ -61,17 +61,19 @@ impl DataFolder {
         })
     }
 
-    /// Opens a folder that has nothing, or is not there yet.
+    /// Opens a directory that must be empty or not exist yet.
     pub(crate) fn open_empty(path: &Path) -> Result<Self, FolderError> {
-        // Before a lock is left among files of others, and again since another process may have come first.
+        // Check before locking, to avoid leaving a lock file among unrelated files. Check again
+        // afterwards, because another process may have got there first.
         check_empty(path)?;
         let folder = Self::open(path)?;
         check_empty(path)?;
         Ok(folder)
     }
 
-    /// Makes the folder, its lock and the file of members again if another program deleted them: without the lock a second
-    /// process could use the folder. Returns true if all were there.
+    /// Recreates the directory, lock file and members file if another program deleted them. Without
+    /// the lock file, a second process could use the directory. Returns true if nothing was
+    /// missing.
     pub(crate) fn keep(&self) -> Result<bool, FolderError> {
         let has_lock = self.path.join(LOCK).exists();
         if has_lock && !self.owns_lock_file()? {
@@ -109,17 +111,17 @@ impl DataFolder {
         Ok(true)
     }
 
-    /// The members that the node knew last. None if it was no member yet.
+    /// Returns the last known members, or an empty list if the node has never been a member.
     pub(crate) fn members(&self) -> Result<Vec<Member>, FolderError> {
         read_members(&self.path)
     }
 
-    /// Writes the members down, if they changed.
+    /// Saves the member list if it has changed.
     pub(crate) fn save_members(&self, members: &[Member]) -> io::Result<()> {
         self.save(members_text(members))
     }
 
-    /// Writes the file of members, if it is another one than before.
+    /// Writes `text` to the members file unless it is unchanged.
     fn save(&self, text: String) -> io::Result<()> {
         let mut written = self.written.lock();
         if written.as_ref() != Some(&text) {
@@ -129,7 +131,8 @@ impl DataFolder {
         Ok(())
     }
 
-    /// Takes the folder for a reader. Returns the members that its node knew, if it was one.
+    /// Marks the directory as belonging to a read replica. If it belongs to a member, leaves it
+    /// unchanged and returns the saved members.
     #[cfg(feature = "quic")]
     pub(crate) fn keep_for_reader(&self) -> Result<Vec<Member>, FolderError> {
         let members = match read_members(&self.path) {
@@ -144,7 +147,7 @@ impl DataFolder {
         Ok(members)
     }
 
-    /// Writes the file of members.
+    /// Atomically replaces the members file.
     pub(crate) fn write_members(&self, text: &str) -> io::Result<()> {
         let new = self.path.join(format!("{MEMBERS}.new"));
         let mut options = OpenOptions::new();
@@ -158,7 +161,7 @@ impl DataFolder {
         sync_folder(&self.path)
     }
 
-    /// The files of the store, unless another store of this process uses them.
+    /// Returns the store files, or `None` if another store in this process is using them.
     pub(crate) fn files(&self) -> Option<FolderFiles> {
         let _one_asks = self.written.lock();
         let in_use = Arc::clone(&self.in_use);
@@ -181,7 +184,7 @@ impl DataFolder {
     }
 }
 
-/// Locks a folder for this process.
+/// Locks `folder` for this process.
 fn lock(folder: &Path) -> Result<File, FolderError> {
     let path = folder.join(LOCK);
     let lock = open_private(&path, OpenOptions::new().write(true));
@@ -190,7 +193,8 @@ fn lock(folder: &Path) -> Result<File, FolderError> {
     Ok(lock)
 }
 
-/// Two processes in one folder would take each other's files away, so that it is not used where it can't be locked.
+/// Refuses a directory that can't be locked, because two processes sharing it would delete each
+/// other's files.
 fn check_lock(folder: &Path, locked: Result<(), TryLockError>) -> Result<(), FolderError> {
     let path = folder.display().to_string();
     match locked {
@@ -200,7 +204,7 @@ fn check_lock(folder: &Path, locked: Result<(), TryLockError>) -> Result<(), Fol
     }
 }
 
-/// Fails if there is anything beside the lock and what the file system has put there.
+/// Fails if `folder` contains anything other than the lock file and `lost+found`.
 fn check_empty(folder: &Path) -> Result<(), FolderError> {
     let failed = |source| explain(folder, source);
     let entries = match fs::read_dir(folder) {
@@ -217,9 +221,10 @@ fn check_empty(folder: &Path) -> Result<(), FolderError> {
     Ok(())
 }
 
-/// The files of the store that a start reads, the newest first.
+/// Lists the store files that are read at startup, newest first.
 ///
-/// Links are refused: new files are made in the folder, so that the data would soon be back on the disk which it was to leave.
+/// Symbolic links are rejected. New files are created in the directory itself, so the data would
+/// soon be back on the disk that the link was meant to move it from.
 pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
     let failed = |source| explain(folder, source);
     let mut found = Vec::new();
@@ -240,7 +245,7 @@ pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
     Ok(found.into_iter().map(|(_, path)| path).collect())
 }
 
-/// The members that stand in a folder.
+/// Reads the members saved in `folder`.
 pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
     let path = folder.join(MEMBERS);
     let name = || path.display().to_string();
@@ -261,14 +266,14 @@ pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
     members.ok_or_else(|| FolderError::Members { path: name() })
 }
 
-/// The file of members.
+/// Formats the contents of the members file.
 pub(crate) fn members_text(members: &[Member]) -> String {
     let lines = members.iter().map(write_member);
     let text = [FORMAT.to_owned()].into_iter().chain(lines);
     text.map(|line| line + "\n").collect()
 }
 
-/// A member as a line: its name, incarnation, state and address.
+/// Formats a member as one line: name, generation, state and address.
 fn write_member(member: &Member) -> String {
     let Member {
         node,
@@ -295,12 +300,13 @@ fn read_member(line: &str) -> Option<Member> {
     let state = states.into_iter().find(|state| state.to_string() == word)?;
     let address = words.next()?.to_owned();
     let mut member = Member::new(node, address, generation, state);
-    // Others are written as members that left.
+    // Removed members that may not return are saved as `Left`.
     member.may_return = state == MemberState::Removed;
     Some(member)
 }
 
-/// Fills a buffer from an offset on. Returns the number of bytes, less than asked for only at the end.
+/// Fills `into` from offset `from`. Returns the number of bytes read, which is short only at the
+/// end of the file.
 pub(crate) fn read_at(file: &mut File, from: u64, into: &mut [u8]) -> io::Result<usize> {
     file.seek(SeekFrom::Start(from))?;
     let mut read = 0;
@@ -325,13 +331,15 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
     written
 }
 
-/// The files of a store in a folder. Their errors name the file.
+/// The store files in a data directory. Errors include the file's path.
 #[derive(Debug)]
 pub(crate) struct FolderFiles {
     path: PathBuf,
-    /// The two files that were used last: while a new base is written, commits go to the former file.
+    /// The two most recently used files. Two are needed because commits go to the previous file
+    /// while a new snapshot file is being written.
     open: Vec<(String, File)>,
-    /// The folder was synced since it got its last name. A former process may have failed to.
+    /// Whether the directory was fsynced since its entries last changed. Initially false, because a
+    /// previous process may have failed to sync it.
     has_durable_names: bool,
     history: Option<History>,
     history_begins: Arc<HistoryBegins>,
@@ -339,14 +347,14 @@ pub(crate) struct FolderFiles {
 }
 
 impl FolderFiles {
-    /// Keeps what the store does not need any more for so long.
+    /// Enables the history, retaining superseded files for `keep`.
     pub(crate) fn keep_history(&mut self, keep: Duration) -> Result<(), FolderError> {
         self.history = Some(History::open(&self.path, keep)?);
         self.tell_history();
         Ok(())
     }
 
-    /// Tells since when the history reaches back, where that may have changed.
+    /// Publishes the earliest time covered by the history. Call this whenever it may have changed.
     fn tell_history(&self) {
         if let Some(history) = &self.history {
             let begins = history.begins(&self.path).unwrap_or_default();
@@ -354,7 +362,8 @@ impl FolderFiles {
         }
     }
 
-    /// Calls `call` with a file. It is never made here: one that another program deleted would come back without its beginning.
+    /// Runs `call` on the file `name`. Never creates it, because a file deleted by another program
+    /// would reappear without its earlier contents.
     fn with<T>(
         &mut self,
         name: &str,
@@ -514,7 +523,7 @@ mod tests {
         drop(folder);
         let folder = DataFolder::open(&path).unwrap();
         assert_eq!(folder.members().unwrap(), members);
-        // Nobody waits for one that may not return any more, after a restart either.
+        // A member that may no longer return must not be waited for after a restart either.
         members[2].may_return = false;
         folder.save_members(&members).unwrap();
         assert_eq!(folder.members().unwrap()[2].state, MemberState::Left);

@@ -1,4 +1,4 @@
-//! A store by the bytes of its keys, for servers that speak a protocol of their own, as `redis` does.
+//! Raw access to a store with byte-string keys, for protocol servers such as the Redis server.
 //!
 //! ```
 //! # use dd_extension::types::LwwRegister;
@@ -45,19 +45,19 @@ use crate::store::memory::resident;
 use crate::store::subscribers::Mark;
 pub use crate::wall_clock::wall;
 
-/// A number that a server of its own protocol knows, and the store shows.
+/// A value that a protocol server contributes to the store's status and metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Contribution {
-    /// How many clients of Redis are connected.
+    /// Number of connected Redis clients.
     RedisClients,
-    /// When the certificate for clients of Redis ends, in seconds since 1970; 0 if there is none.
+    /// Expiry time of the Redis server's certificate in Unix seconds, or 0 if there is none.
     RedisCertificateEnds,
 }
 
-/// A number that changes while others read it.
+/// A number that can be read while it is being updated.
 pub trait Number: std::fmt::Debug + Send + Sync + 'static {
-    /// The number now.
+    /// Returns the current value.
     fn now(&self) -> u64;
 }
 
@@ -74,80 +74,81 @@ impl Number for AtomicUsize {
 }
 
 impl Store {
-    /// The store by the bytes of its keys.
+    /// Returns a handle to the raw API, which uses byte-string keys.
     pub fn by_bytes(&self) -> ByteStore {
         ByteStore(self.clone())
     }
 }
 
-/// A store by the bytes of its keys. Cloning is cheap.
+/// A store handle that uses byte-string keys. Cloning is cheap.
 #[derive(Clone, Debug)]
 pub struct ByteStore(Store);
 
-/// The way of a write.
+/// Options for [`ByteStore::write`].
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteOptions {
-    /// Other nodes see all of its keys from one moment to the next. It may have
-    /// [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) of them at most then.
+    /// Makes all changed keys visible atomically on other nodes. Limits the write to
+    /// [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys.
     pub together: bool,
-    /// It may take long: others read the state before it meanwhile.
+    /// Marks the write as potentially slow. Readers see the previous state while it runs.
     pub long: bool,
 }
 
-/// A write under way.
+/// A write in progress.
 #[derive(Debug)]
 pub struct Writing<'w, 't> {
-    /// Its changes.
+    /// The transaction that collects the changes.
     pub transaction: &'w mut Transaction<'t>,
-    /// The wall clock, in milliseconds since 1970.
+    /// The wall-clock time in Unix milliseconds.
     pub wall: u64,
-    /// The cluster has no other node.
+    /// Whether this is the only node in the cluster.
     pub is_alone: bool,
 }
 
-/// A permit to write; see [`ByteStore::write_permit`].
+/// A shared permit to write. See [`ByteStore::write_permit`].
 #[derive(Debug)]
 #[must_use = "the permit is released when it is dropped"]
 pub struct WritePermit(
     #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockReadGuard<()>,
 );
 
-/// A permit to write while nobody else has one; see [`ByteStore::exclusive_permit`].
+/// An exclusive permit to write. See [`ByteStore::exclusive_permit`].
 #[derive(Debug)]
 #[must_use = "the permit is released when it is dropped"]
 pub struct ExclusivePermit(
     #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockWriteGuard<()>,
 );
 
-/// The former name of [`WritePermit`].
+/// Deprecated alias of [`WritePermit`].
 #[deprecated(note = "now `WritePermit`")]
 pub type Turn = WritePermit;
 
-/// The former name of [`AcceptedSecret`].
+/// Deprecated alias of [`AcceptedSecret`].
 #[cfg(feature = "listen")]
 #[deprecated(note = "now `AcceptedSecret`")]
 pub type Pass = AcceptedSecret;
 
-/// The former name of [`ExclusivePermit`].
+/// Deprecated alias of [`ExclusivePermit`].
 #[deprecated(note = "now `ExclusivePermit`")]
 pub type Alone = ExclusivePermit;
 
 impl ByteStore {
-    /// Everything as it is now, to be read without holding up anybody. O(1).
+    /// Takes an O(1) snapshot of the store, which can be read without blocking other callers.
     pub fn view(&self) -> View {
         self.0.0.look(Replica::freeze, View::clone)
     }
 
-    /// Everything that stands under a key: the tree of each value with its shape, as [`Store::shapes`] and [`Store::tree`].
+    /// Returns the shape and tree of each value at `key`, like [`Store::shapes`] and
+    /// [`Store::tree`].
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store is stopped or `key` is invalid.
     pub fn trees(&self, key: &[u8]) -> Result<Vec<(Shape, Node)>, StoreError> {
         self.0.check_with(key)?;
         let store = &self.0.0;
         let shapes = store.replica.read().shapes(key).into_iter();
-        // A key whose deadline has passed is still there for a while, and is not shown.
+        // An expired key stays in the replica for a while, but must be hidden.
         let trees = shapes.filter_map(|shape| {
             let tree = store.value(key, &shape)?;
             Some((shape, tree))
@@ -155,61 +156,65 @@ impl ByteStore {
         Ok(trees.collect())
     }
 
-    /// Spends units of a budget, as [`OpenBudgets::spend`](crate::OpenBudgets::spend).
+    /// Spends `units` of `budget`, like [`OpenBudgets::spend`](crate::OpenBudgets::spend).
     ///
     /// # Errors
     ///
-    /// [`SpendError`]. Nothing was spent then.
+    /// Returns a [`SpendError`] if the units can't be obtained. Nothing is spent in that case.
     pub async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
         self.0.spend(budget, units).await
     }
 
-    /// Spends units that this node has in hand. Returns false if it has too few: [`spend`](Self::spend) gets more.
+    /// Spends `units` from this node's lease. Returns false if the lease has too few, in which case
+    /// [`spend`](Self::spend) can claim more.
     pub fn try_spend(&self, budget: &Budget, units: u64) -> bool {
         self.0.0.try_spend(budget, units)
     }
 
-    /// How many units this node has in hand, with those that no node has taken, and how long the present window goes on: nothing
-    /// of a stock.
+    /// Returns the number of units that are leased to this node or unclaimed, and the time left in
+    /// the current window. A stock has no window.
     pub fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
         self.0.0.left(budget)
     }
 
-    /// Checks that all members have memory for a write that makes the store grow. [`write`](Self::write) does not ask: it
-    /// can't tell such a write from a delete.
+    /// Checks that all members have enough memory for a write that grows the store.
+    /// [`write`](Self::write) doesn't check this, because it can't distinguish such a write from a
+    /// delete.
     ///
     /// # Errors
     ///
-    /// [`StoreError::OutOfMemory`].
+    /// Returns [`StoreError::OutOfMemory`] if a member has reached its memory limit.
     pub fn check_memory(&self) -> Result<(), StoreError> {
         self.0.0.check_memory(self.0.0.now())
     }
 
-    /// How many bytes of memory this process has, where the system says it.
+    /// Returns the process's resident memory in bytes, if the operating system reports it.
     pub fn memory(&self) -> Option<u64> {
         resident()
     }
 
-    /// How many bytes it uses, as its limit counts them; without a limit the same as [`memory`](Self::memory).
+    /// Returns the bytes that count towards the memory limit. Without a limit, this equals
+    /// [`memory`](Self::memory).
     pub fn memory_in_use(&self) -> Option<u64> {
         self.0.0.memory.in_use()
     }
 
-    /// How much memory this process may use, in bytes, if it has a limit.
+    /// Returns the process's memory limit in bytes, if it has one.
     pub fn memory_limit(&self) -> Option<u64> {
         self.0.0.memory.limit()
     }
 
-    /// The most memory that this process had in use since its start, in bytes, where the system says it.
+    /// Returns the process's peak memory use in bytes, if the operating system reports it.
     pub fn memory_peak(&self) -> Option<u64> {
         self.0.0.memory.peak()
     }
 
-    /// Writes atomically. `then` runs before the next write, so a server can publish changes in their order.
+    /// Runs `write` atomically. `then` runs before the next write, so a server can publish changes
+    /// in order.
     ///
     /// # Errors
     ///
-    /// The closure's error, or an [`UpdateError`]. Nothing was written then.
+    /// Returns the closure's error or an [`UpdateError`]. Nothing is written in either case.
     pub fn write<R, E: From<UpdateError>>(
         &self,
         options: WriteOptions,
@@ -232,14 +237,15 @@ impl ByteStore {
             }
             done
         };
-        // Without another node nobody can see a part of it.
+        // In a single-node cluster, no peer can observe a partial write.
         let result = if options.together && !is_alone {
             replica.transaction(now, wall, run)
         } else {
             replica.update_keys(now, wall, run)
         };
         then(&result);
-        // A later subscriber finds these changes in the values, once nobody can read the state before them.
+        // Once the stale view is gone, any later subscriber sees these changes in its initial
+        // values.
         drop(shown);
         if store.subscribers.is_empty() {
             replica.forget_changes();
@@ -248,56 +254,60 @@ impl ByteStore {
         result
     }
 
-    /// Lets the store send the pushes that are due, if much was [written](Self::write). A server calls this before it writes more for a client:
-    /// its clients would otherwise write faster than the store passes on. It waits for no other node.
+    /// Applies backpressure: after many [writes](Self::write), waits for the store to send its
+    /// pending pushes. This never waits for another node.
+    ///
+    /// Call it before writing more for a client, so that clients can't outpace replication.
     pub async fn pace_writes(&self) {
         self.0.0.backlog.wait(&self.0.0.work).await;
     }
 
-    /// Waits while another task has an [exclusive permit](Self::exclusive_permit). A write without a permit would stop a
-    /// thread of the runtime then.
+    /// Acquires a write permit, waiting while another task holds an [exclusive
+    /// permit](Self::exclusive_permit). Writing without a permit during that time would block a
+    /// runtime thread.
     pub async fn write_permit(&self) -> WritePermit {
         WritePermit(Arc::clone(&self.0.0.pause).read_owned().await)
     }
 
-    /// A permit to write, if nobody has an exclusive one.
+    /// Tries to acquire a write permit without waiting.
     ///
     /// # Errors
     ///
-    /// Somebody has.
+    /// Fails if another task holds an exclusive permit.
     pub fn try_write_permit(&self) -> Result<WritePermit, TryLockError> {
         let permit = Arc::clone(&self.0.0.pause).try_read_owned();
         permit.map(WritePermit)
     }
 
-    /// Waits until nobody else has a permit. It is for a write that takes long, away from the threads of the runtime.
+    /// Acquires an exclusive permit, waiting until all other permits are released. Use it for a
+    /// slow write that runs outside the runtime's threads.
     pub async fn exclusive_permit(&self) -> ExclusivePermit {
         ExclusivePermit(Arc::clone(&self.0.0.pause).write_owned().await)
     }
 
-    /// As [`write_permit`](Self::write_permit).
+    /// Deprecated alias of [`write_permit`](Self::write_permit).
     #[deprecated(note = "now `write_permit`")]
     pub async fn turn(&self) -> WritePermit {
         self.write_permit().await
     }
 
-    /// As [`try_write_permit`](Self::try_write_permit).
+    /// Deprecated alias of [`try_write_permit`](Self::try_write_permit).
     ///
     /// # Errors
     ///
-    /// Somebody has an exclusive permit.
+    /// Fails if another task holds an exclusive permit.
     #[deprecated(note = "now `try_write_permit`")]
     pub fn try_turn(&self) -> Result<WritePermit, TryLockError> {
         self.try_write_permit()
     }
 
-    /// As [`exclusive_permit`](Self::exclusive_permit).
+    /// Deprecated alias of [`exclusive_permit`](Self::exclusive_permit).
     #[deprecated(note = "now `exclusive_permit`")]
     pub async fn alone(&self) -> ExclusivePermit {
         self.exclusive_permit().await
     }
 
-    /// The keys that begin with a prefix and change from now on.
+    /// Watches for future changes to keys that start with `prefix`.
     pub fn changes(&self, prefix: &[u8]) -> KeyChanges {
         let prefix = Name::new(prefix);
         KeyChanges {
@@ -307,7 +317,7 @@ impl ByteStore {
         }
     }
 
-    /// The changes of keys that are [added](KeyChanges::add) one by one.
+    /// Creates a watcher to which keys are [added](KeyChanges::add) individually.
     pub fn changes_of_some(&self) -> KeyChanges {
         KeyChanges {
             store: self.0.clone(),
@@ -316,22 +326,23 @@ impl ByteStore {
         }
     }
 
-    /// Whether the cluster has no other node.
+    /// Returns whether this is the only node in the cluster.
     pub fn is_alone(&self) -> bool {
         self.0.0.replica.read().is_alone()
     }
 
-    /// How many other nodes the cluster has.
+    /// Returns the number of other nodes in the cluster.
     pub fn other_nodes(&self) -> usize {
         self.0.0.replica.read().nodes().saturating_sub(1)
     }
 
-    /// How many keys have ended by their deadlines since the start, as this node saw it.
+    /// Returns the number of keys that this node has seen expire since it started.
     pub fn expired_keys(&self) -> u64 {
         self.0.0.replica.read().counts().keys_expired
     }
 
-    /// How many other members are there; of a [reader](crate::Cluster::read), how many readers it feeds.
+    /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
+    /// the number of read replicas that it feeds.
     pub fn followers(&self) -> usize {
         let store = &self.0.0;
         if store.replica.read().is_reader() {
@@ -346,7 +357,8 @@ impl ByteStore {
         members.iter().filter(is_there).count()
     }
 
-    /// Whether a node feeds this one; `None` if this is no [reader](crate::Cluster::read).
+    /// Returns whether this [read replica](crate::Cluster::read) has a source, or `None` on a
+    /// member.
     pub fn is_fed(&self) -> Option<bool> {
         let store = &self.0.0;
         let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
@@ -354,7 +366,7 @@ impl ByteStore {
         is_reader.then(|| store.members.lock().iter().any(is_source))
     }
 
-    /// How many other nodes are known to have everything that was written here.
+    /// Returns the number of other nodes known to have all local writes.
     pub fn confirmed_now(&self) -> usize {
         let mut replica = self.0.0.replica.write();
         let Ok(confirm) = replica.begin_confirm(1) else {
@@ -365,41 +377,43 @@ impl ByteStore {
         holders.saturating_sub(1)
     }
 
-    /// How many keys end at a time.
+    /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
         self.0.0.replica.read().ending_keys()
     }
 
-    /// Shows a number of a server in the status and the metrics, for as long as the server keeps it.
+    /// Publishes `number` in the status and metrics until the caller drops it.
     pub fn contribute(&self, what: Contribution, number: &Arc<impl Number>) {
         let number: Weak<dyn Number> = Arc::downgrade(number) as _;
         self.0.0.contributed.lock().insert(what, number);
     }
 
-    /// Shows in the metrics when the certificate for clients of Redis ends.
+    /// Publishes the expiry time of the Redis server's certificate in the metrics.
     #[deprecated(note = "now `contribute(Contribution::RedisCertificateEnds, …)`")]
     pub fn show_certificate_end(&self, ends: &Arc<AtomicU64>) {
         self.contribute(Contribution::RedisCertificateEnds, ends);
     }
 
-    /// Shows in the status how many clients of Redis are connected.
+    /// Publishes the number of connected Redis clients in the status.
     #[deprecated(note = "now `contribute(Contribution::RedisClients, …)`")]
     pub fn show_clients(&self, clients: &Arc<AtomicUsize>) {
         self.contribute(Contribution::RedisClients, clients);
     }
 
-    /// Whether the store is stopped.
+    /// Returns whether the store is stopped.
     pub fn is_stopped(&self) -> bool {
         self.0.0.is_stopped()
     }
 
-    /// The events that this node has.
+    /// Returns the causal context: the set of events that this node has seen.
     pub fn context(&self) -> Context {
         self.0.0.replica.read().context().clone()
     }
 
-    /// The keys with a prefix that have events which `told` lacks. `None` if removals were forgotten that it lacks, or if
-    /// something was removed that has no key.
+    /// Returns the keys starting with `prefix` that have events missing from `told`.
+    ///
+    /// Returns `None` if `told` is missing removals that were already garbage-collected, or a
+    /// removal that has no key.
     pub fn changed_since(&self, told: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
         let state = self.0.0.replica.read().state();
         if state.is_behind_floor(told) {
@@ -421,19 +435,21 @@ impl ByteStore {
         (!all).then_some(changed)
     }
 
-    /// Keys with a prefix whose end is not cleared yet, as while a member is down. Those that ended show nothing, and
-    /// [`changed_since`](Self::changed_since) does not know of that.
+    /// Returns the keys starting with `prefix` that have expired but are not deleted yet, for
+    /// example because a member is down. They read as empty, but
+    /// [`changed_since`](Self::changed_since) doesn't report their expiry.
     pub fn ended_keys(&self, prefix: &Name) -> Vec<Name> {
         let replica = self.0.0.replica.read();
         let ended = replica.ended_keys().filter(|key| key.starts_with(prefix));
         ended.cloned().collect()
     }
 
-    /// The disk's part of [`Store::status`] alone, for who asks for it often. `None` if the node has no folder.
+    /// Returns only the disk part of [`Store::status`], for frequent polling. Returns `None` if the
+    /// node has no data directory.
     ///
     /// # Errors
     ///
-    /// [`StoreError`].
+    /// Returns a [`StoreError`] if the store is stopped.
     pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
         self.0.check()?;
         let store = &self.0.0;
@@ -444,27 +460,27 @@ impl ByteStore {
     pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
         let store = self.0.clone();
         async move {
-            // It is told of that too.
+            // The `ready` channel is also notified when the store stops.
             let mut ready = store.0.ready.subscribe();
             while !store.0.is_stopped() && ready.changed().await.is_ok() {}
         }
     }
 }
 
-/// The keys that changed, until they are taken.
+/// A watcher that accumulates changed keys until they are taken.
 #[derive(Debug)]
 pub struct KeyChanges {
     store: Store,
     mark: Arc<Mark>,
-    /// None if keys are added one by one.
+    /// `None` if keys are added individually.
     prefix: Option<Name>,
 }
 
 impl KeyChanges {
-    /// Waits until something has changed that was not [taken](Self::take). Returns false if the store is stopped.
+    /// Waits until there are changes to [take](Self::take). Returns false if the store is stopped.
     pub async fn wait(&self) -> bool {
         poll_fn(|cx| match self.mark.poll_news(cx) {
-            // `take` clears the news of a stop as well.
+            // `take` also clears the stop notification, so check the flag too.
             Poll::Pending if !self.store.0.is_stopped() => Poll::Pending,
             _ => Poll::Ready(()),
         })
@@ -472,18 +488,18 @@ impl KeyChanges {
         !self.store.0.is_stopped()
     }
 
-    /// Takes the changes, each key with how often it changed.
+    /// Takes the accumulated changes, with the number of times that each key changed.
     pub fn take(&self) -> Changed {
         self.mark.take()
     }
 
-    /// Tells of a key too, from now on. Each is to be added once.
+    /// Starts watching `key`. Don't add the same key twice.
     pub fn add(&self, key: &[u8]) {
         let mark = Arc::clone(&self.mark);
         self.store.0.subscribers.mark_key(Name::new(key), mark);
     }
 
-    /// Tells of a key that was [added](Self::add) no more.
+    /// Stops watching a `key` that was [added](Self::add).
     pub fn remove(&self, key: &[u8]) {
         self.store.0.subscribers.remove_from_key(key, &self.mark);
     }

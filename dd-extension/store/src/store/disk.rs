@@ -1,4 +1,4 @@
-//! The disk of a store, as its handles see it.
+//! Persistence as seen from store handles: disk status, waiting for commits, and backups.
 
 use std::error::Error;
 use std::io::Write;
@@ -18,36 +18,39 @@ use crate::folder::{DataFolder, HistoryBegins, members_text};
 use crate::store::Store;
 use crate::store::shared::Inner;
 
-/// Bytes that have to be free beside a copy of the data: as many as commits take before the next copy.
+/// Free bytes needed on top of a full copy of the data, for the commits before the next compaction.
 const SPARE: u64 = 16 * 1024 * 1024;
 
-/// How the disk is doing.
+/// The status of a node's persistence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskStatus {
-    /// Events that are not on disk yet.
+    /// Number of events that are not on disk yet.
     pub behind: u64,
-    /// Bytes of the file that counts.
+    /// Size of the active store file, in bytes.
     pub bytes: u64,
-    /// Free bytes where the folder is, if the system says.
+    /// Free bytes on the data directory's file system, if the operating system reports them.
     pub free: Option<u64>,
-    /// The last error, if nothing could be written since.
+    /// The last error, unless a write has succeeded since.
     pub error: Option<String>,
-    /// When everything was on disk last.
+    /// When the last successful commit finished.
     pub written: Option<SystemTime>,
-    /// When another program deleted or changed files of the folder last. They were written anew.
+    /// When another program last deleted or modified files in the data directory. The files were
+    /// rewritten.
     pub deleted: Option<SystemTime>,
-    /// Since when the [history](crate::StoreConfig::history) reaches back. None if none is kept.
+    /// Earliest time covered by the [history](crate::StoreConfig::history), or `None` if none is
+    /// kept.
     pub history_since: Option<SystemTime>,
 }
 
 impl DiskStatus {
-    /// Bytes that have to be free: now and then all data is written anew, beside the former file.
+    /// Returns the free space required, in bytes. Compaction periodically rewrites all data while
+    /// the previous file still exists.
     pub fn needed(&self) -> u64 {
         self.bytes + SPARE
     }
 
-    /// None if the store has no folder.
+    /// Returns the current status, or `None` if the store has no data directory.
     pub(crate) fn of(store: &Inner, replica: &Replica) -> Option<Self> {
         store.disk.as_ref().map(|disk| Self {
             behind: replica.events_not_on_disk().unwrap_or_default(),
@@ -57,10 +60,10 @@ impl DiskStatus {
     }
 }
 
-/// Between the handles of a store and the thread that writes.
+/// State shared between store handles and the writer thread.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    /// Where the files are.
+    /// The data directory.
     pub(crate) folder: PathBuf,
     orders: Mutex<Orders>,
     news: Condvar,
@@ -73,12 +76,12 @@ pub(crate) struct Disk {
 
 #[derive(Debug, Default)]
 struct Orders {
-    /// Somebody waits.
+    /// A caller is waiting for an immediate commit.
     now: bool,
     stop: bool,
-    /// It stopped after its connections were closed.
+    /// The store stopped after closing its connections.
     is_clean: bool,
-    /// The number of the last attempt.
+    /// Sequence number of the latest commit attempt.
     attempt: u64,
 }
 
@@ -94,22 +97,22 @@ impl Orders {
     }
 }
 
-/// An attempt to write that begins now.
+/// A commit attempt that is about to start.
 pub(crate) struct Attempt {
     pub(crate) number: u64,
     pub(crate) is_last: bool,
-    /// Nothing is acknowledged any more.
+    /// The connections are closed, so no further writes will be acknowledged.
     pub(crate) is_clean: bool,
 }
 
-/// A commit that is tried while a new base is written.
+/// An interim commit, attempted while a new snapshot file is being written.
 pub(crate) struct Between {
     pub(crate) number: u64,
-    /// Somebody waits for it.
+    /// A caller is waiting for this commit.
     is_awaited: bool,
 }
 
-/// The outcome of the last attempt to write.
+/// The outcome of the latest commit attempt.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
     attempt: u64,
@@ -134,7 +137,7 @@ impl Disk {
         (begins > 0).then(|| UNIX_EPOCH + Duration::from_millis(begins))
     }
 
-    /// Waits until somebody wants to be told, or for so long.
+    /// Blocks until a commit or stop is requested, or `at_most` elapses, then starts an attempt.
     pub(crate) fn wait(&self, at_most: Duration) -> Attempt {
         let mut orders = self.orders.lock();
         if !orders.now && !orders.stop {
@@ -156,7 +159,7 @@ impl Disk {
         self.task_news.notify_one();
     }
 
-    /// Begins a commit, if somebody waits for one or it is time.
+    /// Starts an interim commit if a caller is waiting or `is_due` is set.
     pub(crate) fn poll(&self, is_due: bool) -> Option<Between> {
         let mut orders = self.orders.lock();
         let is_awaited = std::mem::take(&mut orders.now);
@@ -168,12 +171,13 @@ impl Disk {
         Some(Between { number, is_awaited })
     }
 
-    /// It was not possible: whoever waits for it gets the next attempt, at once.
+    /// Defers an interim commit that wasn't possible. If a caller is waiting for it, the next
+    /// attempt starts immediately.
     pub(crate) fn put_off(&self, between: &Between) {
         self.orders.lock().now |= between.is_awaited;
     }
 
-    /// Lets the thread write now, unless the disk fails.
+    /// Requests an immediate commit, unless the disk is failing.
     pub(crate) fn hurry(&self) {
         if self.status.lock().error.is_none() {
             self.orders.lock().now = true;
@@ -191,7 +195,7 @@ impl Disk {
         });
     }
 
-    /// Nobody writes any more.
+    /// Records that the writer has exited. Waiters get an error if it made no final commit.
     pub(crate) fn end(&self) {
         self.outcome.send_if_modified(|outcome| {
             let is_early = outcome.attempt != u64::MAX;
@@ -206,7 +210,8 @@ impl Disk {
         });
     }
 
-    /// Lets the thread write once more, and end. `is_clean`: the connections are closed.
+    /// Asks the writer to make a final commit and exit. Set `is_clean` if the connections are
+    /// closed.
     pub(crate) fn stop(&self, is_clean: bool) {
         let mut orders = self.orders.lock();
         orders.stop = true;
@@ -217,8 +222,8 @@ impl Disk {
 }
 
 impl Store {
-    /// Waits until everything that this node wrote or had received by the call is on its disk: it survives a loss of power
-    /// then. One wait does for any number of writes.
+    /// Waits until everything that this node wrote or received before the call is on its disk, and
+    /// so survives a power failure. One call covers any number of writes.
     ///
     /// ```no_run
     /// # use dd_extension::{Key, Store, types::PnCounter};
@@ -232,8 +237,9 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`PersistError`]: the node has no folder, or the disk failed. The store goes on, and writes everything as soon as it
-    /// can.
+    /// Returns a [`PersistError`] if the store is stopped, the node has no data directory, or the
+    /// disk failed. After a disk failure, the store keeps running and persists everything as soon
+    /// as it can.
     pub async fn persisted(&self) -> Result<(), PersistError> {
         let disk = self.0.disk.as_ref().ok_or(PersistError::NoFolder)?;
         if self.0.is_stopped() {
@@ -254,20 +260,24 @@ impl Store {
         }
     }
 
-    /// Copies everything into a folder, which is made if it is not there and has to be empty. A node of the same name
-    /// starts from it as from [its own](crate::Cluster::data). This node goes on meanwhile, whether it has a folder or not.
+    /// Backs up the whole store to `folder`, which must be empty and is created if necessary.
+    ///
+    /// A node with the same name can use the backup as its [data directory](crate::Cluster::data).
+    /// This node keeps running during the backup, and needs no data directory of its own.
     ///
     /// # Errors
     ///
-    /// [`PersistError`]: there is no whole copy.
+    /// Returns a [`PersistError`] if the backup could not be completed.
     pub async fn backup(&self, folder: impl Into<PathBuf>) -> Result<(), PersistError> {
         let folder = folder.into();
         self.copy(move |store| write_folder(store, &folder)).await
     }
 
-    /// Writes everything as one file, for another machine or a service that keeps files. [`restore`](crate::restore) and
-    /// [`verify`](crate::verify) read it, and refuse one that was cut off. Writes come from a thread of their own, and may
-    /// block.
+    /// Streams a backup to `out` as a single file, for example to another machine or a storage
+    /// service.
+    ///
+    /// [`restore`](crate::restore) and [`verify`](crate::verify) read this format and reject
+    /// truncated files. `out` is written from a dedicated thread, so it may block.
     ///
     /// ```no_run
     /// # async fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -278,12 +288,12 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`PersistError`]: the file is not whole.
+    /// Returns a [`PersistError`] if the backup could not be completed.
     pub async fn backup_to(&self, out: impl Write + Send + 'static) -> Result<(), PersistError> {
         self.copy(|store| write_files(store, Stream(out))).await
     }
 
-    /// The members that this node knows, as a [`BackupFolder`](crate::BackupFolder) takes them.
+    /// Returns the known members in the format that [`BackupFolder`](crate::BackupFolder) expects.
     #[doc(hidden)]
     pub fn members_file(&self) -> String {
         members_text(&self.0.members.lock())
@@ -300,7 +310,7 @@ impl Store {
         let (done, outcome) = oneshot::channel();
         let copy = move || {
             let result = write(&store);
-            // Nobody may wait any more.
+            // The caller may have stopped waiting.
             let _ = done.send(result.map_err(|error| error.to_string()));
         };
         let thread = std::thread::Builder::new().name("backup".to_owned());
@@ -334,7 +344,7 @@ fn write_files(store: &Inner, files: impl Files) -> Result<(), Box<dyn Error>> {
 mod tests {
     use super::{Arc, Disk, Path};
 
-    /// Otherwise a disk that fails would be tried again without a pause.
+    /// Otherwise a failing disk would be retried in a tight loop.
     #[test]
     fn a_commit_that_was_not_possible_is_tried_again_at_once_only_for_those_who_wait() {
         for is_awaited in [false, true] {

@@ -1,4 +1,5 @@
-//! The units of budgets that this node can grant at once, and the task that looks after them.
+//! Budget leases: units that this node can spend without coordination, and the task that maintains
+//! them. A lease is called a `Hand` in the code.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -18,25 +19,26 @@ use crate::store::shared::Inner;
 use crate::store::subscribers::Mark;
 use crate::wall_clock::{self, wall};
 
-/// How often idle units are looked for, to be given back.
+/// Interval between checks for idle units to return.
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
-/// Members that have been down for so long are not waited for: each call would take seconds while a node is cut off. A
-/// connection that broke is back sooner.
+/// How long a member must be down before we stop waiting for it. Otherwise every call would take
+/// seconds during a partition. A dropped connection recovers in less time than this.
 const CUT_OFF: Duration = Duration::from_secs(1);
 
 type Shared = Arc<Mutex<Hand>>;
 
-/// The hands of a node, by their budgets.
+/// This node's leases, by budget.
 #[derive(Debug, Default)]
 pub(crate) struct Hands {
     all: Mutex<BTreeMap<Budget, Shared>>,
-    /// Counters of budgets of which others claim units, or of which the hand runs low.
+    /// Marks the counters of budgets that other nodes are claiming from, or whose lease is running
+    /// low.
     due: Arc<Mark>,
-    /// The node stops or leaves, and takes nothing in hand any more. Read under the lock of a hand.
+    /// Set when the node stops or leaves, to prevent new leases. Read while holding a lease's lock.
     is_closed: AtomicBool,
 }
 
-/// The beginning of the keys of a budget's counters.
+/// Returns the key prefix of the counters of `budget`.
 fn counters(budget: &Budget) -> Name {
     Name::new(&[&budget.key, &b"#"[..]].concat())
 }
@@ -46,14 +48,14 @@ impl Hands {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// The hands for which something is due at a time.
+    /// Returns the leases whose timeout is due at `now`.
     fn due_at(&self, now: Time) -> BTreeMap<Budget, Shared> {
         let mut due = self.all.lock().clone();
         due.retain(|_, hand| hand.lock().poll_timeout().is_some_and(|due| due <= now));
         due
     }
 
-    /// The hands of the budgets to which counters belong.
+    /// Returns the leases of the budgets that the changed `counters` belong to.
     fn of_counters(&self, counters: &Changed) -> BTreeMap<Budget, Shared> {
         let all = self.all.lock();
         let Changed::Keys(keys) = counters else {
@@ -76,20 +78,20 @@ impl Hands {
     }
 }
 
-/// The next step of a call that spends.
+/// The next step of a `spend` call.
 enum Next {
     Done,
-    /// Others answer, or it is this time.
+    /// Wait for peers to respond, or until this time.
     Wait(Time),
-    /// Others may know more: somebody may have counted the units just now.
+    /// Do a quorum read, because another node may have just counted the budget's units.
     Ask,
 }
 
 impl Store {
-    /// Spends units of a budget: those in hand, or else a majority of the nodes is asked for some.
+    /// Spends `units` from the local lease, claiming more from a majority of nodes if necessary.
     pub(crate) async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
         let store = &self.0;
-        // Mostly that is all.
+        // Fast path: the lease usually has enough units.
         if store
             .pause
             .try_read()
@@ -117,7 +119,7 @@ impl Store {
                 Next::Wait(due) => due,
             };
             store.work.notify_one();
-            // At this time it looks again, whether somebody has answered or not.
+            // Check again at `due`, even if no peer has responded.
             let _late = timeout_at(store.instant(due), progress).await;
         }
     }
@@ -134,31 +136,32 @@ impl Inner {
         let due = &self.hands.due;
         self.subscribers
             .mark_prefix(counters(budget), Arc::clone(due));
-        // The task that looks after hands sleeps while there are none.
+        // Wake the lease task, which sleeps while there are no leases.
         Mark::tell(due.due.lock());
         hand
     }
 
-    /// Spends units that are in hand. Returns false if there are too few.
+    /// Spends `units` from the local lease. Returns false if it has too few.
     pub(crate) fn try_spend(&self, budget: &Budget, units: u64) -> bool {
         let hand = self.hand(budget);
         let mut hand = hand.lock();
         !self.hands.is_closed() && self.take(&mut hand, units)
     }
 
-    /// The hand of a budget, if somebody has spent of it here.
+    /// Returns the lease for `budget`, if this node has one.
     fn known_hand(&self, budget: &Budget) -> Option<Shared> {
         self.hands.all.lock().get(budget).map(Arc::clone)
     }
 
-    /// How many units are in hand.
+    /// Returns the number of units leased to this node.
     pub(crate) fn in_hand(&self, budget: &Budget) -> u64 {
         let hand = self.known_hand(budget);
         let units = |hand: Shared| hand.lock().units(&self.replica.read(), self.now());
         hand.map_or(0, units)
     }
 
-    /// How many units are in hand or not taken, and when the present window ends.
+    /// Returns the number of units that are leased locally or unclaimed, and the time left in the
+    /// current window.
     pub(crate) fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
         let hand = self.known_hand(budget);
         let hand = hand.as_deref().map(Mutex::lock);
@@ -168,7 +171,8 @@ impl Inner {
         Some((left, budget.ends_in(&replica, now)?))
     }
 
-    /// Takes units out of a hand, if it has as many. One that runs low is filled before callers have to wait for that.
+    /// Takes `units` from the lease if it has enough. Schedules a refill when it runs low, so that
+    /// callers needn't wait for one.
     fn take(&self, hand: &mut Hand, units: u64) -> bool {
         let now = self.now();
         let has = hand.spend(&self.replica.read(), now, units);
@@ -178,14 +182,15 @@ impl Inner {
         has
     }
 
-    /// Returns true if no majority is up.
+    /// Returns whether too many members are down to reach a majority.
     fn is_cut_off(&self, replica: &Replica, now: Time) -> bool {
         let down = self.member_log.lock().down_for(now, CUT_OFF);
         let nodes = replica.nodes();
         nodes.saturating_sub(down) < Consistency::majority().needed(nodes)
     }
 
-    /// Spends from the hand, or claims more. `claim`: the number of the claim that was made for this call.
+    /// Spends from the lease, or claims more units. `claim` tracks the sequence number of the claim
+    /// made for this call.
     fn spend_or_claim(
         &self,
         hand: &Mutex<Hand>,
@@ -200,7 +205,8 @@ impl Inner {
             return Ok(Next::Done);
         }
         let (now, mut replica) = (self.now(), self.replica.write());
-        // The driver of a store that has just started may not have said it yet, and windows of time depend on it.
+        // Time windows depend on the wall clock, which the driver may not have set yet just after
+        // startup.
         replica.set_wall(now, wall());
         hand.poll(&mut replica, now, wall())?;
         let budget = hand.budget().clone();
@@ -237,7 +243,7 @@ impl Inner {
         Ok(Next::Done)
     }
 
-    /// Gives back what is in hand of some budgets.
+    /// Returns the leased units to every budget that matches the predicate `of`.
     pub(crate) fn give_back(&self, of: impl Fn(&Budget) -> bool) -> Result<(), UpdateError> {
         let mut hands = self.hands.all.lock().clone();
         hands.retain(|budget, _| of(budget));
@@ -250,10 +256,11 @@ impl Inner {
         hand.give_back(&mut replica, self.now(), wall())
     }
 
-    /// Gives back everything for good, as the node stops or leaves: others can spend it.
+    /// Releases all leases permanently when the node stops or leaves, so that other nodes can spend
+    /// the units.
     pub(crate) async fn close_hands(&self) {
         self.hands.is_closed.store(true, Ordering::Release);
-        // Callers that wait for a claim are told that the store stops.
+        // Wake callers waiting on a claim so that they see that the store is stopping.
         self.progress.notify_waiters();
         let all = std::mem::take(&mut *self.hands.all.lock());
         for (budget, hand) in all {
@@ -266,7 +273,7 @@ impl Inner {
         }
     }
 
-    /// Does what is due for a hand. Returns when it has to be looked after again if a claim is under way.
+    /// Runs pending work for a lease. Returns its next timeout if a claim is in progress.
     fn look_after(&self, hand: &Mutex<Hand>) -> Result<Option<Time>, UpdateError> {
         let mut hand = hand.lock();
         if self.hands.is_closed() {
@@ -278,7 +285,7 @@ impl Inner {
         Ok(hand.poll_timeout().filter(|_| hand.is_claiming()))
     }
 
-    /// Forgets the hands that are empty, unless somebody is about to spend from them.
+    /// Drops empty leases, unless a caller is about to spend from them.
     fn forget_empty_hands(&self) {
         self.hands.all.lock().retain(|budget, hand| {
             let is_used = Arc::strong_count(hand) > 1 || !hand.lock().is_empty();
@@ -295,7 +302,8 @@ impl Inner {
     }
 }
 
-/// Fills hands that run low, and gives back units that others need or nobody here spends, as long as the store runs.
+/// Maintains leases while the store runs: refills low ones, and returns units that are idle or that
+/// other nodes need.
 pub(crate) async fn tend(store: Arc<Inner>) {
     let hands = &store.hands;
     let (mut claiming, mut look) = (BTreeMap::new(), store.now());

@@ -1,6 +1,6 @@
-//! The store of a process.
+//! The [`Store`] handle and the state shared between its clones.
 
-// The first one, so that the documentation of `Store` begins with its calls.
+// Declared first so that the documentation of `Store` starts with its core methods.
 mod handle;
 
 mod all_keys;

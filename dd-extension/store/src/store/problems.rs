@@ -1,5 +1,5 @@
-//! The problems of a node and its cluster, worked out in one place: the status page, `dd-node status`, metrics and services
-//! show this list.
+//! Diagnoses problems of a node and its cluster. The status page, `dd-node status`, the metrics and
+//! applications all use this list.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,17 +11,18 @@ use dd_gossip::{Member, MemberState, NOBODY_ANSWERED, NodeId, Region};
 use crate::store::status::is_late;
 use crate::{Agreement, CertificateState, StoreStatus};
 
-/// How long a refusal is a problem after it was told. A lasting one is told once, so that of a member which is still away stays.
+/// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
+/// so it stays listed while the member is disconnected.
 const REFUSED: Duration = Duration::from_secs(10 * 60);
-/// How long deleted files are a problem: a clean-up job may come again the next day.
+/// How long deleted files are listed. A cleanup job may run again the next day.
 const DELETED: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a standstill is a problem.
+/// How long a process stall is listed.
 const STOOD_STILL: Duration = Duration::from_secs(10 * 60);
-/// Clocks are not judged so soon after a standstill: what others said meanwhile was read late.
+/// How long to ignore clock skew after a stall, because peers' timestamps were read late.
 const READ_LATE: Duration = Duration::from_secs(30);
-/// Clocks that are so many milliseconds apart are worth a look.
+/// Minimum clock skew to report, in milliseconds.
 const SKEW: u64 = 1000;
-/// Names that a sentence lists, at most.
+/// Maximum number of names listed in one message.
 const NAMED: usize = 5;
 
 const MERGED: &str = "Both sides go on, and merge everything when the network is whole again";
@@ -31,73 +32,73 @@ const MERGED: &str = "Both sides go on, and merge everything when the network is
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Severity {
-    /// Something does not work, or the next failure costs data or service: act now.
+    /// Something is broken, or one more failure would lose data or availability. Act now.
     Critical,
-    /// Something will fail, or one program or machine does the wrong thing: act soon.
+    /// Something will fail, or a program or machine is misbehaving. Act soon.
     Warning,
-    /// It passes by itself.
+    /// A transient condition that needs no action.
     Note,
 }
 
-/// As in `/status.json`: `critical`, `warning` or `note`.
+/// Formats as in `/status.json`: `critical`, `warning` or `note`.
 impl fmt::Display for Severity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         serde::Serialize::serialize(self, f)
     }
 }
 
-/// The kinds of problems, the most urgent first.
+/// The kind of a problem. Variants are ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ProblemKind {
-    /// A peer had seen the same events and held another state.
+    /// A peer had a different state despite having seen the same events.
     Diverged,
-    /// No node feeds this reader.
+    /// This read replica has no source.
     NoSource,
-    /// Half of the other members or more don't answer.
+    /// At least half of the other members are unreachable.
     CutOff,
-    /// No member of a region answers.
+    /// All members of a region are unreachable.
     RegionSilent,
     /// A member is down.
     MemberDown,
-    /// The cluster has fewer nodes than it should, and one more failure stops majorities.
+    /// The cluster has fewer nodes than configured, and one more failure would lose the majority.
     NodesMissing,
-    /// A member has no memory left.
+    /// A member is out of memory.
     OutOfMemory,
     /// A member can't write to its disk.
     DiskFails,
-    /// The certificate of this node has ended.
+    /// This node's certificate has expired.
     CertificateEnded,
-    /// One side does not accept the other.
+    /// This node refused a peer, or was refused by one.
     Refused,
-    /// A member is up, and this node does not reach it.
+    /// A member is up, but this node can't reach it.
     NotConnected,
-    /// Writes of this node reach a region late.
+    /// Replication from this node to a region is lagging.
     RegionLate,
-    /// This node uses most of the memory that it may.
+    /// This node is close to its memory limit.
     MemoryLow,
-    /// There is little room on the disk of this node.
+    /// This node is low on disk space.
     DiskLow,
     /// A clock is wrong.
     ClockWrong,
-    /// Another program deleted files of this node.
+    /// Another program deleted files in this node's data directory.
     FilesDeleted,
-    /// The certificate of this node ends soon.
+    /// This node's certificate expires soon.
     CertificateEndsSoon,
-    /// This node found its replica damaged, and made it anew.
+    /// This node detected damage in its replica and reset it.
     Reset,
     /// More members are up than the cluster is configured to have.
     TooManyNodes,
     /// A key has values of several types.
     TypeConflict,
-    /// This node has not caught up since its start.
+    /// This node hasn't finished its initial catch-up.
     CatchingUp,
-    /// This process did nothing for a while.
+    /// This process recently stalled.
     StoodStill,
-    /// A member did not answer just now.
+    /// A member has just stopped responding.
     Suspect,
-    /// A member lacks writes.
+    /// A member is missing writes.
     Behind,
     /// Members run different versions.
     MixedVersions,
@@ -133,7 +134,7 @@ impl ProblemKind {
         Self::MixedVersions,
     ];
 
-    /// How urgent it is.
+    /// Returns the severity of this kind of problem.
     pub fn severity(self) -> Severity {
         if self <= Self::CertificateEnded {
             Severity::Critical
@@ -145,39 +146,39 @@ impl ProblemKind {
     }
 }
 
-/// As in `/status.json`, such as `member_down`.
+/// Formats as in `/status.json`, for example `member_down`.
 impl fmt::Display for ProblemKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         serde::Serialize::serialize(self, f)
     }
 }
 
-/// Something that is wrong, and what to do: see [`StoreStatus::problems`].
+/// A problem and its remedy. See [`StoreStatus::problems`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Problem {
-    /// Its kind.
+    /// The kind of problem.
     pub kind: ProblemKind,
-    /// The node that it is about, if it is one.
+    /// The affected node, if the problem concerns a single node.
     pub node: Option<NodeId>,
-    /// Since when, if that is known.
+    /// When the problem began, if known.
     pub since: Option<SystemTime>,
-    /// The problem in a few words, without a full stop.
+    /// A short description, without a trailing period.
     pub text: String,
-    /// The remedy, in whole sentences.
+    /// How to fix the problem, in full sentences.
     pub remedy: String,
-    /// The command that does it, if there is one.
+    /// A command that applies the remedy, if there is one.
     pub command: Option<String>,
 }
 
 impl Problem {
-    /// How urgent it is.
+    /// Returns the problem's severity.
     pub fn severity(&self) -> Severity {
         self.kind.severity()
     }
 }
 
-/// The text, what to do and what to type, on one line.
+/// Formats the description, remedy and command on one line.
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}. {}", self.text, self.remedy)?;
@@ -189,7 +190,8 @@ impl fmt::Display for Problem {
 }
 
 impl StoreStatus {
-    /// All problems, the most urgent first, as the status page and `dd-node status` show it. Empty if all is well.
+    /// Returns all problems, most urgent first, as shown by the status page and `dd-node status`.
+    /// The list is empty if the node is healthy.
     ///
     /// ```
     /// # fn example(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {
@@ -210,7 +212,7 @@ impl StoreStatus {
         diagnosis.clocks();
         diagnosis.resources();
         diagnosis.progress();
-        // Those of one kind stay in the order of their nodes.
+        // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
         diagnosis.found
     }
@@ -278,7 +280,7 @@ impl<'s> Diagnosis<'s> {
         let others = status.members.iter();
         let others: Vec<&Member> = others
             .filter(|member| member.node != *self.own() && member.state.is_member())
-            // The nodes that a reader asks to feed it are down to it until one agrees.
+            // A read replica lists its candidate sources as down until one accepts.
             .filter(|member| !status.is_reader || member.state == MemberState::Up)
             .collect();
         let refused = self.refusals();
@@ -359,8 +361,8 @@ impl<'s> Diagnosis<'s> {
         }
     }
 
-    /// Finds the members that fell silent together: more than one node does not fail at a time as often as the network does. To
-    /// remove one of them would be wrong.
+    /// Reports and returns members that became unreachable together. A network partition is more
+    /// likely than several simultaneous node failures, so removing them would be a mistake.
     fn silent(&mut self, others: &[&'s Member]) -> BTreeSet<&'s NodeId> {
         let with = |state| others.iter().filter(move |member| member.state == state);
         let (up, down) = (
@@ -398,7 +400,7 @@ impl<'s> Diagnosis<'s> {
             self.find(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
             found.extend(there);
         }
-        // A node that has just started does not know the regions of those that are down.
+        // A node that has just started doesn't know the regions of members that are down.
         if found.is_empty() && down > 1 && silent.len() > up {
             let all = others.len() + 1;
             let text = format!(
@@ -406,7 +408,8 @@ impl<'s> Diagnosis<'s> {
                 silent.len(),
                 listed(&silent)
             );
-            // Containers that are replaced within seconds are all down before one of them is removed for its successor.
+            // If containers are replaced within seconds, all the old ones are down before any is
+            // removed in favor of its successor.
             let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
             let remedy = if are_replaced {
                 format!(
@@ -422,7 +425,7 @@ impl<'s> Diagnosis<'s> {
         found
     }
 
-    /// Since when one of these is silent.
+    /// Returns the earliest time at which one of `nodes` became unreachable.
     fn since(&self, nodes: &[&NodeId]) -> Option<SystemTime> {
         let since = nodes
             .iter()
@@ -430,8 +433,10 @@ impl<'s> Diagnosis<'s> {
         since.min()
     }
 
-    /// Finds those that one side does not accept. A failed attempt to reach an address is over when the member there is connected, and
-    /// says nothing new if nobody answered: then it is down. Returns the members that are away for that reason.
+    /// Reports refusals, and returns the members that are disconnected because of one.
+    ///
+    /// A failed connection attempt is ignored once the member at that address is connected. An
+    /// unanswered attempt is ignored too, because the member is already reported as down.
     fn refusals(&mut self) -> BTreeSet<&'s NodeId> {
         let status = self.status;
         let is_connected = |node: &NodeId| {
@@ -439,7 +444,7 @@ impl<'s> Diagnosis<'s> {
             peers.any(|peer| peer.node == *node && peer.up)
         };
         let has_met = status.replica.peers.iter().any(|peer| peer.up);
-        // The last of each reason, with everybody to whom it applies.
+        // For each reason: its latest occurrence and all affected peers.
         let mut reasons: BTreeMap<&str, (SystemTime, BTreeSet<&str>)> = BTreeMap::new();
         let mut refused = BTreeSet::new();
         for ((whom, reason), at) in status.refusals.iter().zip(&status.refused_at) {
@@ -449,7 +454,8 @@ impl<'s> Diagnosis<'s> {
                 _ if reason.starts_with(NOBODY_ANSWERED) => {
                     member.is_some() || whom.starts_with("seed ") && has_met
                 }
-                // Under a bare name a connected process did something wrong.
+                // A bare node name means that a connected peer misbehaved, so reconnecting doesn't
+                // clear it.
                 Some(member) if member.node.as_str() != whom => is_connected(&member.node),
                 _ => false,
             };
@@ -478,7 +484,8 @@ impl<'s> Diagnosis<'s> {
         refused
     }
 
-    /// Names the clocks that differ from the median. With two clocks it is not known which one is wrong.
+    /// Reports clocks that differ from the median. With only two clocks, we can't tell which is
+    /// wrong.
     fn clocks(&mut self) {
         const REMEDY: &str = "Set it, and let NTP keep it right";
         if let Some((ended, lasted)) = self.status.standstill {
@@ -601,7 +608,7 @@ impl<'s> Diagnosis<'s> {
         }
     }
 
-    /// Finds the problems that pass by themselves.
+    /// Reports transient problems.
     fn progress(&mut self) {
         let status = self.status;
         if !status.replica.caught_up {
@@ -642,7 +649,7 @@ impl<'s> Diagnosis<'s> {
     }
 }
 
-/// Whether a refusal names this member: by its name, or by its address.
+/// Returns whether `whom` in a refusal identifies `member`, by name or by address.
 fn is_at(member: &Member, whom: &str) -> bool {
     let name = member.node.as_str();
     let is_named = whom == name
@@ -660,14 +667,14 @@ fn listed(names: &[impl fmt::Display]) -> String {
     }
 }
 
-/// A sentence of an error that began as the end of another one.
+/// Capitalizes an error message so that it can start a sentence.
 fn capital(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|first| first.to_uppercase());
     first.into_iter().flatten().chain(letters).collect()
 }
 
-/// A length of time in its largest unit, rounded.
+/// Formats a duration, rounded to the largest suitable unit.
 fn in_words(time: Duration) -> String {
     let seconds = (time.as_millis() + 500) / 1000;
     let units = [(86_400, "days"), (3600, "h"), (60, "min")];

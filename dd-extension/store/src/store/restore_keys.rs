@@ -1,4 +1,4 @@
-//! Some keys of a former state, brought back into a store that runs.
+//! Restores selected keys into a running store, from a backup or from the node's history.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,16 +15,16 @@ use crate::store::key_text::{key_of_text, key_text};
 use crate::verify::{each_event, read_file, read_whole};
 use crate::wall_clock::wall;
 
-/// Keys of one update: others wait for as long.
+/// Maximum number of keys per update. Limits how long other writers are blocked.
 const AT_ONCE: usize = 100;
 
-/// A former state of a store, made from a path or a time.
+/// An earlier state to restore from, identified by a path or a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Former {
-    /// That of a backup: any folder or file of a node, also one that runs.
+    /// A backup: any node's data directory or store file. That node may be running.
     Backup(PathBuf),
-    /// That of this node at a time, if it keeps its [history](crate::StoreConfig::history).
+    /// This node's state at the given time. Requires [history](crate::StoreConfig::history).
     At(SystemTime),
 }
 
@@ -50,39 +50,42 @@ impl Past {
     }
 }
 
-/// The keys that one node wrote since a time.
+/// The result of a revert: the keys that one node wrote since a given time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reverted {
-    /// Those that are as they were then, or would be.
+    /// Keys that were reverted, or would be in a dry run.
     pub keys: Vec<String>,
-    /// Those that others wrote as well, which stay as they are.
+    /// Keys that were left unchanged because other nodes also wrote them.
     pub shared: Vec<String>,
 }
 
-/// How far to go with keys that differ.
+/// What to do with keys that differ from the earlier state.
 #[derive(Clone, Copy, Debug)]
 struct Task {
     changes: bool,
-    /// Keys that were not there go.
+    /// Whether to delete keys that didn't exist in the earlier state.
     removes: bool,
 }
 
 impl Store {
-    /// Gives all keys that begin with `prefix` the values that they had in a [former state](Former), on all nodes. Returns
-    /// the keys that were changed, in order. Blocks, and needs as much memory as that state.
+    /// Restores all keys that start with `prefix` to their values in an [earlier state](Former), on
+    /// all nodes. Returns the changed keys in order.
     ///
-    /// Nothing else changes: neither keys that were not there then, nor those that stand as they did, nor those whose
-    /// time to live is over. What others write to one of the keys at the same time stays beside its former values. Several
-    /// nodes may do this at the same time: each value is there once. The keys come back some at a time.
+    /// This call blocks and loads the whole earlier state into memory. Keys are restored in
+    /// batches.
+    ///
+    /// Keys that didn't exist then, are unchanged, or whose TTL has expired are left alone.
+    /// Concurrent writes to a key are kept alongside its restored values. Several nodes can restore
+    /// at the same time without duplicating values.
     ///
     /// ```no_run
     /// # use std::time::{Duration, SystemTime};
     /// # use dd_extension::Former;
     /// # fn example(store: &dd_extension::Store) -> Result<(), dd_extension::RestoreKeysError> {
-    /// let lost = store.keys_to_restore("/backup/monday", "cart/")?; // to look at first
+    /// let lost = store.keys_to_restore("/backup/monday", "cart/")?; // dry run
     /// let back = store.restore_keys("/backup/monday", "cart/")?;
-    /// // Without a backup, where `StoreConfig::history` is set:
+    /// // Without a backup, if `StoreConfig::history` is set:
     /// let an_hour_ago = SystemTime::now() - Duration::from_secs(60 * 60);
     /// let back = store.restore_keys(Former::At(an_hour_ago), "cart/")?;
     /// # Ok(()) }
@@ -90,7 +93,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`RestoreKeysError`].
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, the earlier state can't be
+    /// read, or a write fails.
     pub fn restore_keys(
         &self,
         former: impl Into<Former>,
@@ -99,11 +103,11 @@ impl Store {
         self.restore_prefix(&former.into(), prefix, true)
     }
 
-    /// As [`restore_keys`](Self::restore_keys), for a single key. Returns whether it was changed.
+    /// Like [`restore_keys`](Self::restore_keys), but for a single key. Returns whether it changed.
     ///
     /// # Errors
     ///
-    /// [`RestoreKeysError`].
+    /// Returns a [`RestoreKeysError`] in the same cases as `restore_keys`.
     pub fn restore_key(
         &self,
         former: impl Into<Former>,
@@ -120,11 +124,13 @@ impl Store {
         Ok(!changed.is_empty())
     }
 
-    /// The keys that [`restore_keys`](Self::restore_keys) would change. Changes nothing. Blocks.
+    /// Lists the keys that [`restore_keys`](Self::restore_keys) would change, without changing
+    /// them. This call blocks.
     ///
     /// # Errors
     ///
-    /// [`RestoreKeysError`].
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up or the earlier state can't be
+    /// read.
     pub fn keys_to_restore(
         &self,
         former: impl Into<Former>,
@@ -133,10 +139,13 @@ impl Store {
         self.restore_prefix(&former.into(), prefix, false)
     }
 
-    /// Takes back everything that a node wrote since a time, on all nodes: keys that only it wrote stand as they did then,
-    /// and new ones go. Keys that others wrote as well stay as they are, and are named. It needs the
-    /// [history](crate::StoreConfig::history) of this node, and sees what is [on its disk](Self::persisted). Blocks, and
-    /// needs as much memory as the store.
+    /// Undoes the writes that `node` made after `since`, on all nodes.
+    ///
+    /// Keys that only `node` wrote get their earlier values back, or are deleted if they are new.
+    /// Keys that other nodes also wrote are left unchanged and reported.
+    ///
+    /// Requires this node's [history](crate::StoreConfig::history), and only sees writes that are
+    /// [on its disk](Self::persisted). This call blocks and needs as much memory as the store.
     ///
     /// ```no_run
     /// # fn example(store: &dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -148,16 +157,19 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`RestoreKeysError`].
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, the history can't be read or
+    /// doesn't cover `since`, or a write fails.
     pub fn revert(&self, node: &NodeId, since: SystemTime) -> Result<Reverted, RestoreKeysError> {
         self.revert_node(node, since, true)
     }
 
-    /// The keys that [`revert`](Self::revert) would change. Changes nothing. Blocks.
+    /// Lists the keys that [`revert`](Self::revert) would change, without changing them. This call
+    /// blocks.
     ///
     /// # Errors
     ///
-    /// [`RestoreKeysError`].
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, or the history can't be read
+    /// or doesn't cover `since`.
     pub fn keys_to_revert(
         &self,
         node: &NodeId,
@@ -166,7 +178,8 @@ impl Store {
         self.revert_node(node, since, false)
     }
 
-    /// A node that lacks something would take it for deleted.
+    /// Fails until the store has caught up, because missing data would be mistaken for deleted
+    /// data.
     fn check_caught_up(&self) -> Result<(), RestoreKeysError> {
         self.check()?;
         match self.is_ready() {
@@ -207,7 +220,7 @@ impl Store {
         let restored = past.read()?;
         let state = restored.state();
         let node = node.incarnation(0, 0).node();
-        // Whether others wrote a key as well, and whether the node did.
+        // For each key: whether other nodes wrote it, and whether `node` did.
         let mut written: BTreeMap<Name, [bool; 2]> = BTreeMap::new();
         let mut note = |key: &Name, by: u64| match written.get_mut(key) {
             _ if is_reserved(key) => {}
@@ -234,7 +247,8 @@ impl Store {
         })
     }
 
-    /// Lets keys stand as they did, some at a time. Returns those that stood otherwise.
+    /// Restores `keys` in batches, or only compares them in a dry run. Returns the keys that
+    /// differed.
     fn bring_back<'k>(
         &self,
         restored: &Restored,
@@ -274,7 +288,7 @@ impl Store {
         removes: bool,
     ) -> Result<Vec<String>, StoreError> {
         let (now, wall) = (self.0.now(), wall());
-        // To take back what a node wrote may be what frees memory.
+        // A revert skips the memory check, because it may be what frees memory.
         if !removes {
             self.0.check_memory(now)?;
         }

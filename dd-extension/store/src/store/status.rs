@@ -1,4 +1,4 @@
-//! The status of a store.
+//! A point-in-time status report of a store.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,59 +20,63 @@ use crate::store::quorum::BarrierCounts;
 use crate::store::shared::{Inner, MAX_CONFLICTS};
 use crate::wall_clock::wall;
 
-/// A region that still lacks a write after so long is late. Less may be due to a member there that was asked and has just started.
+/// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
+/// queried there has just started.
 const LATE: Duration = Duration::from_secs(60);
 
-/// Beginnings of keys that are counted, at most.
+/// Maximum number of key prefixes in the status.
 const MAX_PREFIXES: usize = 32;
 
-/// That a store threw its replica away and caught up with its peers, because it was damaged.
+/// A record of a repair, in which the store discarded its damaged replica and resynced from its
+/// peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Repair {
-    /// When.
+    /// When the repair happened.
     pub at: SystemTime,
-    /// The damage.
+    /// The damage that was detected.
     pub damage: Damage,
-    /// Events of this process that no peer was known to have. They may be lost, and are after the process was [set
-    /// back](Damage::SetBack). So may events of others that had come here and nowhere else, if their maker is gone.
+    /// Number of local events that no peer was known to have. They may be lost, and certainly are
+    /// after a [rollback](Damage::SetBack). Events that only this node had received may also be
+    /// lost if their origin is gone.
     pub unshared: u64,
 }
 
-/// How a store is doing.
+/// A point-in-time status report of a store.
 ///
-/// For serde it is what the status page gives at `/status.json`, with names that stay; fields may be added. Neither keys nor
-/// certificates, nor values of the store, are in it; names of keys are, under `conflicts`. Times are in milliseconds, those
-/// that end in `_ms` and are no length since 1970.
+/// It serializes to the format of `/status.json`. Field names are stable, but new fields may be
+/// added. The output contains no private keys, certificates or stored values, but `conflicts`
+/// contains key names. Fields ending in `_ms` are in milliseconds, and are either durations or Unix
+/// timestamps.
 ///
-/// | field | is |
+/// | Field | Meaning |
 /// | --- | --- |
-/// | `node`, `cluster`, `replica` | this node, its cluster, and the id under which it writes |
-/// | `agreement` | `equal`, `behind` or `diverged`: [`Agreement`] |
-/// | `role`, `source`, `readers` | `member` or `reader`; the node that feeds a reader, null without one; the readers that this node feeds |
-/// | `all_readers` | `node`, `address` and `source` of each reader of the cluster. A reader knows only those behind it |
-/// | `diverged` | `node` and `since_ms` of each peer that showed another state |
-/// | `problems` | what is wrong, the most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`, as a [`Problem`](crate::Problem) has them |
-/// | `member_events` | the last changes of members, the latest first: `node`, `state`, `at_ms` |
-/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
-/// | `regions` | of each other region `region`, how many `members` it has and how many of them are `up`, the lag of writes (`lag_ms`), whether that is `late`, the member that feeds this node (`source`), null if none does, and the member of this region through which its changes come (`gateway`) |
-/// | `keys`, `events`, `writers` | how many there are, or were |
-/// | `values` | how many there are under all keys: [`StoreStatus::values`] |
-/// | `prefixes` | `prefix` and number of `keys` of the first 32 beginnings that several keys have in common, such as `cart/` |
-/// | `expected_nodes` | how many nodes the cluster should have, null if that was not said |
-/// | `alone_since_ms` | since when no other node is up, null if one is; a reader has had nothing new since then |
-/// | `standstill` | the last time in which this process stood still: `ended_ms`, and how long it `lasted_ms`; null for never |
-/// | `context`, `fingerprint` | hashes of what was seen and of what is held, as hexadecimal texts |
-/// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
-/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
-/// | `version`, `memory_bytes` | of this process; the latter null where the system does not say |
-/// | `memory_in_use_bytes`, `memory_limit_bytes` | how much of its memory this process uses, and how much it [may](crate::StoreConfig::max_memory) use, null without a limit |
-/// | `out_of_memory` | members that have none left |
-/// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
-/// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
-/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counts since the start |
-/// | `disk` | how many events are not on disk (`behind`), `bytes`, how many bytes are free and how many have to be (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`; null without a folder |
-/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and until when; null without one |
+/// | `node`, `cluster`, `replica` | Node name, cluster name, and the replica ID used for writes |
+/// | `agreement` | `equal`, `behind` or `diverged`; see [`Agreement`] |
+/// | `role`, `source`, `readers` | `member` or `reader`; a read replica's source, or null; the read replicas that this node feeds |
+/// | `all_readers` | `node`, `address` and `source` of each read replica in the cluster. A read replica only knows the ones downstream of it |
+/// | `diverged` | `node` and `since_ms` of each peer whose state diverged |
+/// | `problems` | Each [`Problem`](crate::Problem), most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command` |
+/// | `member_events` | Recent member state changes, newest first: `node`, `state`, `at_ms` |
+/// | `members` | Per node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and the number this node is missing (`ahead`). From its [profile](NodeProfile), null if unknown: `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
+/// | `regions` | Per remote region: `region`, the number of `members` and how many are `up`, replication lag (`lag_ms`), whether it is `late`, the member that feeds this node (`source`, or null), and the local member that relays its changes (`gateway`) |
+/// | `keys`, `events`, `writers` | Number of keys, and of events and writers seen |
+/// | `values` | Number of values under all keys; see [`StoreStatus::values`] |
+/// | `prefixes` | `prefix` and number of `keys` for the first 32 prefixes shared by several keys, such as `cart/` |
+/// | `expected_nodes` | Configured cluster size, or null |
+/// | `alone_since_ms` | Since when no other node has been up, or null. A read replica has received no updates since then |
+/// | `standstill` | The last process stall (`ended_ms`, `lasted_ms`), or null |
+/// | `context`, `fingerprint` | Hexadecimal hashes of the seen events and of the stored state |
+/// | `caught_up`, `votes` | Whether the initial catch-up is complete, and whether the node counts towards read quorums |
+/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | See the struct fields with these names |
+/// | `version`, `memory_bytes` | Version and resident memory of this process. The memory is null if unavailable |
+/// | `memory_in_use_bytes`, `memory_limit_bytes` | Memory in use and the [limit](crate::StoreConfig::max_memory), which is null if there is none |
+/// | `out_of_memory` | Members that have reached their memory limit |
+/// | `barriers` | Number of finished barriers that were `reached` or `missed`, and their total wait time (`waited_ms`) |
+/// | `records` | Tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
+/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | Counters since startup |
+/// | `disk` | Events not yet on disk (`behind`), `bytes`, free and required space (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`. Null without a data directory |
+/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and the expiry time. Null without a certificate |
 ///
 /// ```
 /// # fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
@@ -83,91 +87,99 @@ pub struct Repair {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct StoreStatus {
-    /// The cluster.
+    /// The cluster's name.
     pub cluster: ClusterId,
-    /// The replica: keys, context, peers, counts.
+    /// The replica's status: keys, context, peers and counters.
     pub replica: Status,
-    /// Whether this node is a [reader](crate::Cluster::read).
+    /// Whether this node is a [read replica](crate::Cluster::read).
     pub is_reader: bool,
-    /// All nodes that are known, this one included, in the order of their names: members, and for a while
-    /// those that left or were removed. A reader knows itself, its source, and as `down` the nodes that it asks to be one.
+    /// All known nodes, including this one, sorted by name. Nodes that left or were removed stay
+    /// listed for a while. A read replica lists itself, its source and, as `down`, its candidate
+    /// sources.
     pub members: Vec<Member>,
-    /// How many nodes the cluster should have, as `ClusterConfig::nodes` says it.
+    /// The expected cluster size, from `ClusterConfig::nodes`.
     pub expected_nodes: Option<usize>,
-    /// Since when no other node is up. A reader has had nothing new since then.
+    /// Since when no other node has been up. A read replica has received no updates since then.
     pub alone_since: Option<SystemTime>,
-    /// The last time in which this process stood still, as a machine that is suspended does: its end, and how long it was.
+    /// End time and duration of the last process stall, such as a machine suspend.
     pub standstill: Option<(SystemTime, Duration)>,
-    /// The first beginnings that several keys have in common, such as `cart/`, each with the number of its keys.
+    /// The first prefixes shared by several keys, such as `cart/`, each with its key count.
     pub prefixes: Vec<(String, usize)>,
-    /// The last changes of other members' states, as this node saw them since its start, the latest at the end.
+    /// Recent state changes of other members observed since startup, oldest first.
     pub member_events: Vec<MemberEvent>,
-    /// All readers that are known, as [`Cluster::readers`](crate::Cluster::readers) has them.
+    /// All known read replicas, as returned by [`Cluster::readers`](crate::Cluster::readers).
     pub all_readers: Vec<FedReader>,
-    /// The other regions, if this node is in one.
+    /// The remote regions, if this node is in a region.
     pub regions: Vec<RegionStatus>,
-    /// Version, memory, clients and history of each node that [tells](crate::Store::tell_profile) them, and of this one.
+    /// Version, memory, clients and history of this node and of each node that
+    /// [publishes](crate::Store::tell_profile) its profile.
     pub profiles: BTreeMap<NodeId, NodeProfile>,
-    /// The transport.
+    /// Transport statistics.
     pub transport: TransportStats,
-    /// Subscriptions that are alive.
+    /// Number of active subscriptions.
     pub subscriptions: usize,
-    /// Subscriptions whose service has not yet asked for the latest changes.
+    /// Number of subscriptions with changes that the application hasn't fetched yet.
     pub subscriptions_behind: usize,
-    /// Keys that hold values of more than one type, 1024 of them at most: as of the moment of a write here. Of what
-    /// comes in where so many keys change that they are not told apart, as in a large catch-up, only those that change
-    /// again.
+    /// Up to 1024 keys that hold values of more than one type.
+    ///
+    /// A conflict caused by a local write is listed immediately. If too many keys arrive to track
+    /// individually, as in a large catch-up, their conflicts are only found when they change again.
     pub conflicts: Vec<String>,
-    /// The last refusals, each with its reason: by the transport before there was a connection, or by the replica for a
-    /// frame. The name of a node, or an address where no name was known yet. That two processes run under one name
-    /// stands here too.
+    /// Recent refusals of a connection by the transport, or of a frame by the replica. Each has the
+    /// node name, or the address if the name was unknown, and the reason. Duplicate node names are
+    /// also reported here.
     pub refusals: Vec<(String, String)>,
-    /// When each of them was.
+    /// The time of each entry in `refusals`.
     pub refused_at: Vec<SystemTime>,
-    /// How many refusals there were since the start. The same one again counts once, and a node that did not answer refused nobody.
+    /// Number of refusals since startup. Repeats count once, and unanswered connection attempts
+    /// don't count.
     pub refusal_count: u64,
-    /// How waiting for other nodes went.
+    /// Statistics for calls that wait for other nodes.
     pub barriers: BarrierCounts,
-    /// Bytes of memory that the process has, where the system says.
+    /// The process's resident memory in bytes, if the operating system reports it.
     pub memory: Option<u64>,
-    /// Bytes of memory in use, as [`MaxMemory`](crate::MaxMemory) counts them. Without a limit the same as `memory`.
+    /// Bytes that count towards [`MaxMemory`](crate::MaxMemory). Equals `memory` if there is no
+    /// limit.
     pub memory_in_use: Option<u64>,
-    /// How many bytes it may use.
+    /// The memory limit in bytes.
     pub memory_limit: Option<u64>,
-    /// Members that have no memory left: until they have, no node takes updates.
+    /// Members that are out of memory. While there are any, all nodes reject writes that grow the
+    /// store.
     pub out_of_memory: Vec<NodeId>,
-    /// Since when each of them has none left, as far as this node knows.
+    /// When each of these members ran out of memory, as observed by this node.
     pub out_of_memory_since: BTreeMap<NodeId, SystemTime>,
-    /// The disk, if the node has a folder.
+    /// The disk status, if the node has a data directory.
     pub disk: Option<DiskStatus>,
-    /// How long a packet to a connected peer and back takes, where the transport knows.
+    /// Round-trip time to each connected peer, if the transport measures it.
     pub round_trips: BTreeMap<NodeId, Duration>,
-    /// Why tombstones are still kept.
+    /// Why tombstones have not been garbage-collected yet.
     pub records_awaited: TombstonesAwaited,
-    /// Peers that showed another state after the same events, each with when that was found first.
-    /// That this was so stays here until the process ends.
+    /// Peers that had a different state despite having seen the same events, each with the time of
+    /// first detection. Entries remain until the process exits or this replica is repaired.
     pub diverged: BTreeMap<NodeId, SystemTime>,
-    /// That this store found its replica damaged and made it anew: the latest such times.
+    /// The most recent repairs of this replica.
     pub repairs: Vec<Repair>,
-    /// Until when the certificate of this node is valid, over QUIC: see
+    /// Expiry time of this node's QUIC certificate. See
     /// [`Cluster::valid_until`](crate::Cluster::valid_until).
     pub valid_until: Option<SystemTime>,
-    /// How near that is, as the log warns of it. `None` where there is no certificate.
+    /// How close the certificate is to expiry, by the same thresholds as the log warnings. `None`
+    /// if there is no certificate.
     pub certificate: Option<CertificateState>,
 }
 
-/// Whether nodes agree, as far as one of them knows.
+/// Whether the nodes have converged, from one node's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Agreement {
-    /// All connected members have the events that this node has, and no others; those that are away
-    /// had when they were last heard. Members of other regions may get them a moment later: see
+    /// All connected members have exactly the same events as this node, and disconnected members
+    /// did at last contact. Members in other regions may lag slightly; see
     /// [`StoreStatus::regions`].
     Equal,
-    /// Something is missing here or at a member, or this node has not caught up since its start.
+    /// This node or another member is missing events, or this node hasn't finished its initial
+    /// catch-up.
     Behind,
-    /// A peer had seen the same events and held another state. That is a fault in somebody's memory,
-    /// and nothing that goes away.
+    /// A peer had a different state despite having seen the same events. This indicates memory
+    /// corruption on one of the nodes, and is not transient.
     Diverged,
 }
 
@@ -182,8 +194,8 @@ impl fmt::Display for Agreement {
 }
 
 impl StoreStatus {
-    /// How many values there are under all keys, each element of a set and field of a map by itself, and a counter once
-    /// for each node that counted in it: what memory grows with.
+    /// Returns the number of values under all keys, which is what memory use grows with. Each set
+    /// element and map field counts separately, and a counter counts once per node that updated it.
     pub fn values(&self) -> usize {
         let replica = &self.replica;
         replica.events_indexed.saturating_sub(replica.records)
@@ -208,7 +220,7 @@ impl StoreStatus {
         let out_of_memory = replica.out_of_memory().cloned().collect();
         let (cluster, is_reader) = (replica.cluster().clone(), replica.is_reader());
         let mut regions = replica.regions(store.now());
-        // All have left, or were removed.
+        // Omit regions whose members have all left or been removed.
         regions.retain(|region| region.members > 0);
         drop(replica);
         let now = SystemTime::now();
@@ -262,19 +274,20 @@ impl StoreStatus {
         }
     }
 
-    /// The member of a name.
+    /// Returns the member named `node`.
     pub fn member(&self, node: &NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.node == *node)
     }
 
-    /// Since when a member is in its state, if that began while this node ran.
+    /// Returns when `node` entered its current state, if that happened since this node started.
     pub fn state_since(&self, node: &NodeId) -> Option<SystemTime> {
         let mut events = self.member_events.iter().rev();
         let last = events.find(|event| event.node == *node);
         last.map(|event| event.at)
     }
 
-    /// The node that feeds this reader. `None` while it looks for one, and on a member.
+    /// Returns this read replica's source. Returns `None` on a member, or while looking for a
+    /// source.
     pub fn source(&self) -> Option<&NodeId> {
         let mut others = self.members.iter().filter(|_| self.is_reader);
         let is_source =
@@ -282,9 +295,9 @@ impl StoreStatus {
         others.find(is_source).map(|source| &source.node)
     }
 
-    /// The readers that this node feeds.
+    /// Returns the read replicas that this node feeds.
     pub fn readers(&self) -> impl Iterator<Item = &NodeId> {
-        // Nodes end their connections with all others that are no members.
+        // Any other non-member would have been disconnected.
         let is_reader = move |peer: &&PeerStatus| {
             let member = self.member(&peer.node);
             peer.up && member.is_none_or(|member| !member.state.is_member())
@@ -293,8 +306,11 @@ impl StoreStatus {
         peers.map(|peer| &peer.node)
     }
 
-    /// How many of the events seen here a peer lacks, as far as that is known. `None` for a connected member of another region:
-    /// contexts are compared with it now and then, so [`PeerStatus::unconfirmed`] counts events that it has got since.
+    /// Returns how many of this node's events `peer` is known to be missing.
+    ///
+    /// Returns `None` for a connected member of another region with unconfirmed events. Contexts
+    /// are only compared with it occasionally, so [`PeerStatus::unconfirmed`] includes events that
+    /// it has since received.
     pub fn lacking(&self, peer: &PeerStatus) -> Option<u64> {
         let region = self.member(&peer.node).map(|member| &member.region);
         let is_there = |other: &RegionStatus| region == Some(&Some(other.region.clone()));
@@ -302,7 +318,8 @@ impl StoreStatus {
         is_known.then_some(peer.unconfirmed)
     }
 
-    /// Whether nodes agree, as far as this one knows. Those that left or were removed have no say.
+    /// Returns whether the nodes have converged, as far as this node knows. Ignores nodes that left
+    /// or were removed.
     pub fn agreement(&self) -> Agreement {
         let replica = &self.replica;
         let counts = |peer: &&PeerStatus| {
@@ -322,7 +339,7 @@ impl StoreStatus {
     }
 }
 
-/// Whether members of a region are connected, and none of them has had the latest writes for long.
+/// Returns whether `region` has connected members but has lagged for at least `LATE`.
 pub(crate) fn is_late(region: &RegionStatus) -> bool {
     region.up > 0 && region.lag.is_some_and(|lag| lag >= LATE)
 }

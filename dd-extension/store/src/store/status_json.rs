@@ -1,4 +1,4 @@
-//! A status as data: what [`StoreStatus`] is for serde, and the status page for browsers.
+//! The JSON form of [`StoreStatus`], used by its `Serialize` implementation and the status page.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,7 +12,7 @@ use crate::cluster::incarnation;
 use crate::store::status::is_late;
 use crate::{Agreement, Problem, Repair, StoreStatus};
 
-/// The names are those of `/status.json`, and stay.
+/// Uses the stable field names of `/status.json`.
 impl Serialize for StoreStatus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         as_json(self).serialize(serializer)
@@ -31,7 +31,7 @@ impl Serialize for CertificateState {
     }
 }
 
-/// As among the `repairs` of a [`StoreStatus`].
+/// Uses the format of the `repairs` entries of a [`StoreStatus`].
 impl Serialize for Repair {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let repair = json!({
@@ -43,7 +43,7 @@ impl Serialize for Repair {
     }
 }
 
-/// As among the `problems` of a [`StoreStatus`].
+/// Uses the format of the `problems` entries of a [`StoreStatus`].
 impl Serialize for Problem {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let problem = json!({
@@ -193,13 +193,13 @@ fn members(status: &StoreStatus) -> Value {
             "address": member.address,
             "region": member.region.as_ref().map(Region::as_str),
             "state": member.state.to_string(),
-            // It is beyond the numbers of JavaScript.
+            // Serialized as a string because it exceeds JavaScript's safe integer range.
             "generation": member.generation.to_string(),
             "started_ms": (started > 0).then_some(started),
             "connected": is_self || peer.is_some_and(|peer| peer.up),
             "replica": peer.and_then(|peer| peer.replica).map(|replica| replica.to_string()),
             "round_trip_ms": status.round_trips.get(&member.node).map(millis),
-            // How far its clock is ahead of this node's.
+            // How far the member's clock is ahead of ours.
             "skew_ms": peer.and_then(|peer| peer.skew),
             "behind": peer.and_then(|peer| status.lacking(peer)).unwrap_or(0),
             "ahead": peer.map_or(0, |peer| peer.ahead),
