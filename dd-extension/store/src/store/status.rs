@@ -45,8 +45,8 @@ pub struct Repair {
 /// A point-in-time status report of a store.
 ///
 /// It serializes to the format of `/status.json`. Field names are stable, but new fields may be
-/// added. The output contains no private keys, certificates or stored values, but `conflicts`
-/// contains key names. Fields ending in `_ms` are in milliseconds, and are either durations or Unix
+/// added. The output contains no private keys, certificates or stored values, but does contain
+/// names of keys. Fields ending in `_ms` are in milliseconds, and are either durations or Unix
 /// timestamps.
 ///
 /// | Field | Meaning |
