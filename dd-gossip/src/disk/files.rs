@@ -1,6 +1,7 @@
 //! The [`Files`] trait, a store's interface to the file system.
 
 use std::io;
+use std::time::Duration;
 
 use crdt_core::{Name, ReplicaId};
 
@@ -69,6 +70,17 @@ pub trait Files: Send + 'static {
         let _ = writes;
     }
 
+    /// Reports that the files are up to date with a replica that has caught up, and that the next
+    /// report is due within `interval`. Storage that keeps a history learns from this which times
+    /// it covers. Does nothing by default.
+    fn note_current(&mut self, interval: Duration) {
+        let _ = interval;
+    }
+
+    /// Reports that the replica is catching up, so that the files don't show the current state.
+    /// Does nothing by default.
+    fn note_stale(&mut self) {}
+
     /// Drops cached contents of a synced file, so that [`read`](Self::read) returns what is
     /// actually on disk. The operating system may keep serving data that a sync failed to write.
     /// The default does nothing, which suits uncached files.
@@ -132,6 +144,14 @@ impl Files for Box<dyn Files> {
 
     fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
         (**self).note_replaced(writes);
+    }
+
+    fn note_current(&mut self, interval: Duration) {
+        (**self).note_current(interval);
+    }
+
+    fn note_stale(&mut self) {
+        (**self).note_stale();
     }
 
     fn drop_cached(&mut self, file: &str) -> io::Result<()> {

@@ -13,6 +13,7 @@ use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
+use crate::wire::node_state::NodeState;
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
@@ -64,6 +65,7 @@ impl Replica {
             return self.next_for_stranger(node);
         }
         loop {
+            self.announce_settled(node);
             let due = self.take_due(node)?;
             if let Some(frame) = self.due_frame(now, node, due) {
                 return Some(frame);
@@ -99,7 +101,10 @@ impl Replica {
         let votes = self.votes();
         Some(match due {
             Due::Ack(sync) => Body::Ack(sync),
-            Due::Features => Body::Features(self.features_for(node)),
+            Due::Features => {
+                let unsettled = self.peers.process(node)?.outgoing.unsettled.clone();
+                Body::Features(self.features_for(node), NodeState { unsettled })
+            }
             Due::Clock => match self.stated_wall(now, node) {
                 0 => return None,
                 wall => Body::Clock(wall),
@@ -268,6 +273,7 @@ impl Replica {
             }
             // Writes made during the sync go out with the next push.
             self.schedule_push(now, node);
+            self.announce_settled(node);
         }
         Some(data)
     }

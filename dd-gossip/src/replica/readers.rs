@@ -28,6 +28,7 @@ use crate::replica::peers::Mark;
 use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Ask, Body, FrameError};
+use crate::wire::node_state::NodeState;
 
 /// How long a read replica may have events that its source lacks before it is reset. Usually the
 /// events are just in flight to the source.
@@ -121,7 +122,7 @@ impl Replica {
         let features = self.features_for(node);
         let process = self.process(node).ok()?;
         let is_told = std::mem::replace(&mut process.knows_features, true) || !holds!("stranger");
-        (!is_told).then_some(Body::Features(features))
+        (!is_told).then_some(Body::Features(features, NodeState::default()))
     }
 
     /// Returns `true` if this replica can serve as a source: it has caught up and is still

@@ -58,6 +58,7 @@ impl Replica {
         }
         self.scrub(now);
         self.forget_if_due(now);
+        self.publish_unsettled();
     }
 
     /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or a frame

@@ -336,6 +336,11 @@ impl ByteStore {
         self.0.0.replica.read().nodes().saturating_sub(1)
     }
 
+    /// Returns whether a long sync is applied only in part, and how often that has begun.
+    pub fn syncing(&self) -> (bool, u64) {
+        self.0.0.replica.read().syncing()
+    }
+
     /// Returns the number of keys that this node has seen expire since it started.
     pub fn expired_keys(&self) -> u64 {
         self.0.0.replica.read().counts().keys_expired

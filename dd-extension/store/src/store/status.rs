@@ -51,32 +51,33 @@ pub struct Repair {
 ///
 /// | Field | Meaning |
 /// | --- | --- |
-/// | `node`, `cluster`, `replica` | Node name, cluster name, and the replica ID used for writes |
-/// | `agreement` | `equal`, `behind` or `diverged`; see [`Agreement`] |
-/// | `role`, `source`, `readers` | `member` or `reader`; a read replica's source, or null; the read replicas that this node feeds |
-/// | `all_readers` | `node`, `address` and `source` of each read replica in the cluster. A read replica only knows the ones downstream of it |
-/// | `diverged` | `node` and `since_ms` of each peer whose state diverged |
-/// | `problems` | Each [`Problem`](crate::Problem), most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command` |
-/// | `member_events` | Recent member state changes, newest first: `node`, `state`, `at_ms` |
-/// | `members` | Per node: `node`, `self`, `address`, `region`, `state`, `generation` (a string), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, the number of events it is missing (`behind`, 0 if [unknown](StoreStatus::lacking)) and the number this node is missing (`ahead`). From its [profile](NodeProfile), null if unknown: `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails` |
-/// | `regions` | Per remote region: `region`, the number of `members` and how many are `up`, replication lag (`lag_ms`), whether it is `late`, the member that feeds this node (`source`, or null), and the local member that relays its changes (`gateway`) |
-/// | `keys`, `events`, `writers` | Number of keys, and of events and writers seen |
-/// | `values` | Number of values under all keys; see [`StoreStatus::values`] |
-/// | `prefixes` | `prefix` and number of `keys` for the first 32 prefixes shared by several keys, such as `cart/` |
-/// | `expected_nodes` | Configured cluster size, or null |
-/// | `alone_since_ms` | Since when no other node has been up, or null. A read replica has received no updates since then |
-/// | `standstill` | The last process stall (`ended_ms`, `lasted_ms`), or null |
-/// | `context`, `fingerprint` | Hexadecimal hashes of the seen events and of the stored state |
-/// | `caught_up`, `votes` | Whether the initial catch-up is complete, and whether the node counts towards read quorums |
-/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | See the struct fields with these names |
-/// | `version`, `memory_bytes` | Version and resident memory of this process. The memory is null if unavailable |
-/// | `memory_in_use_bytes`, `memory_limit_bytes` | Memory in use and the [limit](crate::StoreConfig::max_memory), which is null if there is none |
-/// | `out_of_memory` | Members that have reached their memory limit |
-/// | `barriers` | Number of finished barriers that were `reached` or `missed`, and their total wait time (`waited_ms`) |
-/// | `records` | Tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
-/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | Counters since startup |
-/// | `disk` | Events not yet on disk (`behind`), `bytes`, free and required space (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`. Null without a data directory |
-/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and the expiry time. Null without a certificate |
+/// | `node`, `cluster`, `replica` | this node, its cluster, and the id under which it writes |
+/// | `agreement` | `equal`, `behind` or `diverged`: [`Agreement`] |
+/// | `role`, `source`, `readers` | `member` or `reader`; the node that feeds a reader, null without one; the readers that this node feeds |
+/// | `all_readers` | `node`, `address` and `source` of each reader of the cluster. A reader knows only those behind it |
+/// | `diverged` | `node` and `since_ms` of each peer that showed another state |
+/// | `problems` | what is wrong, the most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`, as a [`Problem`](crate::Problem) has them |
+/// | `member_events` | the last changes of members, the latest first: `node`, `state`, `at_ms` |
+/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
+/// | `regions` | of each other region `region`, how many `members` it has and how many of them are `up`, the lag of writes (`lag_ms`), whether that is `late`, the member that feeds this node (`source`), null if none does, and the member of this region through which its changes come (`gateway`) |
+/// | `keys`, `events`, `writers` | how many there are, or were |
+/// | `values` | how many there are under all keys: [`StoreStatus::values`] |
+/// | `prefixes` | `prefix` and number of `keys` of the first 32 beginnings that several keys have in common, such as `cart/` |
+/// | `expected_nodes` | how many nodes the cluster should have, null if that was not said |
+/// | `alone_since_ms` | since when no other node is up, null if one is; a reader has had nothing new since then |
+/// | `standstill` | the last time in which this process stood still: `ended_ms`, and how long it `lasted_ms`; null for never |
+/// | `context`, `fingerprint` | hashes of what was seen and of what is held, as hexadecimal texts |
+/// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
+/// | `syncing`, `syncs_started` | whether a long sync is applied only in part, and how often that began |
+/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
+/// | `version`, `memory_bytes` | of this process; the latter null where the system does not say |
+/// | `memory_in_use_bytes`, `memory_limit_bytes` | how much of its memory this process uses, and how much it [may](crate::StoreConfig::max_memory) use, null without a limit |
+/// | `out_of_memory` | members that have none left |
+/// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
+/// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
+/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counts since the start |
+/// | `disk` | how many events are not on disk (`behind`), `bytes`, how many bytes are free and how many have to be (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`; null without a folder |
+/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and until when; null without one |
 ///
 /// ```
 /// # fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {

@@ -17,6 +17,7 @@ use crate::replica::peer::due::DueFrames;
 use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
 use crate::sync::sender::OutgoingSync;
+use crate::sync::unsettled::Unsettled;
 use crate::time::Time;
 use crate::{NodeId, Region};
 
@@ -75,6 +76,8 @@ pub(crate) struct Peer {
     /// The peer's last known context. Used only for status reports, because its next process may
     /// start empty.
     pub(crate) left_with: Context,
+    /// Number of syncs from this peer that began since the last complete one, on any connection.
+    pub(crate) sync_attempts: u8,
 }
 
 /// State for one run of a peer's process.
@@ -127,6 +130,8 @@ pub(crate) struct Outgoing {
     pub(crate) last_end: Option<Context>,
     /// Our floor as sent in the last sync.
     pub(crate) floor: VersionVector,
+    /// The unsettled events that the peer is told of. Only grows while a sync is being sent.
+    pub(crate) unsettled: Unsettled,
 }
 
 impl Peer {
@@ -145,6 +150,7 @@ impl Peer {
             hello_sent: None,
             process: None,
             left_with: Context::new(),
+            sync_attempts: 0,
         }
     }
 
