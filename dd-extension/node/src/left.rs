@@ -1,33 +1,37 @@
-//! A node that left by `dd-node leave` waits when it is started again. Docker and Kubernetes start it at once, and it would be back.
+//! The marker file that keeps a node from rejoining after `dd-node leave`.
+//!
+//! Docker and Kubernetes restart an exited process immediately, which would undo the leave. A node
+//! that finds the marker waits instead of joining.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
-/// Says in the folder of a node that it left.
+/// Name of the marker file in the data directory.
 const FILE: &str = "left";
-/// The reason why such a node does nothing.
-pub(crate) const WAITS: &str = "this node left its cluster by `dd-node leave`, and waits. Start it with --rejoin to let it join again";
+/// The message that explains why a node with the marker is idle.
+pub(crate) const WAITS: &str = "this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin \
+     to join again";
 
-/// Notes that the node of a folder left.
+/// Creates the marker in the data directory `folder`.
 pub(crate) fn note(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITS}\n")) {
-        tracing::warn!(path = %path.display(), %error, "a node that is started again with this folder joins again");
+        tracing::warn!(path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
     }
 }
 
-/// Returns true if the node of a folder left.
+/// Returns true if `folder` contains the marker.
 pub(crate) fn is_noted(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
-/// Forgets that, since the node has joined again.
+/// Removes the marker after the node has rejoined.
 pub(crate) fn forget(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "remove this file, or the next start waits");
+            tracing::warn!(path = %path.display(), %error, "failed to remove the leave marker; delete this file, or the node will wait instead of joining on its next start");
         }
         _ => {}
     }

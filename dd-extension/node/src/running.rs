@@ -1,4 +1,5 @@
-//! A running node, for lines and for other programs on its machine.
+//! State and operations of a running node, shared by standard input commands and the control
+//! socket.
 
 use std::convert::Infallible;
 use std::path::PathBuf;
@@ -16,7 +17,7 @@ use crate::ports::Servers;
 use crate::redis::RedisArgs;
 use crate::{Failure, left, secrets};
 
-/// How long a removal may take to be seen.
+/// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Running {
@@ -28,7 +29,7 @@ pub(crate) struct Running {
     pub(crate) store: Store,
     servers: Mutex<Servers>,
     enrolment: Option<Enrolment>,
-    /// Tells that the node has left, so that its process ends.
+    /// Notified after the node has left, to make the process exit.
     left: Notify,
 }
 
@@ -53,14 +54,15 @@ impl Running {
         }
     }
 
-    /// Sends clients of Redis to other nodes, so that what they wrote here is handed over.
+    /// Stops the Redis server. Its clients move to other nodes, so all their writes to this node
+    /// can be handed over.
     pub(crate) fn end_redis(&self) {
         self.servers.lock().redis.take();
     }
 
-    /// Leaves the cluster for good. The process is to [end](Self::end) then.
+    /// Leaves the cluster permanently. The caller should then call [`end`](Self::end).
     ///
-    /// Without `force`, fails unless another member has confirmed all data of this node.
+    /// Without `force`, fails unless another member has confirmed all of this node's data.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
             self.end_redis();
@@ -73,47 +75,46 @@ impl Running {
         let left = self.cluster.try_leave(&self.store).await;
         left.map_err(|error| {
             format!(
-                "{}. Redis clients are refused until a restart",
+                "{}. Redis clients are refused until the node is restarted",
                 refusal(error)
             )
             .into()
         })
     }
 
-    /// Lets a node that is started again with this folder wait.
+    /// Marks the data directory so that a restarted node waits instead of rejoining.
     pub(crate) fn stay_away(&self) {
         if let Some(folder) = &self.data {
             left::note(folder);
         }
     }
 
-    /// Ends the process, once whoever asked has the answer.
+    /// Asks the process to exit. Call this after the client has received its response.
     pub(crate) fn end(&self) {
         self.left.notify_one();
     }
 
-    /// Waits for that. Cancel-safe.
+    /// Waits until `end` is called. Cancel-safe.
     pub(crate) async fn ended(&self) {
         self.left.notified().await;
     }
 
-    /// Takes the certificates, passwords and tokens that there are by now. Returns for how long the certificate of the node is
-    /// valid.
+    /// Reloads certificates, passwords and tokens. Returns the remaining validity of the node's
+    /// certificate.
     pub(crate) async fn renew(&self) -> Result<Duration, Failure> {
-        // A file that can't be read does not keep the others from being used.
+        // An unreadable file must not prevent the others from being reloaded.
         let read = self.read_files();
         let renewed = self.renew_identity().await.map_err(|error| {
             match read.is_ok() && self.identity.enrols() {
-                true => {
-                    format!("all but the certificate of the node was read again: {error}").into()
-                }
+                true => format!("reloaded everything except the node certificate: {error}").into(),
                 false => error,
             }
         });
         read.and(renewed)
     }
 
-    /// Does the same at each SIGHUP. A token by which the node got its certificate is left alone: it may be good for once.
+    /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
+    /// token may be single-use.
     pub(crate) async fn renew_at(&self, hangups: &Notify) -> Infallible {
         loop {
             hangups.notified().await;
@@ -122,9 +123,9 @@ impl Running {
                 false => self.renew().await.map(drop),
             };
             match renewed {
-                Ok(()) => tracing::info!("certificates, passwords and tokens were read again"),
+                Ok(()) => tracing::info!("reloaded certificates, passwords and tokens"),
                 Err(error) => {
-                    tracing::error!(%error, "SIGHUP: the node goes on with the former content of this file")
+                    tracing::error!(%error, "SIGHUP: failed to reload a file; the node keeps using its previous contents")
                 }
             }
         }
@@ -145,8 +146,9 @@ impl Running {
             Ok::<_, Failure>(())
         };
         let renewed = servers.redis.as_ref().map_or(Ok(()), RedisServer::renew);
-        let renewed = renewed
-            .map_err(|error| format!("the certificate for clients of Redis: {error}").into());
+        let renewed = renewed.map_err(|error| {
+            format!("failed to reload the Redis TLS certificate (--redis-cert): {error}").into()
+        });
         passwords().and(tokens()).and(renewed)
     }
 
@@ -160,10 +162,11 @@ impl Running {
         Ok(left.unwrap_or_default())
     }
 
-    /// Removes a member, and waits until it is gone, so that whoever counts next counts without it.
+    /// Removes `node` and waits for the member list to reflect that, so that the next command no
+    /// longer counts it.
     pub(crate) async fn remove_member(&self, node: &NodeId) -> Result<(), Failure> {
         if self.cluster.is_reader() {
-            let why = "this node is a reader, which can't remove members: type that on a member";
+            let why = "this node is a read replica and cannot remove members: run the command on a member";
             return Err(why.into());
         }
         self.cluster.remove(node)?;
@@ -176,7 +179,7 @@ impl Running {
                 }
             }
         };
-        // It may be back at once.
+        // The member may rejoin immediately, so a timeout is not an error.
         let _ = timeout(REMOVAL, gone).await;
         Ok(())
     }
@@ -185,10 +188,12 @@ impl Running {
 /// Explains why the node has not left.
 fn refusal(error: BarrierError) -> String {
     match error {
-        BarrierError::TimedOut { .. } => "no other member has confirmed all data of this node, so \
-            it has not left. Try again when one is reachable, or use `leave --force` and lose the \
-            writes that only this node has"
-            .to_owned(),
+        BarrierError::TimedOut { .. } => {
+            "this node has not left, because no other member has confirmed all of its data. Try \
+             again when a member is reachable, or use `leave --force` and lose the writes that \
+             only this node has"
+                .to_owned()
+        }
         error => error.to_string(),
     }
 }

@@ -1,4 +1,4 @@
-//! The answers, by path.
+//! Routes requests by path, and implements the JSON endpoints.
 
 use crdt_core::kernel::NodeRef;
 use crdt_core::{Shape, printable};
@@ -17,19 +17,19 @@ use dd_store::{Store, StoreError};
 
 const PAGE: &str = include_str!("page.html");
 
-/// Keys of one page.
+/// Number of keys per page of `/keys.json`.
 const KEYS: usize = 50;
-/// The part of a value that a list of keys shows.
+/// Size limit for the value previews in `/keys.json`.
 const GLANCE: Limit = Limit { items: 8, text: 80 };
-/// The part of a value that its own page shows.
+/// Size limit for a value in `/value.json`.
 const LOOK: Limit = Limit {
     items: 2000,
     text: 4096,
 };
-/// Places that are looked at for the size of a value.
+/// Maximum number of tree positions to visit when measuring a value's size.
 const MEASURED: usize = 10_000;
 
-/// An answer.
+/// An HTTP response with a complete body.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: StatusCode,
@@ -38,7 +38,7 @@ pub(super) struct Answer {
 }
 
 impl Answer {
-    /// A line for people.
+    /// Creates a plain text response with a single line.
     pub(super) fn line(status: StatusCode, line: &str) -> Self {
         Self {
             status,
@@ -63,38 +63,40 @@ impl Answer {
     }
 }
 
-/// Why there is no answer.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Problem {
-    #[error("the query can't be read: {0}")]
+    #[error("invalid query string: {0}")]
     Query(#[from] QueryError),
-    #[error("the query lacks {0}=…")]
+    #[error("missing query parameter {0}=…")]
     Missing(&'static str),
-    #[error("max_age is a number of seconds")]
+    #[error("max_age must be a number of seconds")]
     MaxAge,
-    #[error("this is no id of an event of /changes")]
+    #[error("invalid event ID: expected an ID sent by /changes")]
     EventId,
-    #[error("{0} clients are told of changes already, the most there may be")]
+    #[error("too many change feed clients: the limit is {0}")]
     ManyFeeds(usize),
     #[error(
-        "the token is missing or wrong: ask for /changes?token=…, or send it as `Authorization: Bearer …`"
+        "the token is missing or wrong: request /changes?token=…, or send it as `Authorization: \
+         Bearer …`"
     )]
     Token,
     #[error(
-        "this process may open too few files for more clients: raise that limit, LimitNOFILE in systemd or `ulimit -n` in a shell"
+        "the open file limit is too low for more clients: raise it with LimitNOFILE in systemd \
+         or `ulimit -n` in a shell"
     )]
     FewFiles,
-    #[error("only /changes is here")]
+    #[error("not found: this address serves only /changes")]
     OnlyChanges,
-    #[error("there is nothing here; try /")]
+    #[error("not found; try /")]
     Path,
-    #[error("only /metrics, /healthz and /readyz are here")]
+    #[error("not found: this address serves only /metrics, /healthz and /readyz")]
     OnlyMetrics,
     #[error("{0}")]
     Store(#[from] StoreError),
-    #[error("the status is no JSON: {0}")]
+    #[error("failed to serialize the status as JSON: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("the metrics are no text: {0}")]
+    #[error("failed to encode the metrics: {0}")]
     Metrics(#[from] std::fmt::Error),
 }
 
@@ -114,17 +116,17 @@ impl Problem {
     }
 }
 
-/// The paths that an address serves.
+/// The set of endpoints that a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Paths {
     All,
-    /// Those that show neither keys nor values.
+    /// Only the metrics and probes, which expose no keys or values.
     Metrics,
-    /// The changes alone.
+    /// Only the change feed and the probes.
     Changes,
 }
 
-/// `accept`: the formats that the other side understands.
+/// Handles a request for `path`. `accept` is the request's `Accept` header.
 pub(super) fn answer(
     store: &Store,
     paths: Paths,
@@ -173,13 +175,13 @@ fn keys(store: &Store, query: &str) -> Result<Answer, Problem> {
 
 fn value(store: &Store, query: &str) -> Result<Answer, Problem> {
     let key = parameter(query, "key")?.ok_or(Problem::Missing("key"))?;
-    // Refuses keys that there can't be.
+    // Called only to reject invalid keys.
     store.shapes(&key)?;
     let view = store.by_bytes().view();
     Ok(Answer::json(&values(&view, &key_of_text(&key), LOOK)))
 }
 
-/// All that stands under a key.
+/// Returns a JSON description of all values at `key` and its expiry time.
 pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
     let found = view.values(wall()).key(key);
     let values = found.into_iter().flat_map(|found| {
@@ -193,7 +195,7 @@ pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
 
 fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     let shown = show(shape, tree, limit, false);
-    // Only these are other for people.
+    // Only these shapes have a separate human-readable form.
     let is_other = ["bytes", "counted_register", "redis_score"]
         .iter()
         .any(|part| shape.as_str().contains(part));

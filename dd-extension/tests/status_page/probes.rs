@@ -1,4 +1,4 @@
-//! Answers for probes.
+//! The health and readiness probes.
 
 use std::time::Duration;
 
@@ -18,7 +18,10 @@ async fn a_store_is_ready_when_it_has_caught_up() {
     let a = Served::of_two(&network, "a", "b").await;
     let answer = a.get("/readyz").await;
     assert_eq!(answer.status, 503);
-    assert_eq!(answer.body, "the store waits for a member that answers\n");
+    assert_eq!(
+        answer.body,
+        "the store is waiting for a member to respond\n"
+    );
     assert_eq!(a.get("/healthz").await.status, 200, "it runs all the same");
     assert_eq!(a.metric("dd_ready").await, "0");
 
@@ -55,7 +58,7 @@ async fn head_gets_the_same_without_a_body() {
     }
 }
 
-/// Load balancers ask by HTTP/1.0, and don't name whom they ask.
+/// Load balancers probe with HTTP/1.0 and send no `Host` header.
 #[tokio::test]
 async fn a_probe_need_not_name_the_host() {
     let served = Served::start().await;
@@ -78,7 +81,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
     let port = served.address().port();
     let get = async |path: &str| {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        // As from another machine.
+        // Use the `Host` header that a remote client would send.
         let request = format!("GET {path} HTTP/1.1\r\nHost: n1.example:{port}\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
@@ -100,7 +103,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
         assert_eq!(answer.status, 404, "{path}");
         assert_eq!(
             answer.body,
-            "only /metrics, /healthz and /readyz are here\n"
+            "not found: this address serves only /metrics, /healthz and /readyz\n"
         );
     }
 }
@@ -121,7 +124,7 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
     assert_eq!(answer.body, "the store has caught up\n");
     a.dd.stop().await.unwrap();
     drop((a, first));
-    // It has to be older than a second.
+    // Wait until the data is more than a second old.
     let is_old = async {
         while reader.get("/readyz?max_age=0").await.status == 200 {
             sleep(Duration::from_millis(100)).await;
@@ -134,7 +137,7 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
         assert!(
             answer
                 .body
-                .starts_with("no node feeds this reader: it has the state of ")
+                .starts_with("this read replica is not connected to a source node: its data is ")
         );
     }
     assert_eq!(reader.get("/readyz?max_age=1m").await.status, 400);

@@ -1,4 +1,4 @@
-//! Accepts QUIC connections from peers.
+//! Accepts incoming QUIC connections.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use dd_identity::network::CloseCode;
 use dd_identity::network::canonical;
 use dd_identity::network::connection_error;
 
-/// Accepts until the endpoint is closed.
+/// Runs the accept loop until the endpoint is closed.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let limit = shared.config.max_handshakes;
     let slots = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
@@ -23,15 +23,15 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             continue;
         }
         let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else {
-            warn!(address = %canonical(incoming.remote_address()), limit, "handshake refused: max_handshakes");
+            warn!(address = %canonical(incoming.remote_address()), limit, "handshake refused: max_handshakes reached");
             incoming.refuse();
             continue;
         };
-        // Under load a peer must show that it receives at its address; costs it one round trip.
+        // Under load, require address validation. This costs the peer one round trip.
         let loaded = slots.available_permits() < limit / 2;
         if loaded && !incoming.remote_address_validated() && incoming.may_retry() {
             if incoming.retry().is_err() {
-                debug!("retry was not possible");
+                debug!("failed to send a QUIC retry packet");
             }
             continue;
         }
@@ -53,14 +53,14 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
             let reason = connection_error(&error);
             return shared.with(|registry| registry.refuse(address.to_string(), reason));
         }
-        Err(_) => return debug!(%address, "handshake not finished in time"),
+        Err(_) => return debug!(%address, "handshake timed out"),
     };
     let left = limit.saturating_duration_since(tokio::time::Instant::now());
     let result = match timeout(left, handshake::accepted(shared, &connection)).await {
         Ok(result) => result,
         Err(_) => Err(GreetingError::Refused(
             CloseCode::Slow,
-            "the greeting was not finished in time; is it another service?".to_owned(),
+            "the greeting timed out; is it another service?".to_owned(),
         )),
     };
     let Err(error) = result else { return };

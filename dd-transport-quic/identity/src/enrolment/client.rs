@@ -1,4 +1,4 @@
-//! The client of enrolment: a node that gets a certificate for its token.
+//! The enrolment client, which exchanges a join token for a certificate.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,127 +21,130 @@ use crate::network::connection_error;
 use crate::network::{Address, MAX_SEED_ADDRESSES};
 use crate::{AuthorityError, Identity, IdentityError};
 
-/// The limit for enrolling, from the look-up of the name to the answer.
+/// Timeout for the whole enrolment, from the DNS lookup to the response.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long an address of a name has before the next one is tried beside it (RFC 8305, 5).
+/// Delay before trying the next resolved address in parallel (RFC 8305, section 5).
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// Why a node got no certificate, and what to do.
+/// An error obtaining a certificate. The message suggests a remedy.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EnrolError {
-    /// The address of the service can't be used.
+    /// The service address is invalid.
     #[error(transparent)]
     Address(#[from] AddressError),
-    /// Nobody answered there.
+    /// The service could not be reached.
     #[error("no enrolment service answered at {address}: {reason}")]
     Unreachable {
-        /// The address.
+        /// The address that was dialled.
         address: String,
-        /// The cause.
+        /// Why the connection failed.
         reason: String,
     },
-    /// The other side does not have the authority that made the token.
+    /// The server does not belong to the authority that issued the token.
     #[error(
-        "what answers at {address} does not have the authority that made this token: give the address of that \
-         authority's service, or a token of this one's. The token was not shown to it"
+        "the server at {address} does not have the authority that issued this token; use the \
+         address of that authority's enrolment service, or a token from this server's authority. \
+         The token was not sent"
     )]
     OtherAuthority {
-        /// The address.
+        /// The address that was dialled.
         address: String,
     },
-    /// The other side is not the enrolment service of the token's cluster.
+    /// The server is not the enrolment service of the token's cluster.
     #[error(
-        "what answers at {address} is not the enrolment service of cluster {cluster}: {reason}. The token was \
-         not shown to it"
+        "the server at {address} is not the enrolment service of cluster {cluster}: {reason}. The \
+         token was not sent"
     )]
     OtherService {
-        /// The address.
+        /// The address that was dialled.
         address: String,
-        /// The cluster of the token.
+        /// The cluster named in the token.
         cluster: String,
-        /// The mistake in its certificate.
+        /// Why the server's certificate was rejected.
         reason: String,
     },
     /// The token has expired.
-    #[error("the token has expired; have a new one made, and check the clocks if it is new")]
+    #[error("the token has expired; request a new one, or check the clocks if it was just issued")]
     Expired,
-    /// The token is not good for the name.
+    /// The token does not allow the requested node name.
     #[error(
-        "the token is good for {allowed} and not for {node}; take such a name, or have a token made for this one"
+        "the token is valid for {allowed}, not for {node}; use a matching name, or request a \
+         token for this name"
     )]
     NameNotAllowed {
-        /// The name.
+        /// The requested name.
         node: NodeId,
-        /// The names that it is good for.
+        /// The names that the token allows.
         allowed: String,
     },
-    /// The token was good for once.
+    /// The token is single-use and has already been used.
     #[error(
-        "the token was used already: one for a single name is good for once; have a new one made"
+        "the token has already been used, and a token for a single name works only once; request \
+         a new one"
     )]
     Used,
-    /// Something in the token was changed.
+    /// The token was modified, or was signed with a different key.
     #[error(
-        "the token was changed on its way, or another key made it; copy all of it, or have a new one made"
+        "the token was modified or was signed with a different key; copy the whole token, or \
+         request a new one"
     )]
     Tampered,
-    /// A member of that name is up.
-    #[error("a node {node} is up; take another name, or stop that node first")]
+    /// A member with the requested name is already running.
+    #[error("node {node} is already running; choose another name, or stop that node first")]
     NameTaken {
-        /// The name.
+        /// The requested name.
         node: NodeId,
     },
-    /// A limit of the service is reached.
-    #[error("the enrolment service has too much to do; try again in some seconds")]
+    /// The service is overloaded.
+    #[error("the enrolment service is overloaded; try again in a few seconds")]
     Busy,
-    /// The service answers something else.
-    #[error(
-        "the enrolment service did not understand or could not do it: {0}; is it of another version?"
-    )]
+    /// The service failed to handle the request or sent an unexpected response.
+    #[error("enrolment failed: {0}; check whether the enrolment service runs a different version")]
     Failed(String),
-    /// A name can't be made up.
+    /// A node name could not be generated.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// A key can't be made.
+    /// A key could not be generated.
     #[error(transparent)]
     Key(#[from] AuthorityError),
-    /// There is neither an identity that is kept nor a token.
-    #[error("{path} keeps no identity that is valid, so that a token is needed")]
+    /// There is no valid stored identity, and no token was provided.
+    #[error("{path} contains no valid identity, so a token is required")]
     NoToken {
-        /// The folder.
+        /// The identity directory.
         path: String,
     },
-    /// The identity that is kept is another node's.
+    /// The stored identity belongs to a different node.
     #[error(
-        "{path} keeps the identity of {kept}, and not that of {node}: give another folder, or leave the name out"
+        "{path} contains the identity of {kept}, not of {node}; use another directory, or omit \
+         the name"
     )]
     KeptName {
-        /// The folder.
+        /// The identity directory.
         path: String,
-        /// The node of the kept identity.
+        /// The node named in the stored identity.
         kept: NodeId,
-        /// The node that was asked for.
+        /// The requested node.
         node: NodeId,
     },
-    /// The identity that is kept can't be read.
-    #[error("{path} can't be used: {reason}; delete it, and another identity is got by token")]
+    /// The stored identity could not be read.
+    #[error("cannot use {path}: {reason}; delete it to enrol again with a token")]
     Kept {
-        /// The file.
+        /// The identity file.
         path: String,
-        /// The mistake.
+        /// Why it could not be read.
         reason: String,
     },
-    /// The folder in which the identity is to be kept can't be written.
-    #[error("no identity can be kept in {path}: {source}")]
+    /// The identity directory could not be written to.
+    #[error("cannot store an identity in {path}: {source}")]
     Folder {
-        /// The folder.
+        /// The identity directory.
         path: String,
-        /// The system's error.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The certificate that was issued is not the one that was asked for.
-    #[error("the certificate that was issued can't be used: {0}")]
+    /// The issued certificate is unusable.
+    #[error("the issued certificate is unusable: {0}")]
     Identity(#[from] IdentityError),
 }
 
@@ -158,26 +161,34 @@ impl EnrolError {
                 node,
                 allowed: token.names().to_string(),
             },
-            Refusal::Malformed => Self::Failed("it could not read the question".to_owned()),
-            Refusal::Proof => Self::Failed("it did not accept the proof of the key".to_owned()),
-            Refusal::Failed => Self::Failed("it could not make a certificate".to_owned()),
+            Refusal::Malformed => {
+                Self::Failed("the service could not parse the request".to_owned())
+            }
+            Refusal::Proof => {
+                Self::Failed("the service rejected the proof of key possession".to_owned())
+            }
+            Refusal::Failed => Self::Failed("the service could not issue a certificate".to_owned()),
         }
     }
 }
 
 impl Identity {
-    /// Gets a certificate with a token that the cluster's authority made, from its
-    /// [`Enrolment`](crate::Enrolment) service at `host:port`. The key is made here and does not leave the
-    /// process. Without a name it takes the one that the token is for, or makes up one under its prefix.
+    /// Obtains a certificate from the [`Enrolment`](crate::Enrolment) service at `address`
+    /// (`host:port`), using a `token` issued by the cluster's authority.
     ///
-    /// Such a certificate is valid for a day, unless the service is set otherwise: see
-    /// [`valid_until`](Self::valid_until). A transport goes on with the certificate that it has, and peers that connect
-    /// later refuse it once that has expired. Another is put in its place by `Cluster::renew` where there is a store,
-    /// and by `Renewal::renew` where a transport is used by itself; where the service gives none for a name that is up, the node has to be restarted with a new token before that.
+    /// The private key is generated locally and never leaves the process. If `node` is `None`, the
+    /// token's name is used, or a random name with the token's prefix.
+    ///
+    /// By default the certificate is valid for one day; see [`valid_until`](Self::valid_until). A
+    /// transport keeps using its certificate after it expires, but peers then reject new
+    /// connections. Replace it with `Cluster::renew` if you use a store, or with `Renewal::renew`
+    /// if you use the transport directly. If the service does not issue certificates for running
+    /// nodes, restart the node with a new token before the certificate expires.
     ///
     /// # Errors
     ///
-    /// [`EnrolError`] says what is wrong with the token, the name, or whoever answers.
+    /// Returns an [`EnrolError`] if the token or name is rejected, or if the service is unreachable
+    /// or cannot be authenticated.
     pub async fn enrol(
         address: &str,
         token: &JoinToken,
@@ -186,7 +197,7 @@ impl Identity {
         if is_token(address) {
             return Err(AddressError {
                 address: "a token".to_owned(),
-                reason: "give the address of the enrolment service here, as host:port".to_owned(),
+                reason: "expected the address of the enrolment service, as host:port".to_owned(),
             }
             .into());
         }
@@ -195,7 +206,7 @@ impl Identity {
             Some(node) => node,
             None => token.names().pick()?,
         };
-        // Said here too, so that the token is not spent on it.
+        // The service checks this too, but failing early avoids spending the token.
         if !token.names().allow(&node) {
             return Err(EnrolError::of(Refusal::NameNotAllowed, token, &node));
         }
@@ -212,7 +223,7 @@ impl Identity {
             joiner.try_all(targets).await
         };
         let attempt = timeout(PATIENCE, attempt).await;
-        attempt.unwrap_or_else(|_| Err(joiner.unreachable("it did not answer in time".to_owned())))
+        attempt.unwrap_or_else(|_| Err(joiner.unreachable("the request timed out".to_owned())))
     }
 }
 
@@ -223,7 +234,7 @@ struct Joiner {
     key: KeyPair,
 }
 
-/// A connection to the service of the token's authority.
+/// An authenticated connection to the enrolment service.
 struct Met {
     endpoint: Endpoint,
     connection: Connection,
@@ -238,7 +249,7 @@ impl Joiner {
         }
     }
 
-    /// Tries the addresses of a name, each a moment after the one before it, and asks the first that answers.
+    /// Dials `targets` with staggered starts, and enrols with the first service that answers.
     async fn try_all(self: &Arc<Self>, targets: Vec<SocketAddr>) -> Result<Identity, EnrolError> {
         let mut targets = targets.into_iter();
         let mut attempts = JoinSet::new();
@@ -259,15 +270,16 @@ impl Joiner {
                     answered => return answered,
                 },
             };
-            // An answer of the wrong server says more than no answer.
+            // Reaching the wrong server is a more informative error than reaching none.
             if matches!(failed, None | Some(EnrolError::Unreachable { .. })) {
                 failed = Some(error);
             }
         }
-        Err(failed.unwrap_or_else(|| self.unreachable("its name has no address".to_owned())))
+        Err(failed
+            .unwrap_or_else(|| self.unreachable("the host name resolved to no address".to_owned())))
     }
 
-    /// Connects with the service, and shows it nothing yet.
+    /// Connects to `target` and authenticates the service, without sending the token.
     async fn meet(&self, target: SocketAddr) -> Result<Met, EnrolError> {
         let local: SocketAddr = if target.is_ipv4() {
             ([0, 0, 0, 0], 0).into()
@@ -321,12 +333,13 @@ impl Joiner {
         let mut point = [0; crate::enrolment::proof::POINT];
         let public = self.key.der_bytes();
         if public.len() != point.len() {
-            return Err(failed("the key is of another kind"));
+            return Err(failed("unsupported key type"));
         }
         point.copy_from_slice(public);
         let text = self.token.as_str();
-        let signed = transcript(connection, text, &self.node)
-            .ok_or(failed("the connection has no secret"))?;
+        let signed = transcript(connection, text, &self.node).ok_or(failed(
+            "could not export keying material from the connection",
+        ))?;
         let signature = self.key.sign(&signed).map_err(AuthorityError::from)?;
         let question = Question {
             token: text.to_owned(),
@@ -347,10 +360,11 @@ impl Joiner {
             .read_to_end(MAX_ANSWER)
             .await
             .map_err(|error| broken(error.to_string()))?;
-        Answer::decode(&answer).ok_or(failed("its answer can't be read"))
+        Answer::decode(&answer).ok_or(failed("the service sent a malformed response"))
     }
 
-    /// Checks what was issued as if anybody had. The service shows which authorities nodes are to trust besides.
+    /// Validates the issued certificate as untrusted input and builds the identity. Any additional
+    /// authorities in the service's chain become trusted too.
     fn take(
         &self,
         met: &Met,
@@ -359,7 +373,7 @@ impl Joiner {
     ) -> Result<Identity, EnrolError> {
         let wrong = |what: &str| EnrolError::Failed(what.to_owned());
         if !met.expected.is_authority(&authority) {
-            return Err(wrong("it answered with another authority"));
+            return Err(wrong("the service returned a different authority"));
         }
         let shown = met.connection.peer_identity();
         let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -371,7 +385,7 @@ impl Joiner {
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
         let identity = Identity::from_der(authorities, vec![certificate], key)?;
         if *identity.cluster() != self.token.claims.cluster || *identity.node() != self.node {
-            return Err(wrong("it answered with the certificate of another node"));
+            return Err(wrong("the service returned another node's certificate"));
         }
         Ok(identity)
     }
@@ -404,7 +418,7 @@ mod tests {
         let all = with(&[service.local_addr()]);
         let enrolled = timeout(PATIENCE, joiner.try_all(all)).await.unwrap();
         assert_eq!(enrolled.unwrap().node().as_str(), "b");
-        // The error names the wrong server that answered, rather than those that did not.
+        // The error reports the wrong server, not the unreachable ones.
         let none = timeout(PATIENCE, joiner.try_all(with(&[]))).await.unwrap();
         assert!(
             matches!(none, Err(EnrolError::OtherAuthority { .. })),

@@ -1,7 +1,8 @@
-//! Texts of PEM files and tokens, as files, editors, shells and environment variables leave them.
+//! Lenient parsing of PEM and token files.
 //!
-//! Line breaks may have become spaces or a literal `\n`, there may be a byte-order mark, UTF-16, indentation, or text
-//! around the blocks: all that is read. No error here repeats anything of a text, since that may be a key.
+//! Editors, shells and environment variables often mangle these. We accept line breaks replaced by
+//! spaces or a literal `\n`, byte-order marks, UTF-16, indentation, and text around the blocks.
+//! Errors never quote the contents, which may be a private key.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -12,47 +13,47 @@ use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-/// Longest file that is read: far more than a key and all certificates take.
+/// Maximum file size in bytes, far more than a key and its certificates need.
 const MAX_FILE: u64 = 1024 * 1024;
-/// Most certificates that are read from one text: an authority and the next one, or a short chain.
+/// Maximum number of certificates per input. Enough for a CA rotation or a short chain.
 const MAX_CERTIFICATES: usize = 16;
-/// Longest label of a block, as in `ENCRYPTED PRIVATE KEY`.
+/// Maximum length of a block label, such as `ENCRYPTED PRIVATE KEY`.
 const MAX_LABEL: usize = 40;
 
-/// The label of a block with a key in PKCS#8; older forms have a word before it.
+/// Label of a PKCS#8 key block. Older key formats prefix it with another word.
 pub(crate) const KEY: &str = "PRIVATE KEY";
-/// The label of a block with a certificate.
+/// Label of a certificate block.
 pub(crate) const CERTIFICATE: &str = "CERTIFICATE";
 const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 const DASHES: &str = "-----";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-const NO_TEXT: &str = "it is not a text: if it is DER, `openssl x509 -inform der -in FILE -out FILE.pem` makes PEM of a \
-                       certificate, and `openssl pkey -inform der -in FILE -out FILE.pem` of a key";
-const ENCRYPTED: &str = "it is encrypted with a passphrase; `openssl pkey -in FILE -out DECRYPTED` decrypts it, into a file \
-                         that nobody else may read";
-const OPENSSH: &str = "it is a key for SSH; give the one that was issued with the certificate";
+const NO_TEXT: &str = "it is not text; if it is DER, convert a certificate with `openssl x509 -inform der -in FILE \
+     -out FILE.pem`, or a key with `openssl pkey -inform der -in FILE -out FILE.pem`";
+const ENCRYPTED: &str = "it is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE -out DECRYPTED`, \
+     and make sure that only you can read the new file";
+const OPENSSH: &str = "it is an SSH key; provide the key that was issued with the certificate";
 
-/// Reads the text of a file.
+/// Reads and decodes the text file at `path`.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(MAX_FILE + 1);
     file.read_to_end(&mut bytes)?;
     let wrong = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
     if bytes.len() as u64 > MAX_FILE {
-        return Err(wrong("it has more than 1 MiB; is it the right file?"));
+        return Err(wrong("it is larger than 1 MiB; is it the right file?"));
     }
     decode(&bytes).ok_or_else(|| wrong(NO_TEXT))
 }
 
-/// A text in UTF-8 or UTF-16, without its byte-order mark.
+/// Decodes UTF-8 or UTF-16, and strips any byte-order mark and surrounding whitespace.
 fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |of: fn([u8; 2]) -> u16| {
         let pairs = bytes.chunks_exact(2).map(|pair| of([pair[0], pair[1]]));
         String::from_utf16(&pairs.collect::<Vec<_>>()).ok()
     };
-    // Without a mark the zeros tell it, since all that is read here is ASCII.
+    // The content is ASCII, so zero bytes identify UTF-16 even without a byte-order mark.
     let text = match bytes {
         [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes),
         [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes),
@@ -61,22 +62,23 @@ fn decode(bytes: &[u8]) -> Option<String> {
     Some(trim(&text).to_owned())
 }
 
-/// A text without a byte-order mark, and without blanks and blank lines around it.
+/// Strips byte-order marks and whitespace from both ends of `text`.
 pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c == BYTE_ORDER_MARK || c.is_whitespace())
 }
 
-/// The certificates in a text, one at least.
+/// Parses all certificates in `text`. Fails if there are none.
 pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let blocks = blocks(text)?;
     let found: Vec<_> = blocks.iter().filter(|b| b.label == CERTIFICATE).collect();
     if found.is_empty() {
         return Err(match blocks.first() {
             Some(block) if block.label.ends_with(KEY) => {
-                "it is a private key; give the certificate here, and the key where the key belongs"
+                "it is a private key, but a certificate is expected; check whether the two were \
+                 swapped"
                     .to_owned()
             }
-            Some(block) => format!("there is no certificate in it, but a {}", block.label),
+            Some(block) => format!("it contains no certificate, but a {}", block.label),
             None => no_block(text, "certificate"),
         });
     }
@@ -86,17 +88,17 @@ pub(crate) fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, S
     found.into_iter().map(Block::read).collect()
 }
 
-/// The private key in a text.
+/// Parses the first private key in `text`.
 pub(crate) fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
     let blocks = blocks(text)?;
     let Some(key) = blocks.iter().find(|block| block.label.ends_with(KEY)) else {
         return Err(match blocks.first() {
             Some(block) if block.label == CERTIFICATE => {
-                "it is a certificate; give the private key here, and the certificate where that \
-                 belongs"
+                "it is a certificate, but a private key is expected; check whether the two were \
+                 swapped"
                     .to_owned()
             }
-            Some(block) => format!("there is no private key in it, but a {}", block.label),
+            Some(block) => format!("it contains no private key, but a {}", block.label),
             None => no_block(text, "private key"),
         });
     };
@@ -113,13 +115,13 @@ fn no_block(text: &str, what: &str) -> String {
     if trim(text).is_empty() {
         "it is empty".to_owned()
     } else if crate::identity::join_token::is_token(text) {
-        format!("it is a token; give the {what} here")
+        format!("it is a token; provide the {what} instead")
     } else {
-        format!("there is no {what} in it: one begins with {BEGIN}")
+        format!("it contains no {what}: expected a line that begins with {BEGIN}")
     }
 }
 
-/// DER as PEM.
+/// Encodes `der` as a PEM block with the given `label`.
 pub(crate) fn encode(label: &str, der: &[u8]) -> String {
     Block {
         label,
@@ -129,17 +131,17 @@ pub(crate) fn encode(label: &str, der: &[u8]) -> String {
     .text()
 }
 
-/// The text between two lines of dashes. It may be a key, so it has no `Debug`.
+/// A PEM block. Does not implement `Debug`, because it may contain a key.
 struct Block<'t> {
     label: &'t str,
-    /// Base64, without any blanks.
+    /// The base64 content, with whitespace removed.
     body: String,
-    /// In the way that is older than PKCS#8.
+    /// Whether the block uses legacy (pre-PKCS#8) encryption.
     encrypted: bool,
 }
 
 impl Block<'_> {
-    /// The block as it should look.
+    /// Formats the block as canonical PEM.
     fn text(&self) -> String {
         let Self { label, body, .. } = self;
         let mut text = format!("{BEGIN}{label}{DASHES}\n");
@@ -153,9 +155,9 @@ impl Block<'_> {
     }
 
     fn read<T: PemObject>(&self) -> Result<T, String> {
-        // The error would say what stands there.
+        // Discard the parser's error, which could quote the contents.
         T::from_pem_slice(self.text().as_bytes())
-            .map_err(|_| "what stands in it is damaged; copy the whole file again".to_owned())
+            .map_err(|_| "its contents are corrupt; copy the whole file again".to_owned())
     }
 }
 
@@ -163,16 +165,16 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let cut = || "it has a beginning and no end; copy the whole file again".to_owned();
+        let cut = || "it has a BEGIN line but no END line; copy the whole file again".to_owned();
         let (label, begun) = begun.split_once(DASHES).ok_or_else(cut)?;
         let is_label = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ';
         if label.len() > MAX_LABEL || !label.chars().all(is_label) {
-            return Err(format!("a line that begins with {BEGIN} is damaged"));
+            return Err(format!("a line that begins with {BEGIN} is malformed"));
         }
         let (body, ended) = begun.split_once(END).ok_or_else(cut)?;
         let ended = ended.strip_prefix(label).ok_or_else(cut)?;
         rest = ended.strip_prefix(DASHES).ok_or_else(cut)?;
-        // No character of base64 is lost: it has no backslash.
+        // This is safe because base64 never contains a backslash.
         let body = body.replace("\\r", " ").replace("\\n", " ");
         blocks.push(Block {
             label,
@@ -197,7 +199,7 @@ mod tests {
         )
     }
 
-    /// Ways in which a PEM text arrives.
+    /// Returns variants of `text`, mangled in the ways that we accept.
     fn forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         let utf16 = |of: fn(u16) -> [u8; 2], mark: &str| -> Vec<u8> {
             let text = format!("{mark}{text}");
@@ -258,12 +260,12 @@ mod tests {
             (String::new(), "empty"),
             ("ddjoin_AAAA".to_owned(), "it is a token"),
             ("hello".to_owned(), "begins with -----BEGIN"),
-            (key[..key.len() / 2].to_owned(), "no end"),
+            (key[..key.len() / 2].to_owned(), "no END line"),
             (
                 key.replace("-----BEGIN PRIVATE KEY-----", "-----BEGIN "),
-                "damaged",
+                "malformed",
             ),
-            (key.replacen("M", "?", 1), "damaged"),
+            (key.replacen("M", "?", 1), "corrupt"),
         ];
         for (text, why) in cases {
             let error = private_key(&text).unwrap_err();
@@ -284,6 +286,6 @@ mod tests {
         assert!(error.contains("openssl x509 -inform der"), "{error}");
         std::fs::write(&path, vec![b' '; 2 * 1024 * 1024]).unwrap();
         let error = read(&path).unwrap_err().to_string();
-        assert!(error.contains("more than 1 MiB"), "{error}");
+        assert!(error.contains("larger than 1 MiB"), "{error}");
     }
 }

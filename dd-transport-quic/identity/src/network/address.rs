@@ -1,4 +1,4 @@
-//! Addresses of peers: `host:port`, where a host is an IP address or a DNS name.
+//! Peer addresses of the form `host:port`, where the host is an IP address or a DNS name.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -7,17 +7,18 @@ use quinn::Connection;
 
 use crate::network::lookup::lookup;
 
-/// Longest DNS name.
+/// Maximum length of a DNS name.
 const MAX_HOST: usize = 253;
-/// Addresses of a node's name that are tried in one attempt.
+/// Maximum number of resolved addresses to try per attempt when dialling a node.
 pub const MAX_ADDRESSES: usize = 4;
-/// Addresses of a seed's name, each maybe of another node, that are tried in one attempt.
+/// Maximum number of resolved addresses to try per attempt when dialling a seed. Each may belong to
+/// a different node.
 pub const MAX_SEED_ADDRESSES: usize = 16;
-const BEYOND_LOOPBACK: &str = "a development identity must not dial beyond this machine: use \
-    127.0.0.1 or ::1, use certificates of an Authority, or, if whoever can reach the address may be \
-    trusted, call Identity::allow_dev_beyond_loopback";
+const BEYOND_LOOPBACK: &str = "a development identity must not dial a non-loopback address; use 127.0.0.1 or ::1, use \
+     certificates issued by an Authority, or, if you trust everyone who can reach the address, \
+     call Identity::allow_dev_beyond_loopback";
 
-/// A host and a port that look usable; a name is looked up at each attempt.
+/// A syntactically valid host and port. DNS names are resolved again on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     host: String,
@@ -26,7 +27,7 @@ pub struct Address {
 }
 
 impl Address {
-    /// Reads `host:port`; IPv6 addresses stand in brackets.
+    /// Parses `host:port`. IPv6 addresses must be in brackets.
     pub fn parse(address: &str, loopback_only: bool) -> Result<Self, AddressError> {
         let wrong = |reason: &str| {
             let address = address.chars().take(MAX_HOST + 8).collect();
@@ -37,11 +38,13 @@ impl Address {
         };
         if address.contains("://") {
             return Err(wrong(
-                "it is not to have a scheme; write host:port alone, for example 10.0.0.7:7400",
+                "it must not have a scheme; write only host:port, for example 10.0.0.7:7400",
             ));
         }
         if address.contains(',') {
-            return Err(wrong("it is several; give each of them by itself"));
+            return Err(wrong(
+                "it contains several addresses; pass each one separately",
+            ));
         }
         let Some((host, port)) = address.rsplit_once(':') else {
             return Err(wrong(
@@ -61,12 +64,12 @@ impl Address {
             .and_then(|host| host.strip_suffix(']'));
         let host = bracketed.unwrap_or(host);
         if bracketed.is_none() && host.contains(':') {
-            return Err(wrong("an IPv6 address must stand in brackets: [::1]:7400"));
+            return Err(wrong("an IPv6 address must be in brackets: [::1]:7400"));
         }
         match host.parse::<IpAddr>() {
             Ok(ip) if loopback_only && !ip.is_loopback() => return Err(wrong(BEYOND_LOOPBACK)),
             Err(_) if bracketed.is_some() => {
-                return Err(wrong("what stands in brackets is not an IPv6 address"));
+                return Err(wrong("the host in brackets is not an IPv6 address"));
             }
             Err(_) if !is_host_name(host) => {
                 return Err(wrong("the host is neither an IP address nor a DNS name"));
@@ -80,24 +83,26 @@ impl Address {
         })
     }
 
-    /// The addresses to try now, in order, that a socket bound to `local` can reach; so many at most.
+    /// Resolves the host and returns up to `most` addresses that a socket bound to `local` can
+    /// reach, in the order to try them.
     pub async fn resolve(&self, local: SocketAddr, most: usize) -> Result<Vec<SocketAddr>, String> {
         let mut usable = lookup(&self.host, self.port)
             .await
-            .map_err(|e| format!("the name {} can't be resolved: {e}; check DNS", self.host))?;
+            .map_err(|e| format!("failed to resolve {}: {e}; check DNS", self.host))?;
         usable.retain(|address| reaches(local, *address));
         let is_other_machine = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
         if local.ip().is_loopback() && usable.iter().all(is_other_machine) && !usable.is_empty() {
             return Err(format!(
-                "this node listens on {local}, from which it reaches no other machine; listen on 0.0.0.0:{}",
+                "this node listens on {local}, so it cannot reach other machines; listen on \
+                 0.0.0.0:{}",
                 local.port()
             ));
         }
         if usable.is_empty() {
             let (lacks, has) = if local.is_ipv4() { (4, 6) } else { (6, 4) };
             return Err(format!(
-                "{} has no IPv{lacks} address, and this node listens on {local}, from which it reaches no IPv{has}; \
-                 listen on [::]:{} to reach both",
+                "{} has no IPv{lacks} address, and this node listens on {local}, so it cannot \
+                 reach IPv{has} addresses; listen on [::]:{} to reach both",
                 self.host,
                 local.port()
             ));
@@ -123,18 +128,19 @@ impl std::fmt::Display for Address {
     }
 }
 
-/// Whether packets from a socket that is bound to `local` can go there. One that is bound to all addresses of IPv6 has
-/// those of IPv4 too.
+/// Returns `true` if a socket bound to `local` supports the address family of `target`. A socket
+/// bound to `[::]` is dual-stack.
 fn reaches(local: SocketAddr, target: SocketAddr) -> bool {
     local.is_ipv4() == target.is_ipv4() || (local.is_ipv6() && local.ip().is_unspecified())
 }
 
-/// An address as people write it: a socket of IPv6 has those of IPv4 in a form of its own, `::ffff:10.0.0.7`.
+/// Converts an IPv4-mapped address such as `::ffff:10.0.0.7`, as reported by IPv6 sockets, to plain
+/// IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Where the peer of a connection is.
+/// Returns the peer's address in canonical form.
 pub fn remote(connection: &Connection) -> SocketAddr {
     canonical(connection.remote_address())
 }

@@ -1,14 +1,14 @@
-//! Reasons of quinn and TLS for a lost or refused connection, in words and with the remedy.
+//! Turns quinn and TLS errors into readable messages that suggest a remedy.
 
 use crdt_core::printable;
 use quinn::{ConnectionError, TransportErrorCode};
 
 use crate::network::close_code::{CloseCode, MAX_REASON};
 
-/// Where TLS alerts begin among QUIC's error codes (RFC 9001, 4.8).
+/// The QUIC error codes that carry TLS alerts (RFC 9001, section 4.8).
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
-/// Why a connection ended, for a person.
+/// Returns a human-readable explanation of why a connection ended.
 pub fn connection_error(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
@@ -21,7 +21,7 @@ pub fn connection_error(error: &ConnectionError) -> String {
             } else if CloseCode::Refused.is(code) || CloseCode::Namesake.is(code) {
                 format!("the peer refused this node: {said}")
             } else if said.is_empty() {
-                format!("the peer gave up on the connection (code {code})")
+                format!("the peer aborted the connection (code {code})")
             } else {
                 format!("the peer closed the connection: {said}")
             }
@@ -29,12 +29,13 @@ pub fn connection_error(error: &ConnectionError) -> String {
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
             Some(alert) => format!("the peer refused this node: {}", refused_by_peer(alert)),
             None if close.error_code == TransportErrorCode::CONNECTION_REFUSED => {
-                "the peer takes no connections now: it is shutting down or has too many handshakes \
-                 in flight"
+                "the peer is not accepting connections: it is shutting down or has too many \
+                 handshakes in flight"
                     .to_owned()
             }
             None if close.error_code == TransportErrorCode::APPLICATION_ERROR => {
-                "the connection was closed during the handshake, as by a process that ends at its start: see the peer's log"
+                "the connection was closed during the handshake, possibly because the peer exited \
+                 during startup; see the peer's log"
                     .to_owned()
             }
             None => format!(
@@ -50,28 +51,28 @@ pub fn connection_error(error: &ConnectionError) -> String {
                     peer_text(local.reason.as_bytes())
                 )
             }
-            None => format!("the connection broke the rules of QUIC: {local}"),
+            None => format!("QUIC protocol violation: {local}"),
         },
         ConnectionError::TimedOut => {
-            "nothing came from the peer for the idle timeout; is its process running, and does UDP \
-             pass between the machines in both directions?"
+            "nothing was received from the peer within the idle timeout; check that its process \
+             is running and that UDP passes between the machines in both directions"
                 .to_owned()
         }
-        ConnectionError::Reset => "the peer doesn't know the connection; it restarted".to_owned(),
+        ConnectionError::Reset => "the peer restarted and reset the connection".to_owned(),
         ConnectionError::LocallyClosed => "this node closed the connection".to_owned(),
         ConnectionError::VersionMismatch => {
-            "the peer speaks no common version of QUIC; is it another service?".to_owned()
+            "the peer supports none of our QUIC versions; is it another service?".to_owned()
         }
         ConnectionError::CidsExhausted => "too many connections on this socket".to_owned(),
     }
 }
 
-/// Whether nobody is there, or nobody who takes connections any more.
+/// Returns `true` if `error` means that the peer is unreachable or no longer accepts connections.
 pub fn is_away(error: &ConnectionError) -> bool {
     match error {
         ConnectionError::TimedOut | ConnectionError::Reset => true,
         ConnectionError::ConnectionClosed(close) => {
-            // The latter: a process that ends at its start.
+            // `APPLICATION_ERROR` comes from a process that exits during startup.
             let codes = [
                 TransportErrorCode::CONNECTION_REFUSED,
                 TransportErrorCode::APPLICATION_ERROR,
@@ -87,72 +88,62 @@ fn alert(code: TransportErrorCode) -> Option<u8> {
     TLS_ALERTS.contains(&code).then_some((code & 0xff) as u8)
 }
 
-/// The meaning of the peer's TLS alert for this node.
+/// Explains a TLS alert that the peer sent to us.
 fn refused_by_peer(alert: u8) -> String {
     match alert {
-        48 => "our certificate is not signed by an authority that the peer trusts; give both the \
-               same authority (or the same development secret and cluster)"
+        48 => "our certificate is not signed by an authority that the peer trusts; configure both \
+             nodes with the same authority (or the same development secret and cluster)"
             .to_owned(),
-        45 => {
-            "our certificate, or the authority that issued it, has expired or isn't valid yet, by the \
-             peer's clock; issue a new one, of an authority that is valid, or set the clocks"
-                .to_owned()
-        }
+        45 => "our certificate, or the authority that issued it, has expired or isn't valid yet \
+             according to the peer's clock; issue a new one from a valid authority, or correct \
+             the clocks"
+            .to_owned(),
         44 => "our certificate was revoked; issue a new one".to_owned(),
-        42 => {
-            "our certificate is not that of the node that the peer wanted to reach, or not of its \
-               cluster; correct the address, or the name of the node or cluster, in the peer's \
-               configuration"
-                .to_owned()
-        }
+        42 => "our certificate does not match the node or cluster that the peer expected; correct \
+             the address, node name or cluster name in the peer's configuration"
+            .to_owned(),
         43 => "our certificate doesn't allow both server and client use; issue one with \
                Authority::issue"
             .to_owned(),
-        51 => {
-            "our certificate's signature is wrong: the peer trusts another authority of the same \
-               name; give both the same authority (or the same development secret)"
-                .to_owned()
-        }
-        116 => "we showed no certificate".to_owned(),
-        120 => "the peer speaks another protocol or version of it".to_owned(),
+        51 => "our certificate's signature was rejected: the peer trusts another authority of the \
+             same name; configure both nodes with the same authority (or the same development \
+             secret)"
+            .to_owned(),
+        116 => "this node presented no certificate".to_owned(),
+        120 => "the peer uses a different protocol or protocol version".to_owned(),
         other => format!("TLS alert {other}"),
     }
 }
 
-/// Why our own TLS refused a peer.
+/// Explains a TLS alert that we sent to the peer.
 fn refused_here(alert: u8) -> String {
     match alert {
-        48 => {
-            "the peer's certificate is not signed by an authority that this node trusts; give both \
-               the same authority (or the same development secret and cluster)"
-                .to_owned()
-        }
+        48 => "the peer's certificate is not signed by an authority that this node trusts; \
+             configure both nodes with the same authority (or the same development secret and \
+             cluster)"
+            .to_owned(),
         45 => {
-            "the peer's certificate, or the authority that issued it, has expired or isn't valid yet; \
-             issue a new one, of an authority that is valid, or set the clocks"
+            "the peer's certificate, or the authority that issued it, has expired or isn't valid \
+             yet; issue a new one from a valid authority, or correct the clocks"
                 .to_owned()
         }
         44 => "the peer's certificate was revoked".to_owned(),
-        42 => {
-            "the peer's certificate is not that of the expected node or cluster; correct the address, \
-               or the name of the node or cluster, in the configuration"
-                .to_owned()
-        }
+        42 => "the peer's certificate does not match the expected node or cluster; correct the \
+             address, node name or cluster name in the configuration"
+            .to_owned(),
         43 => "the peer's certificate doesn't allow both server and client use; issue one with \
                Authority::issue"
             .to_owned(),
-        51 => {
-            "the peer's certificate is signed by another authority of the same name; give both the \
-               same authority (or the same development secret)"
-                .to_owned()
-        }
-        116 => "the peer showed no certificate; is it a node of this cluster?".to_owned(),
-        120 => "the peer speaks another protocol or version of it".to_owned(),
-        other => format!("TLS refused the peer, alert {other}"),
+        51 => "the peer's certificate is signed by another authority of the same name; configure \
+             both nodes with the same authority (or the same development secret)"
+            .to_owned(),
+        116 => "the peer presented no certificate; is it a node of this cluster?".to_owned(),
+        120 => "the peer uses a different protocol or protocol version".to_owned(),
+        other => format!("rejected the peer with TLS alert {other}"),
     }
 }
 
-/// A text that a peer sent, short and fit for a log.
+/// Truncates and escapes text from a peer so that it is safe to log.
 fn peer_text(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(&bytes[..bytes.len().min(MAX_REASON)]);
     printable(&text).into_owned()
