@@ -40,6 +40,28 @@ impl Redis {
         }
     }
 
+    /// Starts Redis for a comparison test. Returns `None` if it is not installed, after printing a
+    /// notice that the test runner does not capture.
+    ///
+    /// # Errors
+    ///
+    /// Fails if Redis does not start, or if it is missing while the `CI` variable is set.
+    pub fn start_if_installed() -> io::Result<Option<Self>> {
+        match Self::start(&[]) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let thread = std::thread::current();
+                let test = thread.name().unwrap_or("a test");
+                let notice = format!("{test} needs redis-server, which is not installed");
+                if std::env::var_os("CI").is_some() {
+                    return Err(io::Error::new(ErrorKind::NotFound, notice));
+                }
+                writeln!(io::stderr(), "SKIPPED: {notice}")?;
+                Ok(None)
+            }
+            started => started.map(Some),
+        }
+    }
+
     /// Waits until the server responds. Returns false if another process took the port first.
     fn is_up(&mut self) -> io::Result<bool> {
         let began = Instant::now();

@@ -311,8 +311,7 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_commands_have_the_replies_of_redis() {
-    let Ok(redis) = Redis::start(&[]) else {
-        println!("redis-server is not installed: random commands were not compared with it");
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
     let served = Served::alone().await;

@@ -12,8 +12,7 @@ fn many(count: usize, element: impl Fn(usize) -> String) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn values_go_from_redis_to_a_node_and_back() {
-    let Ok(redis) = Redis::start(&[]) else {
-        println!("redis-server is not installed: no values were taken from it");
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
     let served = Served::alone().await;

@@ -96,8 +96,7 @@ async fn commands_that_make_the_store_grow_are_refused_where_no_memory_is_left()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_refuses_the_same_commands() {
-    let Ok(redis) = Redis::start(&[]) else {
-        println!("redis-server is not installed: the commands were not compared with it");
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
     let served = Served::alone().await;

@@ -133,8 +133,7 @@ async fn the_page_has_all_commands() {
 
 #[test]
 fn redis_says_so() {
-    let Ok(redis) = Redis::start(&[]) else {
-        println!("redis-server is not installed: the expected replies were not compared with it");
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
     for file in files() {

@@ -137,8 +137,7 @@ async fn several_clients_are_told_what_redis_tells_them() {
 
 #[test]
 fn redis_tells_them_so() {
-    let Ok(redis) = Redis::start(&[]) else {
-        println!("redis-server is not installed: the expected talks were not compared with it");
+    let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
     TALKS.iter().for_each(|talk| hold(redis.address(), talk));
