@@ -1,14 +1,15 @@
-//! Replication of a key space of CRDTs, without I/O, clocks, threads and randomness of its own.
+//! Sans-I/O replication of a key space of CRDTs. The caller supplies I/O, time, threads and
+//! randomness.
 //!
-//! Services take the crate `dd-extension`, which drives all of this. Begin here to run the protocol over a transport, a
-//! runtime or a simulator of your own:
+//! Applications normally use the `dd-extension` crate, which drives this one. Start here to run the
+//! protocol on your own transport, runtime or simulator:
 //!
-//! | item | is |
+//! | Item | Purpose |
 //! | --- | --- |
-//! | [`Replica`] | the state machine: it holds the keys, is told what happens and asked what to do. Its page says in which order |
-//! | [`Config`], [`Timing`] | its settings |
-//! | [`Transport`] | the boundary to whatever carries its frames; `dd-testkit` has a suite that checks one |
-//! | [`Membership`], [`Swim`], [`StaticMembers`] | the boundary to whatever knows the members, and two that do |
+//! | [`Replica`] | The state machine. Holds the keys, handles input and is polled for output. Its docs give the order of calls. |
+//! | [`Config`], [`Timing`] | The replica's settings. |
+//! | [`Transport`] | The interface for carrying frames. `dd-testkit` has a conformance suite for it. |
+//! | [`Membership`], [`Swim`], [`StaticMembers`] | The membership interface and two implementations. |
 //!
 //! `cargo run -p dd-gossip --example own_transport` runs a cluster over TCP.
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use xtask::cargo::root;
 
-/// The crates whose folders depend on each other one way.
+/// The crates whose top-level modules must not have dependency cycles.
 const CRATES: [&str; 6] = [
     "crdt-core",
     "dd-gossip",
@@ -20,7 +20,7 @@ const CRATES: [&str; 6] = [
     "dd-extension/store",
 ];
 
-/// All files of the workspace with this ending.
+/// Recursively lists the files in `folder` with the extension `ending`.
 fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in read_dir(folder).unwrap() {
@@ -38,7 +38,7 @@ fn files(folder: &Path, ending: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The anchor that a heading gets.
+/// Returns the Markdown anchor for `heading`.
 fn anchor(heading: &str) -> String {
     let kept = heading
         .chars()
@@ -63,7 +63,7 @@ fn links_between_pages_lead_somewhere() {
                 continue;
             }
             let (path, heading) = link.split_once('#').unwrap_or((link, ""));
-            // Copies for packages have the links of the pages that they are of.
+            // Resolve symlinks: links in a package's copy of a page are relative to the original.
             let folder = page.canonicalize().unwrap();
             let target = match path {
                 "" => folder.clone(),
@@ -82,7 +82,7 @@ fn links_between_pages_lead_somewhere() {
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
-/// The names within the braces of an import, or the one name without.
+/// Returns the names in a braced import list, or the single name if there are no braces.
 fn names(import: &str) -> impl Iterator<Item = &str> {
     let list = import.trim_start_matches('{').trim_end_matches('}');
     let names = list
@@ -91,7 +91,7 @@ fn names(import: &str) -> impl Iterator<Item = &str> {
     names.filter(|name| !name.is_empty())
 }
 
-/// The code of a file without comments and tests.
+/// Reads a source file, stripping comments and tests.
 fn code(path: &Path) -> String {
     let text = read_to_string(path).unwrap();
     let code = text.split("\n#[cfg(test)]\nmod ").next().unwrap();
@@ -99,14 +99,14 @@ fn code(path: &Path) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// The folders and files right under `src` that each of them uses.
+/// Maps each top-level module of `package` to the modules that it uses.
 fn uses(package: &str) -> BTreeMap<String, BTreeSet<String>> {
     let source = root().join(package).join("src");
     let room = |path: &Path| {
         let first = path.strip_prefix(&source).unwrap().iter().next().unwrap();
         first.to_string_lossy().trim_end_matches(".rs").to_owned()
     };
-    // Names at the root of the crate, and where they come from.
+    // Map each name re-exported at the crate root to its source module.
     let face = code(&source.join("lib.rs"));
     let mut exported = BTreeMap::new();
     for import in face.split("pub use ").skip(1) {
@@ -142,13 +142,15 @@ fn uses(package: &str) -> BTreeMap<String, BTreeSet<String>> {
             }
         }
         used.remove(&own);
-        // Aliases stand in one file, and are exported where the names were.
+        // Ignore the deprecated aliases, which live in one file but are exported at their old
+        // paths.
         used.remove("former_names");
     }
     uses
 }
 
-/// A circle that begins at a room, if there is one.
+/// Returns true if `path` can be extended to a cycle through its first module, and leaves that
+/// cycle in `path`.
 fn circle(uses: &BTreeMap<String, BTreeSet<String>>, path: &mut Vec<String>) -> bool {
     let last = path.last().unwrap().clone();
     for next in uses.get(&last).into_iter().flatten() {
@@ -182,7 +184,7 @@ fn folders_depend_on_each_other_one_way() {
     }
 }
 
-/// Every crate below the workspace, with its features.
+/// Lists every crate in the workspace's dependency tree, with its enabled features.
 fn features(edges: &str) -> BTreeSet<String> {
     let tree = ["tree", "--workspace", "--offline", "--prefix", "none"];
     let output = xtask::cargo::cargo()
@@ -201,7 +203,7 @@ fn features(edges: &str) -> BTreeSet<String> {
     lines.collect()
 }
 
-/// With other features each dependency is built twice: once for tests, once for programs.
+/// If tests enable different features than binaries, dependencies are built twice.
 #[test]
 fn tests_and_programs_share_one_build_of_dependencies() {
     let (programs, all) = (features("normal,build"), features("normal,build,dev"));

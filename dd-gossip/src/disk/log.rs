@@ -1,4 +1,5 @@
-//! The files of a store: one base with the commits behind it, and its replacement when it has grown.
+//! Manages a store's data files: recovers them at startup, appends commits after the base snapshot,
+//! and compacts the file when its log has grown.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -13,17 +14,17 @@ use crate::disk::snapshot::{DiskSnapshot, Kept};
 use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 
-/// The ending of a file that counts, and that of one that is being written.
+/// File name suffixes for a complete file and for one that is still being written.
 const WHOLE: &str = ".dd";
 const PARTIAL: &str = ".new";
-/// Where files go that can't be used, or hold events found nowhere else.
+/// Name prefix for files that are unusable or may hold the only copy of some events.
 const ASIDE: &str = "aside-";
-/// Bytes between two syncs of a base, so that the last one is short.
+/// Bytes written between fsyncs of a base snapshot, to keep the final fsync short.
 const SYNC_EVERY: u64 = 8 * 1024 * 1024;
-/// Commits up to this length, or up to half of the base, are kept before a new base is written.
+/// Compaction starts once the log exceeds both this many bytes and half the base snapshot's size.
 const MIN_COMMITS: u64 = 16 * 1024 * 1024;
 
-/// The files of a store on disk. Calls block.
+/// A store's data files. All I/O is blocking.
 #[derive(Debug)]
 pub struct DiskLog<F> {
     files: F,
@@ -35,32 +36,33 @@ pub struct DiskLog<F> {
     min_commits: u64,
     max_record: usize,
     current: Option<Current>,
-    /// A whole file that may have got its name by a call that failed. It goes with the next one: otherwise each attempt
-    /// would leave another copy.
+    /// A complete file whose rename reported an error but may have taken effect. It is retired when
+    /// the next file is written, so that retries don't each leave a copy behind.
     half_named: Option<Current>,
-    /// Files that can't be used, or not to their end, or have events that are found nowhere else. They are renamed once
-    /// a new file has the state.
+    /// Files that are wholly or partly unusable, or may hold the only copy of some events. They are
+    /// renamed once a new file holds the state.
     to_set_aside: Vec<String>,
 }
 
-/// The file that counts.
+/// The active data file.
 #[derive(Debug)]
 struct Current {
     name: String,
     mark: Mark,
     length: u64,
-    /// From this length on a new base is written.
+    /// The file length above which we compact.
     compact_at: u64,
     kept: Kept,
-    /// Where a vote behind the last commit begins.
+    /// The offset of the vote record after the last commit, if any.
     vote: Option<u64>,
-    /// An append or a sync failed, or other files have to go: the next commit writes a new file.
+    /// Forces the next commit to write a new file. Set when an append or fsync failed, or other
+    /// files need to be set aside.
     is_suspect: bool,
 }
 
 impl Current {
-    /// Returns true if a snapshot has all events of the file: it is a later one of the same replica, or that of another
-    /// which has them.
+    /// Returns true if `snapshot` has all events in the file, either because it is a later snapshot
+    /// of the same replica or because its context includes them.
     fn is_contained_in(&self, snapshot: &DiskSnapshot) -> bool {
         let replica = self.kept.leaps.map(|leaps| leaps.nonce);
         replica == Some(snapshot.leaps.nonce) || has_all(snapshot.context(), &self.kept.context)
@@ -72,52 +74,55 @@ impl Current {
     }
 }
 
-/// Returns true if all events of `former` are in a context. A seal counts more as seen than what was sealed, so that has to
-/// be the same.
+/// Returns true if `context` has all events of `former`. A seal marks more events as seen than it
+/// actually sealed, so the two must also agree on the sealed events.
 fn has_all(context: &Context, former: &Context) -> bool {
     former.is_subset(context) && (!former.contradicts(context) || !holds!("aside"))
 }
 
-/// Lets the caller commit to the old file while a new base is written, which takes long. It is called now and then with the
-/// function that commits a snapshot, or returns `None` if it can't.
+/// A hook that lets the caller keep committing to the old file during a slow compaction.
+///
+/// The hook is called periodically with a function that commits a snapshot. That function returns
+/// `None` if the snapshot can't be committed.
 pub type Between<'b> = &'b mut dyn FnMut(&mut dyn FnMut(&DiskSnapshot) -> Option<Kept>);
 
-/// A problem that was found and needs a look. The store goes on.
+/// A non-fatal problem with the data files that deserves attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DiskNotice {
-    /// A file could not be used, or not to its end. It is kept, as `aside-` and its name once a new file is written.
+    /// A file was wholly or partly unusable. It is kept, and gets the name prefix `aside-` once a
+    /// new file has been written.
     SetAside {
         /// The name of the file.
         file: String,
         /// The reason.
         reason: String,
     },
-    /// The last commit was cut off by a crash: it never counted.
+    /// A crash interrupted the last commit, so it never took effect.
     TornTail {
-        /// The bytes of it that were there.
+        /// Size of the incomplete commit in bytes.
         bytes: u64,
     },
 }
 
-/// The files of a store, as they were found at a start.
+/// The result of opening a store's data files.
 #[derive(Debug)]
 pub struct Opened<F> {
-    /// The files, to be written on.
+    /// The log, ready for new commits.
     pub log: DiskLog<F>,
-    /// The state that they hold, if there is one.
+    /// The recovered state, if any.
     pub restored: Option<Restored>,
     /// Problems that were found.
     pub notices: Vec<DiskNotice>,
 }
 
 impl<F: Files> DiskLog<F> {
-    /// Reads the files of a node. `seed` is a random number that was not used before.
+    /// Opens and reads the data files of `node`. `seed` must be a fresh random number.
     ///
     /// # Errors
     ///
-    /// [`OpenError`] if they are of another node or a later version, or the system fails. Damaged files are set aside,
-    /// and no error.
+    /// Returns [`OpenError`] if the files belong to another node, have a newer format, or I/O
+    /// fails. Damaged files are set aside and don't cause an error.
     pub fn open(
         mut files: F,
         cluster: &ClusterId,
@@ -158,7 +163,8 @@ impl<F: Files> DiskLog<F> {
                 restored = log.read(&name, length, &mut notices)?;
                 continue;
             };
-            // A crash came between naming the new file and removing the former.
+            // An older file remains after a crash between renaming the new file and removing the
+            // old one.
             if log.is_contained(&name, length, newer.keys.store().context())? {
                 let removed = log.files.remove(&name);
                 removed.map_err(DiskError::of("removing a file"))?;
@@ -167,7 +173,7 @@ impl<F: Files> DiskLog<F> {
             }
         }
         if !log.to_set_aside.is_empty() {
-            // It may have acknowledged what is in another file.
+            // The node may have acknowledged events that are only in a file being set aside.
             restored = restored.map(|restored| Restored {
                 votes: false,
                 ..restored
@@ -187,7 +193,7 @@ impl<F: Files> DiskLog<F> {
         })
     }
 
-    /// Returns true if a file is whole and has no event beyond a context.
+    /// Returns true if the file is undamaged and has no events outside `context`.
     fn is_contained(
         &mut self,
         name: &str,
@@ -217,9 +223,10 @@ impl<F: Files> DiskLog<F> {
         notices: &mut Vec<DiskNotice>,
     ) -> Result<Option<Restored>, OpenError> {
         let file = || name.to_owned();
-        // The system shows what a former process did not sync, and also what a sync failed to write: that one reports the
-        // next sync as fine. So all of it is written, and then read from the disk. An error that no process was told of
-        // comes once; what failed is not read.
+        // The page cache may hold data that the previous process did not fsync, or that a failed
+        // fsync did not write (later fsyncs then report success). So fsync the file, drop the cache
+        // and read from the disk. Retry the fsync because an error that no process has seen yet is
+        // reported once. Data that failed to be written is not read back.
         if holds!("diskread") {
             let synced = self.files.sync(name).or_else(|_| self.files.sync(name));
             synced.map_err(DiskError::of("syncing a file"))?;
@@ -252,7 +259,7 @@ impl<F: Files> DiskLog<F> {
             Err(Unread::Io(error)) => return Err(DiskError::of("reading a file")(error).into()),
         };
         if found.is_damaged {
-            // The state before the damage counts, and a new file is written.
+            // Recover the state before the damage. The next commit writes a new file.
             let reason = format!("it is damaged behind byte {}", found.end);
             notices.push(self.set_aside(name, reason));
             return Ok(Some(found.restored));
@@ -287,7 +294,8 @@ impl<F: Files> DiskLog<F> {
         DiskNotice::SetAside { file, reason }
     }
 
-    /// The replica that goes on with the restored state: commits follow on the file as it is.
+    /// Associates the file with the replica that resumed from the restored state, so that its
+    /// commits are appended to the existing file.
     pub fn adopt(&mut self, snapshot: &DiskSnapshot) {
         if let Some(current) = &mut self.current
             && current.kept.context == *snapshot.context()
@@ -296,13 +304,13 @@ impl<F: Files> DiskLog<F> {
         }
     }
 
-    /// The state that is on disk: that of an empty store if there is no file.
+    /// Returns the persisted state, which is empty if there is no file.
     pub fn kept(&self) -> Kept {
         let kept = self.current.as_ref().map(|current| current.kept.clone());
         kept.unwrap_or_default()
     }
 
-    /// Returns true if the disk is up to date with a snapshot.
+    /// Returns true if the disk is up to date with `snapshot`.
     pub fn has(&self, snapshot: &DiskSnapshot) -> bool {
         self.current.as_ref().is_some_and(|current| {
             let store = &snapshot.snapshot.store;
@@ -313,12 +321,13 @@ impl<F: Files> DiskLog<F> {
         })
     }
 
-    /// Clears the mark that the disk has everything that the node ever acknowledged. Call this before a process acknowledges
-    /// something that is not on its disk. It needs no free space.
+    /// Clears the marker stating that the disk has everything the node ever acknowledged.
+    ///
+    /// Call this before acknowledging anything that is not on disk. It needs no free disk space.
     ///
     /// # Errors
     ///
-    /// [`DiskError`]: it may still say so.
+    /// Returns [`DiskError`] if truncating or fsyncing fails. The marker may then still be set.
     pub fn forget_vote(&mut self) -> Result<(), DiskError> {
         let Some(current) = &mut self.current else {
             return Ok(());
@@ -334,12 +343,12 @@ impl<F: Files> DiskLog<F> {
         Ok(())
     }
 
-    /// Returns false if another program deleted or changed the file. Commits to it would be lost, so the next one writes a new
-    /// file.
+    /// Returns false if another program deleted the file or changed its length. Commits to that
+    /// file would be lost, so the next commit writes a new one.
     ///
     /// # Errors
     ///
-    /// [`DiskError`]: it is not known.
+    /// Returns [`DiskError`] if the file's length can't be determined.
     pub fn check_file(&mut self) -> Result<bool, DiskError> {
         // The next commit writes a new file in place of a suspect one.
         let Some(current) = self.current.take_if(|current| !current.is_suspect) else {
@@ -361,18 +370,18 @@ impl<F: Files> DiskLog<F> {
         Ok(is_whole)
     }
 
-    /// Returns true if a snapshot has all events that are on disk.
+    /// Returns true if `snapshot` has all events that are on disk.
     pub fn is_contained_in(&self, snapshot: &DiskSnapshot) -> bool {
         let current = self.current.as_ref();
         current.is_none_or(|current| current.is_contained_in(snapshot))
     }
 
-    /// Sets how many bytes of commits are kept before a new base is written, 16 MiB by default.
+    /// Sets the minimum log size in bytes for compaction. The default is 16 MiB.
     pub fn compact_from(&mut self, bytes: u64) {
         self.min_commits = bytes;
     }
 
-    /// Sets how many bytes of one key a file takes, 4 GiB by default and at most.
+    /// Sets the maximum size in bytes of one key in a file. The default and upper limit is 4 GiB.
     pub fn limit_keys(&mut self, bytes: usize) {
         self.max_record = bytes.min(MAX_RECORD);
     }
@@ -381,7 +390,7 @@ impl<F: Files> DiskLog<F> {
         base + self.min_commits.max(base / 2)
     }
 
-    /// Bytes of the file that counts.
+    /// Returns the size of the active file in bytes.
     pub fn size(&self) -> u64 {
         self.current.as_ref().map_or(0, |current| current.length)
     }
@@ -396,21 +405,25 @@ impl<F: Files> DiskLog<F> {
         self.files.note_stale();
     }
 
-    /// Brings the disk up to date with a snapshot. All of it survives a loss of power once this returns.
+    /// Persists `snapshot`. Once this returns, the data survives a power loss.
     ///
     /// # Errors
     ///
-    /// [`DiskError`]: the disk has what it had. The next call tries again, with all that is new by then.
+    /// Returns [`DiskError`] if writing fails. The disk keeps its previous state, and the next call
+    /// retries, including any newer changes.
     pub fn commit(&mut self, snapshot: &DiskSnapshot) -> Result<Kept, DiskError> {
         self.commit_with(snapshot, &mut |_| {})
     }
 
-    /// As [`commit`](Self::commit), with commits [between](Between) the parts of a new base. What these return is durable, but
-    /// [`Replica::handle_kept`](crate::Replica::handle_kept) is told of it only with what this function returns.
+    /// Like [`commit`](Self::commit), but allows commits [between](Between) the parts of a new base
+    /// snapshot.
+    ///
+    /// Those commits are durable, but only pass the result of this function to
+    /// [`Replica::handle_kept`](crate::Replica::handle_kept).
     ///
     /// # Errors
     ///
-    /// As of [`commit`](Self::commit).
+    /// Same as [`commit`](Self::commit).
     pub fn commit_with(
         &mut self,
         snapshot: &DiskSnapshot,
@@ -431,7 +444,7 @@ impl<F: Files> DiskLog<F> {
                     let later = self.compact_at(self.size());
                     if let Some(current) = &mut self.current {
                         current.compact_at = later;
-                        // Commits in between are newer than the snapshot.
+                        // Commits made during the failed compaction are newer than `snapshot`.
                         if current.length > length {
                             return Ok(current.kept.clone());
                         }
@@ -446,7 +459,7 @@ impl<F: Files> DiskLog<F> {
         }
     }
 
-    /// Writes a new file, and removes the former one if the new one has all of its events.
+    /// Writes a new file, and removes the old one if the new one has all its events.
     fn write_base(
         &mut self,
         snapshot: &DiskSnapshot,
@@ -470,7 +483,7 @@ impl<F: Files> DiskLog<F> {
         };
         let begin = (mark, &header, max);
         let mut written = write_file(files, &partial, begin, snapshot, &mut step);
-        // The new file gets the commits in between as one.
+        // Append the commits made in the meantime to the new file as a single commit.
         if let (Ok((length, vote)), Some(newest)) = (&mut written, &newest) {
             let mut file = Current {
                 name: partial.clone(),
@@ -500,7 +513,7 @@ impl<F: Files> DiskLog<F> {
             };
             self.take_into_use(&partial, file, snapshot)
         });
-        // Its name may be taken by half of a rename.
+        // Skip this number even on failure: a failed rename may still have taken the name.
         self.next += 1;
         if let Err(error) = named {
             if let Err(left) = self.files.remove(&partial) {
@@ -512,7 +525,7 @@ impl<F: Files> DiskLog<F> {
         Ok(snapshot.kept())
     }
 
-    /// Gives a new file its name, and removes those before it.
+    /// Renames a new file to its final name and retires the older files.
     fn take_into_use(
         &mut self,
         partial: &str,
@@ -522,7 +535,8 @@ impl<F: Files> DiskLog<F> {
         let former = match self.files.rename(partial, &file.name) {
             Ok(()) => [self.current.replace(file), self.half_named.take()],
             Err(error) => {
-                // It may have its name nevertheless, and would count before commits behind the former one.
+                // The rename may have taken effect anyway. Recovery would then prefer the new file
+                // and miss any later commits to the old one.
                 if let Some(current) = &mut self.current {
                     current.is_suspect = true;
                 }
@@ -538,9 +552,9 @@ impl<F: Files> DiskLog<F> {
         Ok(())
     }
 
-    /// The former file goes, unless it has events that the new one lacks.
+    /// Removes the old file, or sets it aside if it has events that `snapshot` is missing.
     fn retire(&mut self, former: Current, snapshot: &DiskSnapshot) {
-        // Writes would otherwise be lost that no other node has, and no other file.
+        // The file may hold the only copy of some writes.
         if holds!("diskaside") && !former.is_contained_in(snapshot) {
             self.to_set_aside.push(former.name);
         } else if let Err(error) = self.files.remove(&former.name)
@@ -551,7 +565,7 @@ impl<F: Files> DiskLog<F> {
         }
     }
 
-    /// Renames files that may have events found nowhere else.
+    /// Renames the files that may hold the only copy of some events.
     fn keep_aside(&mut self) {
         let (files, node) = (&mut self.files, &self.node);
         self.to_set_aside.retain(|name| {
@@ -561,13 +575,13 @@ impl<F: Files> DiskLog<F> {
                 Ok(()) => tracing::warn!(%node, file, "a file that may have events found nowhere else is kept"),
                 Err(error) => tracing::warn!(%node, file = name, %error, "a file is not set aside yet"),
             }
-            // One that is gone was renamed by a call that failed later.
+            // A missing file was already renamed by an earlier call that then reported an error.
             renamed.is_err_and(|error| error.kind() != ErrorKind::NotFound)
         });
     }
 }
 
-/// Appends what a file lacks, and makes it durable.
+/// Appends the changes that the file is missing, and fsyncs it.
 fn append(
     files: &mut dyn Files,
     current: &mut Current,
@@ -584,14 +598,15 @@ fn append(
         appended.map_err(DiskError::of("writing a file"))
     });
     files.note_replaced(&snapshot.replaced);
-    // A write would otherwise count as kept that a loss of power takes away.
+    // Without the fsync, a write reported as durable could be lost in a power failure.
     if written.is_ok() && holds!("disksync") {
         let synced = files.sync(&current.name);
         written = synced.map_err(DiskError::of("syncing a file"));
     }
     if let Err(error) = written {
-        // After a failed sync the system goes on to show everything, and reports the next one as fine: a process that
-        // starts would take it for durable. If it can't be cut off either, that process finds out by `drop_cached`.
+        // After a failed fsync the data stays in the page cache and the next fsync succeeds, so a
+        // restarted process would consider it durable. Truncate it away. If that fails too, the
+        // next process finds out through `drop_cached`.
         let is_sound = matches!(error, DiskError::Full | DiskError::TooLarge { .. });
         let may_cut = holds!("diskcut") || is_sound;
         let is_cut = may_cut && files.truncate(&current.name, before).is_ok();
@@ -603,7 +618,8 @@ fn append(
     Ok(snapshot.kept())
 }
 
-/// Writes a whole file with one base, and makes it durable. Calls `step` after each part. Returns its length, and where a vote begins.
+/// Writes and fsyncs a new file with a base snapshot, calling `step` after each part. Returns the
+/// file's length and the offset of its vote record, if any.
 fn write_file(
     files: &mut dyn Files,
     name: &str,

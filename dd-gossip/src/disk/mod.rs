@@ -1,8 +1,9 @@
-//! The store on disk: the disk is one more peer, which is sent the events that it lacks.
+//! Persistence. The disk is treated like another peer, and is sent the events that it is missing.
 //!
-//! A file begins with a *base*, the whole store, and goes on with *commits*, each the difference since the one before. A
-//! commit counts whole or not at all, so a restart reads a state that the replica had. The format is described in
-//! [`record`]; `docs/design/disk.md` has the design.
+//! A file starts with a snapshot of the whole store (the *base*), followed by a write-ahead log of
+//! *commits*, each holding the changes since the previous one. Commits are atomic, so a restart
+//! always recovers a state that the replica once had. See [`record`] for the format and
+//! `docs/design/disk.md` for the design.
 
 pub(crate) mod error;
 pub(crate) mod files;

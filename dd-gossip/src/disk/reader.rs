@@ -1,4 +1,4 @@
-//! Reads a file back.
+//! Reads a data file and recovers the state at its last complete commit.
 
 use std::io;
 
@@ -12,47 +12,48 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::{ClusterId, NodeId};
 
-/// The node wrote these values, and took them from others, under limits that may have been greater then.
+/// Permissive decoding limits. The stored values may have been written or received under higher
+/// limits than the current ones.
 const LIMITS: Limits = Limits {
     element: usize::MAX,
     payload: usize::MAX,
     depth: 1024,
 };
-/// Bytes that are read at one time to look for records behind a wrong one.
+/// Read size in bytes when scanning for valid records after an invalid one.
 const WINDOW: usize = 1024 * 1024;
 
-/// A state that was read back, for [`Replica::resume`](crate::Replica::resume).
+/// State recovered from disk, for [`Replica::resume`](crate::Replica::resume).
 #[derive(Debug)]
 pub struct Restored {
     pub(crate) keys: KeySpace,
-    /// It has everything that the node ever acknowledged.
+    /// Whether the state includes everything that the node ever acknowledged.
     pub(crate) votes: bool,
 }
 
 impl Restored {
-    /// The store.
+    /// Returns a copy of the store.
     pub fn state(&self) -> DotStore {
         self.keys.store().clone()
     }
 
-    /// Number of keys of users, also of those whose deadline has passed.
+    /// Returns the number of user keys, including expired ones.
     pub fn key_count(&self) -> usize {
         self.keys.key_count()
     }
 
-    /// The state, to be written to other files.
+    /// Returns a snapshot of the state, for writing to other files.
     pub fn snapshot(&self) -> DiskSnapshot {
         DiskSnapshot {
             snapshot: self.keys.freeze(),
             fingerprint: self.keys.fingerprint(),
-            // No process has it, so no commit follows on it.
+            // No process owns this snapshot, so no commit can follow it.
             leaps: Leaps { nonce: 0, count: 0 },
             votes: false,
             replaced: Vec::new(),
         }
     }
 
-    /// The same state, for a cluster of another name: the sums over it depend on that.
+    /// Returns the same state for a different `cluster`. Fingerprints depend on the cluster name.
     pub fn for_cluster(&self, cluster: &ClusterId) -> Self {
         Self {
             keys: KeySpace::restore(self.state(), Hashes::new(cluster)),
@@ -61,37 +62,40 @@ impl Restored {
     }
 }
 
-/// A file of a store as it was found.
+/// The contents and condition of a data file.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct DiskFile {
-    /// The cluster that it is of.
+    /// The cluster that the file belongs to.
     pub cluster: ClusterId,
-    /// The node that it is of.
+    /// The node that the file belongs to.
     pub node: NodeId,
-    /// Its format.
+    /// The file's format version.
     pub format: u64,
-    /// Where the last whole commit ends. Bytes behind it are a commit that is being written or was cut off by a crash,
-    /// unless the file is damaged.
+    /// The end offset of the last complete commit. Unless the file is damaged, any later bytes are
+    /// a commit that is still being written or was interrupted by a crash.
     pub end: u64,
-    /// The bytes behind the last whole commit are no torn tail: whole records of the file follow.
+    /// Whether the bytes after the last complete commit are damage rather than a torn write, as
+    /// shown by valid records further on.
     pub is_damaged: bool,
-    /// The state at the last whole commit.
+    /// The state at the last complete commit.
     pub restored: Restored,
     pub(crate) mark: Mark,
-    /// Where the base ends.
+    /// The end offset of the base snapshot.
     pub(crate) base: u64,
-    /// Where a vote behind the last commit begins.
+    /// The offset of the vote record after the last commit, if any.
     pub(crate) vote: Option<u64>,
 }
 
 impl DiskFile {
-    /// Reads a file of any node, and changes nothing. `read` fills a buffer from an offset on, as
-    /// [`Files::read`](crate::Files::read) does; `length` are the bytes that count, of a file that may grow meanwhile.
+    /// Reads any node's data file without modifying it.
+    ///
+    /// `read` fills a buffer from an offset, like [`Files::read`](crate::Files::read). Only the
+    /// first `length` bytes are used, so the file may grow in the meantime.
     ///
     /// # Errors
     ///
-    /// [`Unread`]: nothing of it can be used.
+    /// Returns [`Unread`] if no part of the file is usable.
     pub fn read(
         mut read: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
         length: u64,
@@ -99,12 +103,14 @@ impl DiskFile {
         self::read(&mut read, length, None)
     }
 
-    /// Shows each event that was written to a file, also those that were overwritten or collected since, with the path
-    /// at which it was: as [`read`](Self::read), up to the last whole record.
+    /// Calls `visit` with the path and dot of every event in a file, up to the last complete
+    /// record. This includes events that were later overwritten or garbage-collected.
+    ///
+    /// `read` and `length` are as for [`read`](Self::read).
     ///
     /// # Errors
     ///
-    /// [`Unread`]: it can't be used from there on.
+    /// Returns [`Unread`] if the rest of the file is unusable.
     pub fn each_event(
         mut read: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
         length: u64,
@@ -157,36 +163,37 @@ fn read_unit(bytes: &[u8]) -> Result<Unit, DecodeError> {
     Ok(unit)
 }
 
-/// Why a file was not read.
+/// The reason why a file could not be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unread {
-    /// It has no whole base, or its content can't be right.
+    /// The base snapshot is incomplete, or the content is invalid.
     #[error("{0}")]
     Damaged(String),
-    /// A later version wrote it.
+    /// The file was written by a newer version.
     #[error("it has format {found}, and this version reads {FORMAT} at most")]
     Format {
-        /// Its format.
+        /// The file's format version.
         found: u64,
     },
-    /// It is another node's.
+    /// The file belongs to another node.
     #[error("it is of node {node} of cluster {cluster}")]
     Other {
-        /// Its cluster.
+        /// The cluster named in the file.
         cluster: ClusterId,
-        /// Its node.
+        /// The node named in the file.
         node: NodeId,
     },
-    /// The system failed.
+    /// An I/O error occurred.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// Fills a buffer from an offset of a file on. Returns the number of bytes, less than asked for only at the end.
+/// Fills a buffer from a file offset and returns the bytes read. Reads are only short at the end of
+/// the file.
 pub(crate) type ReadAt<'f> = &'f mut dyn FnMut(u64, &mut [u8]) -> io::Result<usize>;
 
-/// The records of a file, in order, until one is wrong.
+/// Reads a file's records in order, stopping at the first invalid one.
 struct Records<'f> {
     read: ReadAt<'f>,
     length: u64,
@@ -195,7 +202,7 @@ struct Records<'f> {
 }
 
 impl Records<'_> {
-    /// Kind and body of the next record. `None` at the end, or where a record is wrong.
+    /// Returns the next record's kind and body, or `None` at the end or at an invalid record.
     fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut bytes = [0; HEAD];
         if (self.read)(self.at, &mut bytes)? < HEAD {
@@ -205,7 +212,7 @@ impl Records<'_> {
             return Ok(None);
         };
         let from = self.at + HEAD as u64;
-        // So that a wrong length asks for no memory.
+        // Check before allocating, in case the length is corrupt.
         if length as u64 > self.length.saturating_sub(from) {
             return Ok(None);
         }
@@ -219,8 +226,10 @@ impl Records<'_> {
         Ok(Some(body))
     }
 
-    /// Returns true if a commit and another record follow a wrong one. Each commit is synced before the next begins, so
-    /// that is damage; of a single commit a loss of power may leave any part.
+    /// Returns true if the invalid record is followed by a commit and a further record.
+    ///
+    /// Each commit is fsynced before the next starts, so this indicates damage. A single commit
+    /// proves nothing, because a power loss can leave any part of it on disk.
     fn has_more_behind(&mut self) -> io::Result<bool> {
         let Some(mark) = self.mark else {
             return Ok(false);
@@ -247,7 +256,7 @@ impl Records<'_> {
                     read_to = self.at;
                 }
             }
-            // A mark may stand across two windows.
+            // Overlap the windows, because a mark may span two of them.
             at += read.saturating_sub(mark.len() - 1).max(1) as u64;
         }
         self.at = wrong;
@@ -264,7 +273,7 @@ struct End {
     vote: Option<u64>,
 }
 
-/// Reads a file up to its last whole commit. `whose` are the cluster and the node that it must be of.
+/// Reads a file up to its last complete commit. `whose` is the expected cluster and node, if any.
 pub(crate) fn read(
     read: ReadAt<'_>,
     length: u64,
@@ -297,7 +306,7 @@ pub(crate) fn read(
         return Err(Unread::Other { cluster, node });
     }
     let begin = records.at;
-    // First how far it is whole: tombstones that were collected by the end need not be kept.
+    // Find the last commit first, so that replay can skip tombstones that were collected by then.
     let (mut end, mut base): (Option<End>, _) = (None, 0);
     let mut before = begin;
     while let Some(bytes) = records.next()? {
@@ -329,7 +338,7 @@ pub(crate) fn read(
     let is_damaged = records.has_more_behind()?;
     let mut end = end.ok_or_else(|| damaged(&"its base is not whole"))?;
     if let (true, Some(at)) = (is_damaged, end.vote.take_if(|_| is_damaged)) {
-        // The node acknowledged more since.
+        // Drop the vote: the node acknowledged more events after it.
         end.at = at;
     }
     records.at = begin;
@@ -360,7 +369,7 @@ fn replay(records: &mut Records<'_>, end: &End) -> Result<DotStore, Unread> {
     let (mut parts, mut store): (Option<StoreParts>, Option<DotStore>) = (None, None);
     let mut commit = Unit::default();
     while records.at < end.at {
-        // It was whole a moment ago.
+        // This record was valid in the first pass.
         let bytes = records.next()?.ok_or_else(|| damaged(&"it changes"))?;
         match Record::read(&bytes).map_err(|error| damaged(&error))? {
             Record::Begin { context, floor } if parts.is_none() && store.is_none() => {

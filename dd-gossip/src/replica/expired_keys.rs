@@ -1,10 +1,12 @@
-//! Deletes expired data: values whose deadline has passed, deadlines that nothing needs any more, and idle keys.
+//! Deletes expired data: values past their deadline, obsolete deadlines, and idle keys.
 //!
-//! Nothing goes before the others have said, some seconds later, that nothing more can arrive that belongs to it: see
-//! [the gate](crate::replica::gate). An event that is later than that was made by a node that saw the end too.
+//! Deletion waits a few seconds, and then until the other members confirm that no more events for
+//! the data can arrive. See [the delete barrier](crate::replica::gate). Any later event was written
+//! by a node that had also seen the expiry.
 //!
-//! While a member is away, its events may prolong a key, or count in it. Then only values go of which no absent member has
-//! anything. Their deadlines stay, so values that arrive late end too.
+//! An absent member may have extended a key's lifetime or incremented a counter in it. So while a
+//! member is absent, we only delete values of which no absent member has any events. Their
+//! deadlines are kept, so that values that arrive late expire too.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -19,36 +21,39 @@ use crate::replica::Replica;
 use crate::replica::gate::Verdict;
 use crate::time::Time;
 
-/// Keys that wait to be cleared, at most. With more, the first ones go without waiting: at some 100 bytes each, and a tombstone
-/// after that, 64 MiB.
+/// Maximum number of expired keys awaiting deletion. Above this, the oldest are deleted without
+/// waiting. At about 100 bytes per key, and later per tombstone, this amounts to 64 MiB.
 pub const MAX_WAITING: usize = 640 * 1024;
 
-/// How long a key shows nothing before the others are asked. The members' clocks may differ by as much.
+/// How long a key must have had no visible value before we poll the other members. This is also the
+/// tolerated clock skew between members.
 const GRACE: Duration = Duration::from_secs(2);
-/// Keys that are deleted at one time: clients wait for that.
+/// Maximum number of keys deleted per step. Clients are blocked during a step.
 const BATCH: usize = 64;
 
-/// Keys by the time from which on they may be deleted.
+/// Keys ordered by the time that determines when they may be deleted.
 type ByTime = BTreeSet<(Time, Name)>;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct ExpiredKeys {
-    /// The keys with something to clear, by the time of their last change.
+    /// Keys with data to delete, ordered by the time of their last change.
     pub(super) waiting: ByTime,
-    /// The last of them, and of the idle keys, that has to stay while everybody is where they were then.
+    /// Scan positions in `waiting` and in the idle keys. Keys up to these positions were already
+    /// checked, and have to be kept until the membership changes.
     looked: [Option<(Time, Name)>; 2],
     changes: u64,
 }
 
 impl ExpiredKeys {
-    /// Idle keys may end earlier than before.
+    /// Restarts the scan of idle keys, because they may now expire earlier.
     pub(super) fn look_at_idle_keys_again(&mut self) {
         self.looked[1] = None;
     }
 }
 
 impl Replica {
-    /// The keys that wait to be cleared and those that end when they are idle, without those that have to stay for now.
+    /// Returns the keys awaiting deletion and the keys with an idle timeout, skipping any that are
+    /// known to be undeletable for now.
     fn undecided(&self) -> [impl Iterator<Item = &(Time, Name)>; 2] {
         let expired = &self.expiry.expired_keys;
         let is_same = expired.changes == self.gate.changes;
@@ -66,7 +71,7 @@ impl Replica {
         ]
     }
 
-    /// When something may be deleted next.
+    /// Returns the next time at which a deletion may be due.
     pub(super) fn poll_deletes(&self) -> Option<Time> {
         let [mut waiting, mut idle] = self.undecided();
         let waiting = waiting.next().map(|(since, _)| *since + self.grace());
@@ -74,12 +79,14 @@ impl Replica {
         waiting.into_iter().chain(idle).min()
     }
 
-    /// How long a key shows nothing before this node asks. Those before it, by their names, ask earlier.
+    /// Returns how long a key must have had no visible value before this node polls the others.
+    /// Members with lower names poll earlier.
     fn grace(&self) -> Duration {
         GRACE + self.turn() * 5
     }
 
-    /// Deletes what has ended, if the others have said that it may go. Returns whether there is more to delete at once.
+    /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
+    /// immediately.
     pub(super) fn delete_what_ended(&mut self, now: Time) -> bool {
         if self.expiry.expired_keys.waiting.len() > MAX_WAITING {
             return self.clear_before(now, now);
@@ -95,7 +102,7 @@ impl Replica {
             self.expiry.expired_keys.looked = Default::default();
             self.expiry.expired_keys.changes = self.gate.changes;
         }
-        // A value would otherwise go that a member prolonged after it had answered.
+        // Leave a margin, or we could delete a value that a member extended after responding.
         let before = match holds!("lifesince") {
             true => verdict.since.before(self.grace()),
             false => now,
@@ -111,7 +118,7 @@ impl Replica {
         more
     }
 
-    /// Clears some keys that have not changed since a time. Returns whether there are more.
+    /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
     fn clear_before(&mut self, now: Time, before: Time) -> bool {
         let waiting = self.expiry.expired_keys.waiting.iter();
         let due = waiting.take_while(|(since, _)| *since <= before);
@@ -122,7 +129,7 @@ impl Replica {
         due.len() == BATCH
     }
 
-    /// Takes away what a key has and does not show, unless another node owns the key.
+    /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
     fn clear(&mut self, now: Time, key: &Name) {
         let place = self.keys.store().root().children().get(key);
         let word = place.and_then(|place| word_of(place.children()));
@@ -138,11 +145,12 @@ impl Replica {
         {
             tracing::warn!(%error, "a key that is over stays");
         }
-        // A key that keeps something is looked at again later.
+        // Reindex the key, so that any remaining data is checked again later.
         self.note_word(now, key);
     }
 
-    /// Removes ended values of which no absent node has anything; their words stay. Returns whether there are more.
+    /// Removes expired values that have no events in `known`, the events that absent members may
+    /// have. Keeps their expiry records. Returns true if there may be more.
     fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
         let [waiting, _] = self.undecided();
         let due = waiting.take_while(|(since, _)| *since <= before);
@@ -152,14 +160,15 @@ impl Replica {
             let may_go = place.is_some_and(|place| {
                 let word = word_of(place.children());
                 let is_over = word.is_some_and(|at| self.has_passed(now, key, at));
-                // A value would otherwise go that an absent member has prolonged.
+                // An absent member that has the value may have extended its lifetime.
                 let is_known = holds!("lifeknown") && has_any(place, known);
                 is_over && has_value(place.children()) && !is_known
             });
             if !may_go || self.is_owned_by_another(key) {
                 continue;
             }
-            // A counter that an absent member increased would otherwise come back without an end.
+            // Keep the deadline, or a counter incremented by an absent member would come back
+            // without a TTL.
             let removed = match holds!("lifeleave") {
                 true => self.remove_key(now, key),
                 false => self.remove_at(now, std::slice::from_ref(key)),
@@ -175,7 +184,8 @@ impl Replica {
         more
     }
 
-    /// Deletes keys that nobody has written for as long as their family lasts. Returns whether there are more.
+    /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
+    /// there may be more.
     fn delete_idle(&mut self, now: Time, verdict: &Verdict) -> bool {
         let turn = self.turn();
         let is_due = |(end, key): &&(Time, Name)| {
@@ -189,7 +199,7 @@ impl Replica {
             let place = self.keys.store().root().children().get(key);
             let is_known = verdict.may_have.as_ref().zip(place);
             let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
-            // A key would otherwise go that an absent node writes.
+            // An absent node that has the key may still be writing to it.
             if is_known && holds!("idleknown") || self.is_owned_by_another(key) {
                 continue;
             }
@@ -204,7 +214,8 @@ impl Replica {
     }
 }
 
-/// Returns true if anything of the values under a key is in a context, be it an earlier part of a counter's run.
+/// Returns true if `known` has any event of the values under `key`, including the start of a
+/// counter's run.
 fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
     let shapes = key.children().iter();
     let mut values = shapes.filter(|(shape, _)| *shape != DEADLINE);

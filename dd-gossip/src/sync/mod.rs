@@ -1,4 +1,4 @@
-//! Syncs: one side sends the events that the other lacks.
+//! Syncs: a replica sends a peer the events that the peer is missing.
 
 pub(crate) mod atomic_groups;
 pub(crate) mod missing_events;

@@ -1,38 +1,45 @@
-//! Frames: the bytes between two replicas.
+//! Encoding and decoding of the frames that two replicas exchange.
 //!
 //! ```text
-//! frame     = version kind length body
-//! hello     = nonce replica heard                    first on every connection, from both sides
-//! digest    = bind hash fingerprint wall             "this is the hash of my context"
-//! same      = bind hash                              "mine is equal"
-//! want      = bind 0 context                         "this is my context, or a part of it"
-//! want      = bind 1 context                         "as well; send what I lack"
-//! want      = bind 2 at of context                   from older versions: as 1, of one of several peers
-//! want      = bind 3 context                         from older versions: "send no more"
-//! want      = bind 4 or 5 context                    from older versions: "send the rest", of what others sent
-//! data      = bind sync number flags chunk           a part of a message of a sync
-//! ack       = bind sync                              "all up to this sync is here"
-//! query     = bind number hash                       "this is the hash of my context; what is yours?"
-//! answer    = bind number votes 0                    "equal to that"
-//! answer    = bind number votes 1 context            "this one"
-//! answer    = bind number votes 2                    "too long for a frame"
-//! seal-ask  = bind number incarnations               "what have you seen of these?"
-//! seal-answer = bind number digests                  "this"
-//! differs   = bind sync number bits                  "of the ranges you asked about these differ"
-//! membership = message                               "of a membership service"; see `membership`
-//! features  = bind bits                              "this is what I can do"; once there are seals. What follows the
-//!                                                    bits and the fields of `node_state.rs` is passed over
-//! clock     = bind wall                              "this is my clock": to each process first, and when it was set
-//! kept      = bind context                           "these of your events are on my disk"; where disks acknowledge
-//! confirm   = bind number newest                     "have you my events up to this one?"
-//! reply     = bind number votes 0                    "yes", to that
-//! reply     = bind number votes 1 since moved hash   to a query: "since the context with this hash, these came"
+//! frame       = version kind length body
+//! hello       = nonce replica heard           sent first by both sides of a connection
+//! digest      = bind hash fingerprint wall    the hash of the sender's context
+//! same        = bind hash                     the contexts are equal
+//! want        = bind 0 context                the sender's context, or part of it
+//! want        = bind 1 context                as 0, and requests the missing events
+//! want        = bind 2 at of context          older versions: as 1, sent to one of several peers
+//! want        = bind 3 context                older versions: stop sending
+//! want        = bind 4 or 5 context           older versions: send what other peers did not
+//! data        = bind sync number flags chunk  a chunk of a sync message
+//! ack         = bind sync                     acknowledges all syncs up to this one
+//! query       = bind number hash              sends a context hash, requests the peer's context
+//! answer      = bind number votes 0           the context matches the hash
+//! answer      = bind number votes 1 context   the full context
+//! answer      = bind number votes 2           the context is too long for a frame
+//! seal-ask    = bind number incarnations      requests digests of these incarnations' events
+//! seal-answer = bind number digests           the requested digests
+//! differs     = bind sync number bits         which of the queried ranges differ
+//! membership  = message                       a membership message; see `membership`
+//! features    = bind bits                     supported features, sent once there are seals;
+//!                                             bytes after the bits and the fields of
+//!                                             `node_state.rs` are ignored
+//! clock       = bind wall                     the sender's clock, sent first to each process
+//!                                             and whenever the clock is set
+//! kept        = bind context                  the receiver's events on the sender's disk, if
+//!                                             acknowledgements require persistence
+//! confirm     = bind number newest            asks if the peer has our events up to `newest`
+//! reply       = bind number votes 0           positive response to `confirm`
+//! reply       = bind number votes 1 since moved hash
+//!                                             response to `query`: the events added since the
+//!                                             context whose hash is `since`
 //! ```
 //!
-//! `bind` is a hash of the nonces of the two processes: a frame from or for another incarnation of
-//! either is passed over. The messages of a sync are cut over its frames anywhere, so that nothing
-//! is too large for a frame. A whole one may go in a single frame between those of another: a unit of what is newer,
-//! or the floor under which that was made. What messages there are says `message.rs`.
+//! `bind` is a hash of both processes' nonces. A frame from or for another incarnation of either
+//! side is ignored.
+//!
+//! Sync messages (see `message.rs`) may be split across frames at any byte, so the frame size does
+//! not limit them. A single-frame message may be interleaved with the frames of another message. It
+//! carries either a unit of newer events or the floor under which that unit was built.
 
 use bytes::Bytes;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -46,11 +53,11 @@ use crate::wire::node_state::NodeState;
 /// The version of the frame format that this crate writes.
 pub const FRAME_VERSION: u8 = 1;
 
-/// Most bytes of an encoded context in a frame; what goes beyond is left out, which costs bytes
-/// later and is never wrong.
+/// Maximum size in bytes of an encoded context in a frame. The excess is omitted, which costs extra
+/// traffic later but is always safe.
 pub(crate) const MAX_CONTEXT: usize = MAX_FRAME - 1024;
 
-/// Nodes of which incarnations are sealed at one time, at most.
+/// Maximum number of nodes whose incarnations are sealed in one round.
 pub const MAX_SEALS: usize = 256;
 
 const HELLO: u8 = 1;
@@ -61,7 +68,7 @@ const DATA: u8 = 5;
 const ACK: u8 = 6;
 const QUERY: u8 = 7;
 const ANSWER: u8 = 8;
-/// Not a replica's affair: see [`membership_message`].
+/// Not handled by the replica. See [`membership_message`].
 const MEMBERSHIP: u8 = 9;
 const SEAL_ASK: u8 = 10;
 const SEAL_ANSWER: u8 = 11;
@@ -89,7 +96,7 @@ const ENDS_MESSAGE: u8 = 0b100;
 const ENDS_SESSION: u8 = 0b1000;
 const ASIDE: u8 = 0b1_0000;
 
-/// A frame that carries a message of a membership service.
+/// Wraps a membership `message` in a frame.
 pub fn membership_frame(message: &[u8]) -> Bytes {
     let mut w = Writer::new();
     w.byte(FRAME_VERSION);
@@ -98,7 +105,7 @@ pub fn membership_frame(message: &[u8]) -> Bytes {
     w.finish().into()
 }
 
-/// The message of a membership service that a frame carries, if it carries one.
+/// Extracts the membership message from `frame`. Returns `None` for other kinds of frame.
 pub fn membership_message(frame: &Bytes) -> Option<Result<Bytes, FrameError>> {
     if !matches!(frame.as_ref(), [FRAME_VERSION, MEMBERSHIP, ..]) {
         return None;
@@ -111,8 +118,8 @@ pub fn membership_message(frame: &Bytes) -> Option<Result<Bytes, FrameError>> {
     Some(message.map_err(FrameError::from))
 }
 
-/// Whether a frame carries data of a sync; the others are small and only steer. For whoever
-/// counts traffic or gives data a lane of its own.
+/// Returns true if `frame` carries sync data, as opposed to being a small control frame. Useful for
+/// counting traffic or sending data on a separate channel.
 pub fn carries_data(frame: &[u8]) -> bool {
     matches!(frame, [FRAME_VERSION, DATA, ..])
 }
@@ -120,11 +127,11 @@ pub fn carries_data(frame: &[u8]) -> bool {
 /// The kind of a sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SyncKind {
-    /// Everything that the peer lacks, each piece visible as it comes.
+    /// All events that the peer is missing.
     Ordinary,
-    /// The newest own events, visible together.
+    /// The newest local events, applied atomically.
     Push,
-    /// Everything that is live, for a peer that is behind what was forgotten.
+    /// All live events, for a peer that has missed garbage-collected tombstones.
     Reconciliation,
 }
 
@@ -132,93 +139,96 @@ pub(crate) enum SyncKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ask {
     Nothing,
-    /// Everything that is lacking.
+    /// Send all missing events.
     Everything,
-    /// No more of what it was asked for: another peer sends everything.
+    /// Stop sending, because another peer is sending everything.
     Stop,
-    /// The rest, behind what several others sent. Older versions ask so, and get no answer.
+    /// Send the events that several other peers did not. Only older versions request this, and they
+    /// get no response.
     Rest,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// `heard`: the peer's own hello has come.
+    /// The handshake. `heard` is true if the sender has received the peer's hello.
     Hello {
         nonce: u64,
         replica: ReplicaId,
         heard: bool,
     },
-    /// From one process to another: `bind` is a hash of the nonces of both.
+    /// A frame tied to a pair of processes. `bind` is a hash of their nonces.
     Bound { bind: u64, body: Body },
-    /// A kind that this version does not know: it is passed over.
+    /// A frame kind that this version does not know, and ignores.
     Unknown(u8),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Body {
-    /// `wall`: the sender's clock, in milliseconds since 1970; 0 if it has none.
+    /// `wall` is the sender's clock in milliseconds since the Unix epoch, or 0 if it has none.
     Digest {
         hash: u128,
         fingerprint: u64,
         wall: u64,
     },
-    /// The hash of a context that is equal.
+    /// Reports that the context with this hash equals the sender's.
     Same(u64),
     Want {
         ask: Ask,
         context: Context,
     },
     Data(Data),
-    /// All up to this sync is there.
+    /// Acknowledges all syncs up to this one.
     Ack(u64),
     Query {
         number: u64,
         hash: u128,
     },
-    /// `votes`: what its node acknowledged before this process is here, as far as anybody has it.
+    /// `votes` is true if the sender has everything that its node acknowledged before this process
+    /// started, to the extent that any node still has it.
     Answer {
         number: u64,
         votes: bool,
         answer: Answer,
     },
-    /// Asks for digests of the events seen of these incarnations, and of those before them of their nodes.
+    /// Requests digests of the events seen from each incarnation in `last` and from the earlier
+    /// incarnations of its node.
     SealAsk {
         number: u64,
         last: Vec<ReplicaId>,
     },
-    /// A digest for each; none where its node's process may still run.
+    /// One digest per requested incarnation, or `None` if that process may still be running.
     SealAnswer {
         number: u64,
         digests: Vec<Option<u64>>,
     },
-    /// Which of the ranges of the `number`-th question of a reconciliation differ.
+    /// Reports which ranges differ in query `number` of a reconciliation.
     Differs {
         sync: u64,
         number: u64,
         bits: Vec<bool>,
     },
-    /// Abilities of the process beyond the first release of frame version 1, as bits.
+    /// A bit set of the supported features added since the first release of frame version 1.
     Features(u64, NodeState),
-    /// The sender's clock, in milliseconds since 1970.
+    /// The sender's clock, in milliseconds since the Unix epoch.
     Clock(u64),
-    /// The events of the receiver that are on the sender's disk.
+    /// The receiver's events that are on the sender's disk.
     Kept(Context),
-    /// Asks whether all events of the sender up to this one are there.
+    /// Asks whether the receiver has all of the sender's events up to `newest`.
     Confirm {
         number: u64,
         newest: u64,
     },
 }
 
-/// The context of whoever was asked. The last two are for processes that take replies.
+/// The responder's context. `Has` and `Moved` are only sent to peers that support `reply` frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
     Equal,
     Context(Context),
     TooLong,
-    /// The events that were asked about are there.
+    /// The responder has the requested events.
     Has,
-    /// The events since a context that both sides have, and a hash of the whole.
+    /// The events added since a context that both sides know, and a hash of the full context.
     Moved {
         since: u64,
         moved: Moved,
@@ -240,15 +250,15 @@ pub(crate) struct Data {
 pub(crate) enum Ends {
     Nothing,
     Message,
-    /// Its last message, and so the sync.
+    /// The chunk ends the last message, and with it the sync.
     Sync,
-    /// It is a message by itself, in the middle of another.
+    /// The chunk is a complete message, interleaved with the chunks of another.
     Aside,
 }
 
 impl Frame {
     pub(crate) fn encode(&self) -> Bytes {
-        /// Bytes of most frames, beside their data.
+        /// Enough bytes for most frames, excluding their data.
         const ROOM: usize = 64;
         let data = match self {
             Frame::Bound {
@@ -276,7 +286,7 @@ impl Frame {
             Frame::Unknown(kind) => *kind,
         };
         let body = w.finish();
-        // Without room to spare `Bytes` needs no allocation of its own.
+        // Size the buffer exactly: without spare capacity, `Bytes` needs no extra allocation.
         let digits = (body.len() | 1).ilog2() as usize / 7 + 1;
         let mut w = Writer::with_room(2 + digits + body.len());
         w.byte(FRAME_VERSION);
@@ -307,7 +317,7 @@ impl Frame {
             r.finish()?;
             return Ok(hello);
         }
-        // A kind that is unknown need not have one.
+        // Defer this error, because an unknown kind need not have a `bind`.
         let bind = r.array().map(u64::from_be_bytes);
         match Body::decode(kind, r, bytes)? {
             Some(body) => Ok(Frame::Bound { bind: bind?, body }),
@@ -318,7 +328,7 @@ impl Frame {
 }
 
 impl Body {
-    /// Returns its kind.
+    /// Writes the body to `w` and returns the frame kind.
     fn encode(&self, w: &mut Writer) -> u8 {
         match self {
             Body::Digest {
@@ -424,7 +434,7 @@ impl Body {
         }
     }
 
-    /// The rest of `frame` behind its `bind`. `None` if this version does not know the kind.
+    /// Decodes the part of `frame` after `bind`. Returns `None` if `kind` is unknown.
     fn decode(kind: u8, mut r: Reader<'_>, frame: &Bytes) -> Result<Option<Self>, FrameError> {
         let body = match kind {
             DIGEST => Body::Digest {
@@ -589,7 +599,7 @@ pub(crate) fn write_bits(bits: &[bool], w: &mut Writer) {
     }
 }
 
-/// Reads so many bits. Those that are left of the last byte have to be 0.
+/// Reads `count` bits. The unused bits of the last byte must be 0.
 pub(crate) fn read_bits(count: usize, r: &mut Reader<'_>) -> Result<Vec<bool>, DecodeError> {
     let mut bits = Vec::new();
     while bits.len() < count {
@@ -603,7 +613,7 @@ pub(crate) fn read_bits(count: usize, r: &mut Reader<'_>) -> Result<Vec<bool>, D
     Ok(bits)
 }
 
-/// The number of items that follow, if it is no more than `most` of them.
+/// Reads an item count, and fails if it exceeds `most`.
 fn count(r: &mut Reader<'_>, most: usize, items: &'static str) -> Result<usize, FrameError> {
     let count = r.varint()?;
     let few = usize::try_from(count).ok().filter(|count| *count <= most);
@@ -618,32 +628,35 @@ fn few<T>(
     Ok((0..count).map(|_| one(r)).collect::<Result<_, _>>()?)
 }
 
-/// Why a frame was refused. It changed nothing, and nothing of what was under way from its sender takes
-/// effect; what had come and was complete stays. The connection that it came over has to go.
+/// The reason why a frame was rejected.
+///
+/// The frame's data is not applied, and incomplete transfers from its sender are discarded.
+/// Completed transfers are kept. The caller must close the connection.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
-    /// It is longer than [`MAX_FRAME`].
+    /// The frame is longer than [`MAX_FRAME`].
     #[error("a frame of {0} bytes; at most {MAX_FRAME} are allowed")]
     TooLong(usize),
-    /// It has another version.
+    /// The frame has an unsupported version.
     #[error("frame version {0}, this node speaks {FRAME_VERSION}: upgrade the older of the two")]
     Version(u8),
-    /// It is no encoding of anything.
+    /// The frame is malformed.
     #[error("a damaged frame: {0}")]
     Decode(#[from] DecodeError),
-    /// It is well-formed and can't be true.
+    /// The frame is well-formed but violates the protocol.
     #[error("a frame that can't be true: {0}")]
     Untrue(&'static str),
-    /// A limit of the protocol was passed.
+    /// A protocol limit was exceeded.
     #[error("beyond a limit of the protocol: {0}")]
     Limit(&'static str),
-    /// A reader has the name of a member. That would count as down for ever, and everybody would wait for it.
+    /// A read replica has the same name as a member. That member would be considered down forever,
+    /// and all nodes would wait for it.
     #[error(
         "a member of the cluster has the name of this reader: give the reader another name, or remove the member first"
     )]
     ReaderName,
-    /// It came from a node that is not connected.
+    /// The sender is not connected.
     #[error("a frame from a node that is not connected")]
     NotConnected,
 }

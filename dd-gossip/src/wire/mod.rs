@@ -1,4 +1,4 @@
-//! Frames and messages: the bytes that replicas send each other.
+//! The wire format: frames and messages exchanged between replicas.
 
 pub(crate) mod context_chunks;
 pub(crate) mod frame;

@@ -1,13 +1,13 @@
-//! Traffic by kind of frame.
+//! Traffic counters by frame kind.
 
 use crate::wire::frame::{Body, Frame, SyncKind};
 
-/// Frames of one kind, in one direction.
+/// Counters for one kind of frame in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
-    /// How many.
+    /// Number of frames.
     pub frames: u64,
-    /// Their bytes.
+    /// Total size of the frames in bytes.
     pub bytes: u64,
 }
 
@@ -18,38 +18,38 @@ impl Traffic {
     }
 }
 
-/// Frames of one direction, by their kind.
+/// Traffic in one direction, by frame kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TrafficByKind {
-    /// Greetings of processes.
+    /// Handshakes, including feature and clock announcements.
     pub hello: Traffic,
-    /// Hashes of contexts, sent to compare.
+    /// Context hashes, sent for comparison.
     pub digest: Traffic,
-    /// Answers that a hash is equal.
+    /// Responses reporting that a hash matches.
     pub same: Traffic,
-    /// Contexts, sent to be given what is missing.
+    /// Contexts, sent to request missing events.
     pub want: Traffic,
-    /// Data that was asked for.
+    /// Requested sync data.
     pub exchange: Traffic,
-    /// Data that was pushed.
+    /// Pushed data.
     pub flush: Traffic,
-    /// Reconciliations: questions, answers and data.
+    /// Reconciliation queries, responses and data.
     pub comparison: Traffic,
     /// Acknowledgements of data.
     pub ack: Traffic,
-    /// Questions for contexts, of barriers.
+    /// Context queries and confirmation requests, sent for barriers.
     pub query: Traffic,
-    /// Answers to those.
+    /// Responses to queries and confirmation requests.
     pub answer: Traffic,
-    /// Questions and answers about what may be sealed.
+    /// Sealing requests and responses.
     pub seal: Traffic,
     /// Frames of kinds that this version does not know.
     pub unknown: Traffic,
 }
 
 impl TrafficByKind {
-    /// All kinds with their names, in the order of the fields.
+    /// Returns the name and counters of each kind, in field order.
     pub fn kinds(&self) -> [(&'static str, Traffic); 12] {
         [
             ("hello", self.hello),

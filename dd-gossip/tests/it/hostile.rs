@@ -1,5 +1,5 @@
-//! Frames that are damaged, cut off, made up or in the wrong place: each is an error or passed over,
-//! and changes nothing. Those that are well-formed and can't be true are in `untrue`.
+//! Corrupt, truncated, random and misplaced frames must be rejected or ignored without changing the
+//! state. `untrue` covers well-formed frames that violate the protocol.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -13,8 +13,8 @@ use crate::support::craft::{self, Stranger};
 use crate::support::recording::{Recording, comparison, sync_and_push};
 use crate::support::{Rng, assert_sound, config, node, replica_id, visible};
 
-/// Hands a frame over in the place of the `at`-th of a recording. A refusal is counted and changes
-/// nothing; whatever happens, the replica agrees with itself and can go on.
+/// Delivers `frame` in place of frame `at` of `recording`. Checks that a rejection is counted and
+/// changes nothing, and that the replica stays consistent through the remaining frames.
 fn hand_damaged(recording: &Recording, at: usize, frame: &Bytes) -> Result<(), FrameError> {
     let mut replica = recording.played(at);
     let before = visible(&mut replica);
@@ -40,7 +40,7 @@ fn recordings() -> [Recording; 2] {
     [sync_and_push(), comparison()]
 }
 
-/// A frame with `change` made to its body, and the length set right again.
+/// Applies `change` to the body of `frame` and fixes up the length.
 fn with_body(frame: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let header = if frame[2] < 0x80 { 3 } else { 4 };
     let mut body = frame[header..].to_vec();
@@ -105,7 +105,7 @@ fn no_single_byte_that_is_changed_does_harm() {
         while let Some((recording, at, frame, position)) =
             places.get(next.fetch_add(1, Ordering::Relaxed))
         {
-            // A fifth of all changes, others at each position.
+            // Try a fifth of all masks, varying the subset by position.
             for mask in (1..=255).skip(position % 5).step_by(5) {
                 let mut damaged = frame.to_vec();
                 damaged[*position] ^= mask;
@@ -117,14 +117,14 @@ fn no_single_byte_that_is_changed_does_harm() {
             }
         }
     };
-    // It takes long, and would go on alone on one core when the other tests are done.
+    // Use all cores, or this slow test would keep running on one after the others finish.
     thread::scope(|scope| {
         let others = thread::available_parallelism().map_or(0, |cores| cores.get() - 1);
         (0..others).for_each(|_| drop(scope.spawn(damage)));
         damage();
     });
     let (refused, accepted) = (refused.into_inner(), accepted.into_inner());
-    // Neither all nor none: payloads are opaque, and a frame for another process is passed over.
+    // Some changes are accepted: payloads are opaque, and frames for another process are ignored.
     assert!(
         refused > 10_000 && accepted > 10_000,
         "{refused}, {accepted}"
@@ -177,7 +177,7 @@ fn random_messages_leave_a_sound_replica() {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
         let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
         for _ in 0..4 {
-            // Small numbers everywhere, so that some of it decodes.
+            // Use small byte values so that some messages decode.
             let len = rng.below(60);
             let mut message: Vec<u8> = (0..len).map(|_| rng.below(4) as u8).collect();
             message.insert(0, rng.below(4) as u8);
@@ -206,7 +206,7 @@ fn a_length_that_can_not_be_true_is_refused() {
             assert_eq!(result, Err(DecodeError::Truncated.into()));
         }
     }
-    // A context of more origins than bytes.
+    // A context that claims more origins than it has bytes.
     let mut w = Writer::new();
     w.byte(1);
     w.varint(u64::MAX);
@@ -281,7 +281,7 @@ fn who_has_not_greeted_is_answered_with_a_hello() {
         assert_eq!(recording.hand(&mut b, at, frame), Ok(()));
     }
     assert_eq!(visible(&mut b), before);
-    // The hello was lost, so the peer gets one again.
+    // The hello appears to have been lost, so it is resent.
     assert_eq!(b.poll_transmit(Time::ZERO, &node("a")), Some(hello));
     assert_eq!(b.poll_transmit(Time::ZERO, &node("a")), None);
 }
@@ -319,7 +319,7 @@ fn frames_for_or_from_another_process_are_passed_over() {
     assert_eq!(b.poll_event(), None);
 }
 
-/// Three units of a sync and its end, as frames.
+/// Returns the frames of a sync with `padding` empty units, three real units and an end.
 fn exchange(stranger: &mut Stranger, padding: usize) -> Vec<Bytes> {
     let a = stranger.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
@@ -395,7 +395,7 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
         }
         assert_eq!(b.counts().sessions_broken, 1);
         assert_eq!(b.counts().exchanges_received, 0);
-        // Only a long sync leaves the events before the gap here, and nothing else is claimed.
+        // Only a long sync applies the events before the gap. No other events are marked as seen.
         let applied = if padding > 0 { lost } else { 0 };
         assert_eq!(b.view::<OrSet<String>>(b"key").len(), applied);
         assert_eq!(b.state().context().len(), applied as u64);

@@ -1,4 +1,4 @@
-//! Tests of dd-gossip through its public API: replicas that are handed frames and time.
+//! Integration tests that drive replicas through the public API, supplying frames and time.
 
 mod budgets;
 mod clusters;

@@ -1,4 +1,4 @@
-//! Writes during a sync do not wait for its end.
+//! Writes made during a sync are delivered without waiting for it to finish.
 
 use std::time::Duration;
 
@@ -11,15 +11,16 @@ use crate::support::craft::{self, ASIDE, ENDS_MESSAGE};
 use crate::support::net::Net;
 
 const MIB: usize = 1024 * 1024;
-/// Bytes of data in a frame, as stores have it.
+/// Data bytes per frame, matching the size that stores use.
 const CHUNK: usize = 8 * 1024;
 
-/// Two that were equal and apart since; a has written much meanwhile, and has sent some of it by now.
+/// Returns a network in which `b` is partway through syncing a large backlog that `a` wrote during
+/// a partition.
 fn catching_up() -> Net {
     catching_up_in(&["a", "b"])
 }
 
-/// As above, with others that are connected to a alone.
+/// Like `catching_up`, with additional nodes that are disconnected from `b`.
 fn catching_up_in(names: &[&str]) -> Net {
     let with_chunk = |name: &&str| Config {
         chunk: CHUNK,
@@ -37,7 +38,7 @@ fn catching_up_in(names: &[&str]) -> Net {
     });
     set_large(&mut net, "x");
     net.connect("a", "b");
-    // The first ones bring nothing yet: a looks for what b lacks.
+    // The first frames carry no data, because `a` is still finding the events that `b` is missing.
     for _ in 0..20 {
         net.carry_one().expect("it is far from the end");
     }
@@ -49,13 +50,13 @@ fn set_large(net: &mut Net, letter: &str) {
     net.write::<LwwRegister<String>>("a", "large", |large| large.set(&letter.repeat(MIB)));
 }
 
-/// Counts, a while after what was before.
+/// Advances the clock by 1 ms and increments the counter on `a`.
 fn count(net: &mut Net) {
     net.now = net.now + Duration::from_millis(1);
     net.write::<PnCounter>("a", "hits", |hits| hits.add(1));
 }
 
-/// Counts and does something else, as one.
+/// Increments the counter and runs `other` in one transaction.
 fn count_and(net: &mut Net, other: impl FnOnce(&mut Transaction<'_>)) {
     net.now = net.now + Duration::from_millis(1);
     let now = net.now;
@@ -80,7 +81,7 @@ fn large(net: &Net) -> Option<char> {
         .and_then(|text| text.chars().next())
 }
 
-/// Carries frames until the counter has a value, and returns how many those were.
+/// Delivers frames until the counter on `b` equals `value`. Returns the number of frames.
 fn carry_until(net: &mut Net, value: i128) -> usize {
     let frames = (0..10_000).find(|_| {
         net.carry_one();
@@ -89,7 +90,7 @@ fn carry_until(net: &mut Net, value: i128) -> usize {
     frames.expect("it never comes") + 1
 }
 
-/// Frames in the middle of a message.
+/// Counts the sent frames that were interleaved with another message.
 fn asides(net: &Net) -> usize {
     let data = net
         .sent
@@ -114,7 +115,7 @@ fn a_small_update_overtakes_what_is_old() {
     let renewed = net["a"].counts().exchanges_renewed;
     assert_eq!(renewed, updates);
     net.assert_equal();
-    // Nothing of it was pushed again, and the sync began once.
+    // No update was pushed again, and the sync was not restarted.
     assert_eq!(net["a"].counts().flushes_sent, 0);
     assert_eq!(net["a"].counts().exchanges_sent, 1);
     let known = net["b"].counts().events_known;
@@ -133,7 +134,8 @@ fn a_small_update_overtakes_a_large_value_that_is_under_way() {
     count(&mut net);
     assert!(carry_until(&mut net, 1) < 4);
     assert_eq!((asides(&net), large(&net)), (1, None));
-    // One that is too large for that waits for its end, and nothing else does, as soon as that one is here.
+    // An update too large to interleave waits for the end of the large value, and only delays other
+    // updates until it has arrived.
     let names: Vec<String> = (0..2000).map(|n| format!("element {n}")).collect();
     net.now = net.now + Duration::from_millis(1);
     net.write::<OrSet<String>>("a", "words", |set| {
@@ -150,7 +152,7 @@ fn so_does_what_others_write() {
     let mut net = catching_up_in(&["a", "b", "c"]);
     net.now = net.now + Duration::from_millis(1);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
-    // c has to catch up with a as well.
+    // `c` also has to catch up with `a`.
     let frames = carry_until(&mut net, 1);
     assert_eq!(large(&net), None, "after {frames} frames");
     net.settle();
@@ -225,7 +227,7 @@ fn a_sync_ends_though_something_is_written_between_all_frames() {
 #[test]
 fn the_longer_a_sync_takes_the_less_often_it_is_renewed() {
     let mut net = catching_up();
-    // After 1024 s there has to be one in between.
+    // After 1024 s of syncing, renewals must be at least one second apart.
     count(&mut net);
     net.carry_one();
     net.now = net.now + Duration::from_secs(1024);

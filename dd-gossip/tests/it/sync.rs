@@ -1,4 +1,4 @@
-//! Syncs and reconciliations: what they cost, and what is left of them when they are cut.
+//! Tests the traffic cost of syncs and reconciliations, and their behavior when interrupted.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
     });
 }
 
-/// Kinds and bytes of all frames while two equal replicas with so many keys have nothing to do.
+/// Returns the frame kinds and total bytes that two idle, equal replicas with `keys` keys exchange.
 fn idle_traffic(keys: usize) -> (Vec<u8>, usize) {
     let mut net = Net::mesh(&["a", "b"]);
     for n in 0..keys {
@@ -41,7 +41,7 @@ fn two_idle_replicas_compare_one_hash() {
     let same = kinds.iter().filter(|kind| **kind == craft::SAME).count();
     assert_eq!(digests + same, kinds.len(), "nothing else is sent");
     assert_eq!(digests, same, "each is answered");
-    // Each side asks every 8 s, give or take a quarter.
+    // Each side sends a digest every 8 s, with 25% jitter.
     assert!((120..=200).contains(&digests), "{digests}");
     assert!(
         bytes <= 64 * digests,
@@ -54,7 +54,7 @@ fn two_idle_replicas_compare_one_hash() {
     );
 }
 
-/// Bytes of data to a peer that lacks ten of so many keys.
+/// Returns the bytes sent to a peer that is missing updates to ten out of `keys` keys.
 fn catching_up(keys: usize) -> usize {
     let mut net = Net::mesh(&["a", "b"]);
     for n in 0..keys {
@@ -117,7 +117,7 @@ fn a_large_value_is_cut_over_frames() {
     assert_eq!(frames.len(), value.len().div_ceil(MAX_FRAME - 64));
     let found = net["b"].view::<LwwRegister<String>>(b"large").get();
     assert!(found == Ok(Some(value.clone())), "the value is whole");
-    // To a node that joins it goes by a sync.
+    // A joining node receives the value through a sync.
     net.put(Replica::new(config("c", &["a", "b"]), net.now));
     net.connect("b", "c");
     net.settle();
@@ -133,7 +133,7 @@ fn small_frames(name: &str, peers: &[&str]) -> Config {
     }
 }
 
-/// Two that differ in more than one frame holds, both ways.
+/// Returns two disconnected replicas, each missing several frames of data from the other.
 fn apart() -> Net {
     let names = ["a", "b"];
     let mut net = Net::with(names.map(|name| small_frames(name, &names)).to_vec());
@@ -195,7 +195,8 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
     assert!(resumed > 20, "{resumed} of {all} were applied in part");
 }
 
-/// c had a's keys and was away; a has changed and removed some, and forgotten the removals.
+/// Returns a network in which `c` synced with `a` and was then partitioned. Since then, `a` has
+/// changed and removed keys and garbage-collected the tombstones.
 fn behind() -> Net {
     let mut a = small_frames("a", &["b", "c"]);
     a.timing.away = Duration::from_secs(10);
@@ -290,7 +291,7 @@ fn a_question_that_is_lost_is_asked_again() {
     let mut net = Net::of(&["a", "b"]);
     insert(&mut net, "a", "key", "element");
     net.connect("a", "b");
-    // b's want is made and lost.
+    // Drop the `want` frame from `b`.
     let lost = loop {
         let mut frames = Vec::new();
         while let Some(frame) = net.poll("b", "a") {
@@ -339,7 +340,7 @@ fn a_replica_says_when_it_has_caught_up() {
 
 #[test]
 fn equal_contexts_with_another_state_are_reported() {
-    // The same event, with another outcome: what a fault in memory would do.
+    // Simulate memory corruption: both stores have seen the event, but their states differ.
     let dot = Dot::new(replica_id("z"), 1);
     let path = craft::path(&[b"key", b"or_set<str>", b"element"]);
     let (mut store, mut faulty) = (DotStore::new(), DotStore::new());
@@ -355,7 +356,7 @@ fn equal_contexts_with_another_state_are_reported() {
     assert!(events.contains(&Event::Diverged(node("a"))), "{events:?}");
 }
 
-/// A peer that was told a context is told the difference since, until an answer stays out.
+/// After sending its full context, a replica sends only deltas until a response times out.
 #[test]
 fn a_context_is_stated_once() {
     let own = config("b", &["a"]);
@@ -391,7 +392,7 @@ fn a_context_is_stated_once() {
     assert!(again > first, "{again}");
 }
 
-/// Not by each: what is on its way from one is not asked for again.
+/// Events in flight from one peer are not requested from the other.
 #[test]
 fn who_lacks_everything_is_sent_it_once_though_two_have_it() {
     let mut net = Net::of(&["a", "b", "c"]);
@@ -402,7 +403,7 @@ fn who_lacks_everything_is_sent_it_once_though_two_have_it() {
         });
     }
     net.run_millis(20_000);
-    // The digests of both arrive before it has said anything to either.
+    // Both digests reach `c` before it responds to either.
     for other in ["a", "b"] {
         net.hold_up(other, "c");
         net.connect(other, "c");

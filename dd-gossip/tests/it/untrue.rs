@@ -1,5 +1,5 @@
-//! Frames that are well-formed and can't be true, or go beyond a limit on values: each is refused,
-//! names what is wrong, and changes nothing, then or later.
+//! Well-formed frames that violate the protocol or exceed value limits must be rejected with a
+//! specific error, and must never take effect.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use dd_gossip::{Config, FrameError, MAX_KEY, Replica, Time};
 use crate::support::craft::{self, ASIDE, COMPARISON, PUSH, SYNC, Stranger};
 use crate::support::{assert_sound, config, incarnation, replica_id, restarted, visible, write};
 
-/// A replica that has made one event, and a peer that says whatever it is told to.
+/// Returns a replica with one local event, and a scripted peer.
 fn scene() -> (Replica, Stranger) {
     scene_of(config("b", &["a", "c"]))
 }
@@ -31,12 +31,12 @@ fn scene_of(config: Config) -> (Replica, Stranger) {
     (b, stranger)
 }
 
-/// The `seq`-th event of the peer.
+/// Returns the dot of the peer's event `seq`.
 fn theirs(seq: u64) -> Dot {
     Dot::new(replica_id("a"), seq)
 }
 
-/// The `seq`-th event of the receiver, which has made one.
+/// Returns the dot of the receiver's event `seq`. Only event 1 exists.
 fn own(seq: u64) -> Dot {
     Dot::new(replica_id("b"), seq)
 }
@@ -46,8 +46,8 @@ fn element() -> Path {
     craft::path(&[b"key", set.name().as_bytes(), b"element"])
 }
 
-/// All frames but the last are accepted; the last is refused and changes nothing, not even when
-/// another peer speaks before the connection is ended.
+/// Asserts that only the last frame is rejected, and that it changes nothing even if another peer
+/// syncs before the connection is closed.
 fn assert_refused(b: &mut Replica, stranger: &Stranger, frames: &[Bytes], error: &FrameError) {
     let (last, others) = frames.split_last().expect("frames");
     for frame in others {
@@ -69,7 +69,7 @@ fn assert_refused(b: &mut Replica, stranger: &Stranger, frames: &[Bytes], error:
     assert_sound(b);
 }
 
-/// The same unit in a sync of each kind.
+/// Asserts that `unit` is rejected with `error` in every kind of sync.
 fn assert_unit_refused(unit: &Unit, error: &FrameError) {
     let everything: Context = unit.dots().collect();
     let (mut b, mut stranger) = scene();
@@ -115,7 +115,7 @@ fn events_of_this_replica_that_it_never_made() {
     ] {
         let (mut b, mut stranger) = scene();
         let frames = stranger.sync(SYNC, &[craft::unit(&unit)]);
-        // Not the end of the sync.
+        // Rebuild the frame so that it does not end the sync.
         let data = craft::data_frame(&frames[0]).expect("data");
         let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &data.chunk);
         assert_refused(&mut b, &stranger, &[frame], &error);
@@ -134,7 +134,7 @@ fn events_of_this_replica_that_it_never_made() {
 
 #[test]
 fn a_removal_that_saw_what_this_replica_never_made() {
-    // It would make what this replica writes next dead everywhere else, as soon as it is written.
+    // Such a removal would delete this replica's next write on all other replicas.
     let error = FrameError::Untrue("an event of this replica that it never made");
     let saw = craft::dots(&[own(1), own(2)]);
     assert_unit_refused(&craft::removal(&element(), theirs(1), saw), &error);
@@ -229,7 +229,7 @@ fn one_event_at_two_places() {
     unit.extend(craft::add(&element(), theirs(1)));
     unit.normalize();
     assert_unit_refused(&unit, &error);
-    // Over two parts of a comparison, at two places or twice at one.
+    // The same event in two parts of a reconciliation, at different paths or the same path.
     for path in [other, element()] {
         let (mut b, mut stranger) = scene();
         let parts = [&element(), &path].map(|path| {
@@ -326,7 +326,7 @@ fn what_goes_aside_is_a_unit_or_a_floor_of_a_sync() {
         let aside = stranger.data(1, 1, kind | ASIDE, message);
         assert_refused(&mut b, &stranger, &[first, aside], &error);
     }
-    // Nor is it one that ends amidst, or behind a gap.
+    // An interleaved message is not applied if it is truncated or follows a gap.
     let (mut b, stranger) = scene();
     let first = stranger.data(1, 0, SYNC, &[0]);
     let cut = stranger.data(1, 1, SYNC | ASIDE, &unit[..unit.len() - 1]);
@@ -381,7 +381,7 @@ fn values_beyond_the_limits() {
         let error = DecodeError::Limit(what).into();
         assert_refused(&mut b, &stranger, &[frame], &error);
     }
-    // Values of peers may be larger than own ones.
+    // The limits for values from peers may be higher than for local writes.
     let accepted = crdt_core::Limits {
         element: 41,
         payload: 51,
@@ -423,10 +423,10 @@ fn contexts_with_too_many_ranges() {
         body.resize(body.len() + 2 * ranges, 0);
         body
     };
-    // As many as fit into a frame are fine.
+    // Any number of ranges that fits in one frame is accepted.
     let frame = stranger.bound(craft::WANT, &want(32_000));
     assert_eq!(stranger.say(&mut b, &frame), Ok(()));
-    // In a message of several frames there could be more than are allowed.
+    // A message that spans several frames can exceed the limit.
     let mut context = want(crdt_core::MAX_RANGES + 1).split_off(1);
     let mut end = vec![2, 0];
     end.append(&mut context);
@@ -459,7 +459,8 @@ fn parts_that_there_are_not() {
     }
 }
 
-/// Older versions ask several for a part each, and one for the rest: it gets everything, or no answer.
+/// Older versions request one part from each of several peers, and the rest from one. A request for
+/// a part gets everything, and the other requests get no response.
 #[test]
 fn what_older_versions_ask_for() {
     for (ask, answers) in [
@@ -516,7 +517,7 @@ fn a_push_that_builds_on_something_else_is_asked_for_anew() {
     let (mut b, mut stranger) = scene();
     let news = craft::dots(&[theirs(1)]);
     let unit = craft::add(&element(), theirs(1));
-    // The hash is that of a context without this replica's event, on which both had agreed.
+    // The hashed context omits the receiver's event, which is in the agreed base context.
     let frames = stranger.sync(PUSH, &[craft::push(&news, &news, &unit)]);
     let before = visible(&mut b);
     stranger.hear(&mut b);
@@ -534,7 +535,7 @@ fn a_push_that_builds_on_something_else_is_asked_for_anew() {
 #[test]
 fn an_answer_to_a_question_that_was_not_asked() {
     let (mut b, stranger) = scene();
-    // One was, when both had agreed.
+    // Query 1 was issued when the two sides agreed on a context, so use number 2.
     let frames = [stranger.answer(2, true, &Context::new())];
     let error = FrameError::Untrue("an answer to what was not asked");
     assert_refused(&mut b, &stranger, &frames, &error);
@@ -543,7 +544,7 @@ fn an_answer_to_a_question_that_was_not_asked() {
 #[test]
 fn an_answer_with_events_of_the_receiver_that_it_never_made() {
     let (mut b, stranger) = scene();
-    stranger.hear(&mut b); // its question among them
+    stranger.hear(&mut b); // includes the query
     let frames = [stranger.answer(1, true, &craft::dots(&[own(2)]))];
     let error = FrameError::Untrue("events of this replica that it never made");
     assert_refused(&mut b, &stranger, &frames, &error);
@@ -551,7 +552,8 @@ fn an_answer_with_events_of_the_receiver_that_it_never_made() {
 
 #[test]
 fn answers_about_seals_that_fit_no_question() {
-    // Its own former process is gone: it asks whether all have seen the same of it.
+    // After a restart, `a` asks whether all peers have seen the same events from its previous
+    // incarnation.
     let mut former = Replica::new(config("a", &["b"]), Time::ZERO);
     write::<PnCounter>(&mut former, Time::ZERO, "hits", |hits| hits.add(1));
     let again = restarted("a", 2, &["b"]);
@@ -584,13 +586,13 @@ fn answers_about_seals_that_fit_no_question() {
         stranger.say(&mut a, &many),
         Err(FrameError::Limit(_))
     ));
-    // Answers to no question, with another digest, and with none seal nothing.
+    // Nothing is sealed by an unsolicited response, a mismatched digest or an abstention.
     for (number, digest) in [(9, Some(1)), (1, Some(1)), (1, None)] {
         let answer = stranger.seal_answer(number, &[digest]);
         assert_eq!(stranger.say(&mut a, &answer), Ok(()));
     }
     assert_eq!(visible(&mut a), before);
-    // Nor does the right one, if another process gives it than was asked.
+    // Nor by the correct digest, if it comes from a different process than the one asked.
     let digest = Some(a.context().digest_up_to(gone));
     ask(&mut a, 4);
     a.handle_disconnected(Time::ZERO, &stranger.node);
@@ -598,7 +600,7 @@ fn answers_about_seals_that_fit_no_question() {
     assert_eq!(other.say(&mut a, &other.seal_answer(2, &[digest])), Ok(()));
     assert_eq!(other.say(&mut a, &other.seal_answer(3, &[digest])), Ok(()));
     assert!(!a.context().is_sealed(gone));
-    // The right one of the process that was asked does, once it was given twice.
+    // The correct digest from the process that was asked seals, after two rounds.
     ask(&mut a, 6);
     assert_eq!(other.say(&mut a, &other.seal_answer(3, &[digest])), Ok(()));
     assert!(!a.context().is_sealed(gone));

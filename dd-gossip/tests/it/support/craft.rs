@@ -1,4 +1,4 @@
-//! Frames made by hand, byte by byte, for what no replica would send; and a look into frames.
+//! Helpers that inspect frames and build them by hand, including ones that no replica would send.
 
 use std::cmp::Ordering;
 use std::hash::Hasher;
@@ -34,9 +34,9 @@ pub(crate) const SYNC: u8 = 0;
 pub(crate) const PUSH: u8 = 1;
 pub(crate) const COMPARISON: u8 = 2;
 pub(crate) const ENDS_MESSAGE: u8 = 4;
-/// A message by itself, in the middle of another.
+/// Flags a complete message interleaved with the chunks of another.
 pub(crate) const ASIDE: u8 = 16;
-/// A sync ends with the end of a message.
+/// Flags the end of a sync, which is always also the end of a message.
 pub(crate) const ENDS_SESSION: u8 = 8 | ENDS_MESSAGE;
 
 pub(crate) fn frame(kind: u8, body: &[u8]) -> Bytes {
@@ -51,7 +51,7 @@ pub(crate) fn kind(frame: &[u8]) -> u8 {
     frame[1]
 }
 
-/// The sync that a data frame belongs to, and its part of it.
+/// The flags and payload of a data frame.
 #[derive(Debug)]
 pub(crate) struct DataFrame {
     pub(crate) flags: u8,
@@ -73,13 +73,13 @@ pub(crate) fn data_frame(frame: &[u8]) -> Option<DataFrame> {
     })
 }
 
-/// The number of a question.
+/// Returns the request number in `frame`.
 pub(crate) fn number(frame: &[u8]) -> u64 {
     let body = Reader::new(&frame[2..]).bytes().expect("a body");
     Reader::new(&body[8..]).varint().expect("a number")
 }
 
-/// The frame that says the features of a process, with others.
+/// Rebuilds the features frame `of` with different `features`.
 pub(crate) fn with_features(of: &[u8], features: u64) -> Bytes {
     let body = Reader::new(&of[2..]).bytes().expect("a body");
     let mut w = Writer::new();
@@ -88,7 +88,7 @@ pub(crate) fn with_features(of: &[u8], features: u64) -> Bytes {
     frame(FEATURES, &w.finish())
 }
 
-/// Bytes of all data frames among these.
+/// Returns the total size of the data frames in `frames`.
 pub(crate) fn data_bytes(frames: &[Bytes]) -> usize {
     let data = frames.iter().filter(|frame| kind(frame) == DATA);
     data.map(Bytes::len).sum()
@@ -134,7 +134,7 @@ pub(crate) fn unit(unit: &Unit) -> Vec<u8> {
     w.finish()
 }
 
-/// A part of the unit that comes next.
+/// Encodes a staged part of the next unit.
 pub(crate) fn staged(unit: &Unit) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(7);
@@ -175,7 +175,8 @@ pub(crate) fn begin(floor: &VersionVector) -> Vec<u8> {
     w.finish()
 }
 
-/// A question about ranges of the first origin that there can be, by their first numbers and ends.
+/// Encodes a query about ranges of the lowest possible origin. `numbers` holds the start and end of
+/// each range.
 pub(crate) fn ranges(context: &Context, numbers: &[(u64, u64)]) -> Vec<u8> {
     let mut w = Writer::new();
     w.byte(5);
@@ -183,7 +184,7 @@ pub(crate) fn ranges(context: &Context, numbers: &[(u64, u64)]) -> Vec<u8> {
     w.count(numbers.len());
     let mut at = 0;
     for (first, end) in numbers {
-        // Further on in the same origin, or with the whole of where it begins.
+        // Encode the start as an offset within the same origin, or in full if it goes backwards.
         w.byte(match first.cmp(&at) {
             Ordering::Greater => 8,
             Ordering::Equal => 0,
@@ -202,7 +203,7 @@ pub(crate) fn ranges(context: &Context, numbers: &[(u64, u64)]) -> Vec<u8> {
     w.finish()
 }
 
-// -- what is in them --------------------------------------------------------------------------
+// -- message contents -------------------------------------------------------------------------
 
 pub(crate) fn path(names: &[&[u8]]) -> Path {
     names.iter().map(|name| Name::new(name)).collect()
@@ -212,7 +213,7 @@ pub(crate) fn dots(dots: &[Dot]) -> Context {
     dots.iter().copied().collect()
 }
 
-/// One dot with nothing, at a path.
+/// Returns a unit that adds `dot` at `path`, without a payload.
 pub(crate) fn add(path: &Path, dot: Dot) -> Unit {
     let value = Value::Unit;
     Unit {
@@ -221,7 +222,7 @@ pub(crate) fn add(path: &Path, dot: Dot) -> Unit {
     }
 }
 
-/// A removal at a path that saw these dots.
+/// Returns a unit with a removal at `path` that observed the dots in `seen`.
 pub(crate) fn removal(path: &Path, dot: Dot, seen: Context) -> Unit {
     let tombstone = Tombstone {
         dot,
@@ -234,7 +235,7 @@ pub(crate) fn removal(path: &Path, dot: Dot, seen: Context) -> Unit {
     }
 }
 
-/// A peer that exists on paper only: it has greeted a replica, and says whatever it is told to.
+/// A scripted peer that has completed the handshake with a replica and can send it any frame.
 pub(crate) struct Stranger {
     pub(crate) node: NodeId,
     pub(crate) replica: ReplicaId,
@@ -243,7 +244,7 @@ pub(crate) struct Stranger {
 }
 
 impl Stranger {
-    /// Connects to a replica whose nonce is known, and greets it.
+    /// Connects to the replica `at`, whose nonce is `nonce`, and performs the handshake.
     pub(crate) fn meet(name: &str, at: &mut Replica, nonce: u64) -> Self {
         Self::meet_as(name, replica_id(name), at, nonce)
     }
@@ -267,7 +268,7 @@ impl Stranger {
         to.handle_frame(Time::ZERO, &self.node, frame)
     }
 
-    /// Everything that the replica has for it now.
+    /// Drains the frames that the replica has ready for this peer.
     pub(crate) fn hear(&self, from: &mut Replica) -> Vec<Bytes> {
         let mut heard = Vec::new();
         while let Some(frame) = from.poll_transmit(Time::ZERO, &self.node) {
@@ -276,21 +277,21 @@ impl Stranger {
         heard
     }
 
-    /// A frame of a kind, bound to both processes.
+    /// Builds a frame of `kind`, bound to both processes.
     pub(crate) fn bound(&self, kind: u8, rest: &[u8]) -> Bytes {
         frame(kind, &[&self.bind.to_be_bytes(), rest].concat())
     }
 
     pub(crate) fn digest(&self, context: &Context, fingerprint: u64) -> Bytes {
         let hash = context_hash(context).to_be_bytes();
-        // Without a clock.
+        // A wall time of 0 means no clock.
         self.bound(
             DIGEST,
             &[&hash[..], &fingerprint.to_be_bytes(), &[0]].concat(),
         )
     }
 
-    /// A question what was seen of incarnations.
+    /// Builds a request for digests of the events seen from the incarnations in `last`.
     pub(crate) fn seal_question(&self, number: u64, last: &[ReplicaId]) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
@@ -299,7 +300,7 @@ impl Stranger {
         self.bound(SEAL_ASK, &w.finish())
     }
 
-    /// An answer to such a question.
+    /// Builds a response to a seal request.
     pub(crate) fn seal_answer(&self, number: u64, digests: &[Option<u64>]) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
@@ -316,7 +317,7 @@ impl Stranger {
         self.bound(SEAL_ANSWER, &w.finish())
     }
 
-    /// An answer which ranges of a question differ.
+    /// Builds a response that reports which queried ranges differ.
     pub(crate) fn differs(&self, sync: u64, number: u64, which: &[bool]) -> Bytes {
         let mut w = Writer::new();
         w.varint(sync);
@@ -333,7 +334,7 @@ impl Stranger {
         self.ask(&[u8::from(send)], context)
     }
 
-    /// A statement of a context with what is asked for.
+    /// Builds a `want` frame from the raw request bytes `ask` and `context`.
     pub(crate) fn ask(&self, ask: &[u8], context: &Context) -> Bytes {
         let mut w = Writer::new();
         w.raw(ask);
@@ -347,7 +348,7 @@ impl Stranger {
         self.bound(ACK, &w.finish())
     }
 
-    /// A question for the other's context.
+    /// Builds a query for the replica's context.
     pub(crate) fn question(&self, number: u64, context: &Context) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
@@ -355,7 +356,7 @@ impl Stranger {
         self.bound(QUERY, &w.finish())
     }
 
-    /// A context in answer to a question.
+    /// Builds a query response that carries `context`.
     pub(crate) fn answer(&self, number: u64, votes: bool, context: &Context) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
@@ -374,7 +375,7 @@ impl Stranger {
         self.bound(DATA, &w.finish())
     }
 
-    /// The frames of a new sync with these messages, the last of which ends it.
+    /// Builds a new sync with one frame per message. The last message ends the sync.
     pub(crate) fn sync(&mut self, kind: u8, messages: &[Vec<u8>]) -> Vec<Bytes> {
         self.syncs += 1;
         let last = messages.len() - 1;
@@ -389,7 +390,7 @@ impl Stranger {
         frames.collect()
     }
 
-    /// Both have seen the same: pushes may follow.
+    /// Sends a matching digest, so that the replica accepts pushes based on `context`.
     pub(crate) fn agree_on(&self, to: &mut Replica, context: &Context) {
         let fingerprint = to.status().fingerprint as u64;
         let digest = self.digest(context, fingerprint);
