@@ -20,7 +20,7 @@ use crate::replica::gate::Verdict;
 use crate::time::Time;
 
 /// Keys that wait to be cleared, at most. With more, the first ones go without waiting: at some 100 bytes each, and a tombstone
-/// after that, 64 MiB.
+/// after that, 64 MiB. The limit applies only while the cluster clock is confirmed and undisputed.
 pub const MAX_WAITING: usize = 640 * 1024;
 
 /// How long a key shows nothing before the others are asked. The members' clocks may differ by as much.
@@ -41,6 +41,11 @@ pub(super) struct ExpiredKeys {
 }
 
 impl ExpiredKeys {
+    /// Revisits the expired keys that were kept, because the trust in the clock has changed.
+    pub(super) fn look_at_expired_keys_again(&mut self) {
+        self.looked[0] = None;
+    }
+
     /// Idle keys may end earlier than before.
     pub(super) fn look_at_idle_keys_again(&mut self) {
         self.looked[1] = None;
@@ -81,7 +86,7 @@ impl Replica {
 
     /// Deletes what has ended, if the others have said that it may go. Returns whether there is more to delete at once.
     pub(super) fn delete_what_ended(&mut self, now: Time) -> bool {
-        if self.expiry.expired_keys.waiting.len() > MAX_WAITING {
+        if self.expiry.expired_keys.waiting.len() > MAX_WAITING && self.trusts_clock() {
             return self.clear_before(now, now);
         }
         if self.poll_deletes().is_none_or(|due| now < due) {
@@ -101,7 +106,8 @@ impl Replica {
             false => now,
         };
         let more = match &verdict.may_have {
-            None => self.clear_before(now, before),
+            None if self.trusts_clock() => self.clear_before(now, before),
+            None => self.remove_ended_values(now, before, &Context::new()),
             Some(known) => self.remove_ended_values(now, before, known),
         };
         let more = self.delete_idle(now, &verdict) || more;
@@ -144,6 +150,7 @@ impl Replica {
 
     /// Removes ended values of which no absent node has anything; their words stay. Returns whether there are more.
     fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
+        let trusts_clock = self.trusts_clock();
         let [waiting, _] = self.undecided();
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<(Time, Name)> = due.take(BATCH).cloned().collect();
@@ -151,7 +158,9 @@ impl Replica {
             let place = self.keys.store().root().children().get(key);
             let may_go = place.is_some_and(|place| {
                 let word = word_of(place.children());
-                let is_over = word.is_some_and(|at| self.has_passed(now, key, at));
+                let is_certain = |at| trusts_clock || self.is_own_undisputed_deadline(key, at);
+                let is_over =
+                    word.is_some_and(|at| self.has_passed(now, key, at) && is_certain(at));
                 // A value would otherwise go that an absent member has prolonged.
                 let is_known = holds!("lifeknown") && has_any(place, known);
                 is_over && has_value(place.children()) && !is_known

@@ -2,7 +2,7 @@
 //!
 //! *At a time.* The [word](crate::keyspace::lifetime) about the end of a key stands beside its values. From its deadline on a key
 //! is hidden. Its values are [cleared](crate::replica::expired_keys) later, when no more events of them can arrive. All members use
-//! the median of their clocks, so one wrong clock neither ends a key nor keeps it.
+//! the [cluster clock](crate::replica::cluster_clock), so one wrong clock neither ends a key nor keeps it.
 //!
 //! A process that has just started may have a wrong clock. Until it has heard those of most members, or has run for ten seconds,
 //! only deadlines that it wrote itself end a key. Whoever reads does not see the others either, but nothing is removed for them.
@@ -16,18 +16,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crdt_core::{HybridClock, LwwMap, LwwMapEdit, Name, Timestamp, holds};
+use crdt_core::{LwwMap, LwwMapEdit, Name, Timestamp, holds};
 
-use crate::NodeId;
 use crate::keyspace::key_names::{DEADLINE, DEADLINES, IDLE};
-use crate::keyspace::lifetime::{MembersClock, NEVER, has_value, word_of, write_word};
+use crate::keyspace::lifetime::{NEVER, has_value, word_of, write_word};
 use crate::keyspace::values::Moment;
 use crate::replica::Replica;
+use crate::replica::cluster_clock::{ClusterClock, agree};
 use crate::replica::expired_keys::ExpiredKeys;
 use crate::replica::own_deadlines::OwnDeadlines;
 use crate::replica::owned::TURN;
-use crate::replica::peer::Peer;
-use crate::replica::peer::due::Due;
 use crate::replica::transaction::Lives;
 use crate::replica::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_family, check_key};
 use crate::time::Time;
@@ -41,29 +39,10 @@ type Families = LwwMap<Vec<u8>, u64>;
 
 /// Keys that are hidden at one time, when many end together: clients wait for that.
 const BATCH: usize = 64;
-/// A clock that is off by less is taken to be right, in milliseconds: frames take time, and clocks drift.
-const TOLERANCE: i64 = 1_000;
-/// A process that has not heard the clocks of most members by then goes by its own one, or no key would end there.
-const ALONE: Duration = Duration::from_secs(10);
-/// The clocks of the other members are heard within this time after those of most.
-const SETTLES: Duration = Duration::from_secs(10);
-/// A statement that waited somewhere makes a clock look slow. A slower one counts when it has come so often in a row.
-const SLOWER: u8 = 3;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expiry {
-    /// The own wall clock less the time, in milliseconds.
-    wall: Option<i128>,
-    /// The own wall clock as it was stated last.
-    latest: u64,
-    clock: MembersClock,
-    /// When the clocks of most members were heard first.
-    compared: Option<Time>,
-    /// The two clocks in the middle differ, so the members' clock may be wrong.
-    is_disputed: bool,
-    /// When the own clock counts without them.
-    alone: Time,
-    /// The deadlines that this process wrote before that, or while the members' clock was another one.
+    /// The deadlines that this process wrote while the cluster clock or its own may have been wrong.
     pub(super) own_deadlines: OwnDeadlines,
     /// How far the members' clock, as it is known here, was set ahead since they were written.
     off: i64,
@@ -120,29 +99,14 @@ impl Expiry {
         self.words.insert(key.clone(), Word { at, shows, since });
     }
 
-    /// The time that was stated last, as values are read then.
-    pub(super) fn latest(&self) -> Moment {
-        self.moment(self.latest)
-    }
-
     /// The time by an own wall clock, as values are read then.
-    pub(super) fn moment(&self, wall: u64) -> Moment {
+    pub(super) fn moment(&self, clock: &ClusterClock, wall: u64) -> Moment {
         if !self.is_used {
             return Moment::default();
         }
         let hidden = self.hidden;
-        let moment = self.moment_of_others(wall);
+        let moment = clock.moment(wall);
         Moment { hidden, ..moment }
-    }
-
-    /// The time by an own wall clock, as the values of another state are read then: its keys may have deadlines where
-    /// none of this one has.
-    pub(super) fn moment_of_others(&self, wall: u64) -> Moment {
-        Moment {
-            wall: self.clock.to_members(wall).max(1),
-            clock: self.clock,
-            hidden: 0,
-        }
     }
 
     fn set_changed(&mut self, key: &Name, changed: Option<Time>) {
@@ -167,12 +131,6 @@ impl Expiry {
     pub(super) fn prefixes(&self) -> impl Iterator<Item = Name> + '_ {
         self.idle.keys().cloned().chain([Name::new(IDLE)])
     }
-
-    /// The own wall clock.
-    pub(super) fn wall(&self, now: Time) -> Option<u64> {
-        let millis = self.wall? + now.since_start().as_millis() as i128;
-        u64::try_from(millis).ok()
-    }
 }
 
 impl Replica {
@@ -186,38 +144,14 @@ impl Replica {
         self.expiry.expired_keys.waiting.iter().map(|(_, key)| key)
     }
 
-    /// The wall clock, in milliseconds since 1970: to be told when it may have been set, best with every
-    /// input. Without it nothing ends at a time.
-    pub fn set_wall(&mut self, now: Time, wall: u64) {
-        let mut before = self.expiry.clock.ahead;
-        let since = now.since_start().as_millis() as i128;
-        let set = i128::from(wall) - since;
-        let former = self.expiry.wall.replace(set);
-        self.expiry.latest = wall;
-        // Those of the others stay where they are: a clock that is set ahead does not take them along.
-        if let Some(by) = former.map(|former| set - former).filter(|by| *by != 0) {
-            self.note_off(clamped(by));
-            // Neither timers nor frames depend on it.
-            for process in self.peers.untouched_mut() {
-                process.skew = process.skew.map(|skew| clamped(i128::from(skew) - by));
-            }
-            if by.unsigned_abs() >= TOLERANCE.unsigned_abs().into() {
-                self.tell_clock();
-                if by < 0 {
-                    // Its readings would stay ahead, and later writes of others would lose.
-                    self.clock = HybridClock::default();
-                }
-                if self.expiry.compared.is_some() && self.others().next().is_some() {
-                    before = before.saturating_sub(clamped(by));
-                }
-            }
-            self.reckon(now, before);
-        }
-        self.keys.set_moment(self.expiry.latest());
+    /// Returns the moment at which values are read, by the wall clock as it was last set.
+    pub(super) fn latest_moment(&self) -> Moment {
+        let clock = &self.cluster_clock;
+        self.expiry.moment(clock, clock.latest())
     }
 
     /// The members' clock, as it is known here, was set ahead.
-    fn note_off(&mut self, by: i64) {
+    pub(super) fn note_off(&mut self, by: i64) {
         if !self.expiry.own_deadlines.by_key().is_empty() {
             self.expiry.off = self.expiry.off.saturating_add(by);
         }
@@ -225,88 +159,27 @@ impl Replica {
 
     /// Returns true if deadlines that this process wrote are wrong by more than clocks may be.
     pub(super) fn has_to_restate(&self) -> bool {
-        self.expiry.off.unsigned_abs() >= TOLERANCE.unsigned_abs()
-    }
-
-    fn tell_clock(&mut self) {
-        for process in self.peers.processes_mut() {
-            process.due.add(Due::Clock);
-        }
-    }
-
-    /// Returns true if the members' clock is known: that of a process which has just started may be wrong.
-    fn has_compared(&self) -> bool {
-        // A node that starts with a wrong clock would otherwise end the sessions of all.
-        self.expiry.compared.is_some() || self.others().next().is_none() || !holds!("lifecompared")
-    }
-
-    /// Returns true if any deadline may pass.
-    fn knows_time(&self, now: Time) -> bool {
-        self.has_compared() || now >= self.expiry.alone && holds!("lifealone")
-    }
-
-    /// The members' clock, in milliseconds since 1970, once it is known.
-    pub fn members_wall(&self, now: Time) -> Option<u64> {
-        let wall = self.expiry.wall(now).filter(|_| self.has_compared())?;
-        Some(self.expiry.clock.to_members(wall))
+        !agree(self.expiry.off, 0)
     }
 
     /// Returns true if the deadline of a key has passed. While the members' clock is not known, only one that this process wrote
     /// has.
     pub(super) fn has_passed(&self, now: Time, key: &Name, at: u64) -> bool {
         let is_own = || self.expiry.own_deadlines.by_key().get(key) == Some(&at);
-        let wall = self.expiry.wall(now);
+        let wall = self.cluster_clock.wall(now);
         let wall = wall.filter(|_| self.knows_time(now) || is_own());
-        wall.is_some_and(|wall| at <= self.expiry.clock.to_members(wall))
+        wall.is_some_and(|wall| at <= self.cluster_clock.offset().to_members(wall))
     }
 
-    /// Finds out how far the members' clock is ahead of the own one: the median. Of two in the middle the one counts that is nearer
-    /// to the members' clock `before`, and at first the slower one. While nobody is heard it goes on as before.
-    fn reckon(&mut self, now: Time, before: i64) {
-        let skew = |peer: &Peer| {
-            let process = peer.process.as_ref().filter(|_| peer.member)?;
-            // A wrong clock would otherwise end keys for all nodes.
-            process.skew.filter(|_| holds!("lifeclock"))
-        };
-        let mut clocks: Vec<i64> = self.peers.values().filter_map(skew).collect();
-        let median = if clocks.is_empty() {
-            before
-        } else {
-            // The source of a reader states the members' clock, and the reader is none of these.
-            if !self.is_reader() || !holds!("readerclock") {
-                clocks.push(0);
-            }
-            clocks.sort_unstable();
-            let (slower, faster) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
-            self.expiry.is_disputed = faster.abs_diff(slower) >= TOLERANCE.unsigned_abs();
-            let is_faster = before.abs_diff(faster) < before.abs_diff(slower);
-            // A second clock that is wrong would otherwise end sessions that began before it came.
-            let is_known = self.expiry.compared.is_some() && holds!("lifesame");
-            if self.is_reader() || 2 * clocks.len() > self.nodes() {
-                self.expiry.compared.get_or_insert(now);
-            }
-            if is_known && is_faster {
-                faster
-            } else {
-                slower
-            }
-        };
-        let ahead = self.expiry.clock.ahead;
-        let is_near = |other: i64| median.abs_diff(other) < TOLERANCE.unsigned_abs();
-        let next = if is_near(0) { 0 } else { median };
-        // A moving clock would show another deadline each time.
-        if next == ahead || next != 0 && is_near(ahead) {
-            return;
-        }
-        if next != 0 {
-            tracing::warn!(
-                node = %self.config.node,
-                milliseconds = -next,
-                "the clock of this machine is ahead of those of the other members by so much: set it right. Keys end by theirs"
-            );
-        }
-        self.expiry.clock = MembersClock { ahead: next };
-        self.note_off(next.saturating_sub(ahead));
+    /// Returns whether an expired value may be deleted without a trusted clock. A deadline that
+    /// this process wrote moves with every correction of the clock, so it cannot pass early.
+    pub(super) fn is_own_undisputed_deadline(&self, key: &Name, at: u64) -> bool {
+        let is_own = self.expiry.own_deadlines.by_key().get(key) == Some(&at);
+        is_own && !self.cluster_clock.is_disputed()
+    }
+
+    /// Re-evaluates every deadline after the cluster clock has changed.
+    pub(super) fn note_all_words(&mut self, now: Time) {
         let keys: Vec<Name> = self.expiry.words.keys().cloned().collect();
         keys.iter().for_each(|key| self.note_word(now, key));
     }
@@ -360,17 +233,17 @@ impl Replica {
     pub fn deadline(&self, key: &[u8]) -> Option<u64> {
         let word = self.expiry.words.get(key);
         let word = word.filter(|word| word.shows && word.at < NEVER)?;
-        Some(self.expiry.clock.to_own(word.at))
+        Some(self.cluster_clock.offset().to_own(word.at))
     }
 
     /// The facts about deadlines that a transaction needs, by an own wall clock.
     pub(super) fn lives(&self, now: Time, wall: u64) -> Lives {
         Lives {
-            wall: self.expiry.clock.to_members(wall),
+            wall: self.cluster_clock.offset().to_members(wall),
             has_compared: self.has_compared(),
-            is_disputed: self.expiry.is_disputed,
+            trusts_clock: self.trusts_clock(),
             knows_time: self.knows_time(now),
-            clock: self.expiry.clock,
+            clock: self.cluster_clock.offset(),
             hidden: self.expiry.hidden,
             is_used: self.expiry.is_used,
             is_away: self.expiry.is_used && self.is_anybody_away(),
@@ -385,7 +258,7 @@ impl Replica {
     /// Whether the deadline of a key has passed by this wall clock: it is not to be shown any more.
     pub fn is_over(&self, key: &[u8], wall: u64) -> bool {
         let word = self.expiry.words.get(key);
-        word.is_some_and(|word| word.at <= self.expiry.clock.to_members(wall))
+        word.is_some_and(|word| word.at <= self.cluster_clock.offset().to_members(wall))
     }
 
     /// Keys that begin with a prefix end when nobody has written them for so long, [`MIN_IDLE`] at least; or do not any
@@ -428,7 +301,7 @@ impl Replica {
 
     /// Reads the keys that end from the state.
     pub(super) fn begin_expiry(&mut self, now: Time) {
-        self.expiry.alone = now + ALONE;
+        self.cluster_clock.start(now);
         self.read_idle(now);
         for key in self.keys.keys_with(DEADLINE) {
             self.note_word(now, &key);
@@ -454,7 +327,7 @@ impl Replica {
     pub(super) fn note_word(&mut self, now: Time, key: &Name) {
         if key.as_bytes() == DEADLINES {
             self.expiry.is_used = true;
-            self.keys.set_moment(self.expiry.latest());
+            self.keys.set_moment(self.latest_moment());
             return;
         }
         let place = self.keys.store().root().children().get(key);
@@ -470,7 +343,7 @@ impl Replica {
         let said = word.map(|(at, _)| at);
         self.expiry.own_deadlines.compare(key, said);
         self.expiry.set_word(now, key, word);
-        self.keys.set_moment(self.expiry.latest());
+        self.keys.set_moment(self.latest_moment());
     }
 
     fn read_idle(&mut self, now: Time) {
@@ -508,17 +381,13 @@ impl Replica {
     /// When the next deadline passes.
     pub(super) fn poll_deadlines(&self) -> Option<Time> {
         let expiry = &self.expiry;
-        let passes = |at: u64| {
-            let since = i128::from(expiry.clock.to_own(at)) - expiry.wall?;
-            let since = u64::try_from(since).unwrap_or(0);
-            Some(Time::from_start(Duration::from_millis(since)))
-        };
+        let passes = |at: u64| self.cluster_clock.time_of(at);
         let first = expiry.by_deadline.first();
         let first = first.and_then(|(at, _)| passes(*at));
         if self.has_compared() {
             return first;
         }
-        let alone = first.map(|at| at.max(expiry.alone));
+        let alone = first.map(|at| at.max(self.cluster_clock.alone_at()));
         let own = expiry.own_deadlines.next().and_then(passes);
         alone.into_iter().chain(own).min()
     }
@@ -528,13 +397,13 @@ impl Replica {
         if self.poll_expiry().is_none_or(|due| now < due) {
             return;
         }
+        // Members may have come or gone since the last reading.
+        self.update_cluster_clock(now, 0);
         if self.has_to_restate() {
             self.restate_deadlines(now);
         }
         self.hide_what_is_over(now);
-        let compared = self.expiry.compared;
-        let is_settled = compared.is_some_and(|at| now >= at + SETTLES) && !self.expiry.is_disputed;
-        if is_settled && self.expiry.clock.ahead == 0 {
+        if self.cluster_clock.is_settled(now) {
             (self.expiry.own_deadlines, self.expiry.off) = Default::default();
         }
         if now >= self.expiry.wait {
@@ -545,10 +414,10 @@ impl Replica {
 
     /// Tells subscribers of keys whose deadline has passed. If there are more, [`poll_deadlines`](Self::poll_deadlines) says so.
     pub(super) fn hide_what_is_over(&mut self, now: Time) {
-        let Some(wall) = self.expiry.wall(now) else {
+        let Some(wall) = self.cluster_clock.wall(now) else {
             return;
         };
-        let wall = self.expiry.clock.to_members(wall);
+        let wall = self.cluster_clock.offset().to_members(wall);
         let (has_compared, knows_time) = (self.has_compared(), self.knows_time(now));
         let next = |expiry: &mut Expiry| {
             let own = (!has_compared).then(|| expiry.own_deadlines.take_passed(wall));
@@ -564,41 +433,4 @@ impl Replica {
             self.keys.note_change(key);
         }
     }
-
-    /// The wall clock as a member is told of it, and a reader the one of the members; 0 if it is not known.
-    pub(super) fn stated_wall(&self, now: Time, node: &NodeId) -> u64 {
-        let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
-        let wall = match is_reader {
-            true if holds!("readerclock") => self.members_wall(now),
-            _ => self.expiry.wall(now),
-        };
-        wall.unwrap_or(0)
-    }
-
-    /// A peer states its clock.
-    pub(super) fn note_wall(&mut self, now: Time, node: &NodeId, theirs: u64) {
-        let own = self.expiry.wall(now);
-        let Some(own) = own.filter(|_| theirs > 0) else {
-            return;
-        };
-        let skew = clamped(i128::from(theirs) - i128::from(own));
-        if let Ok(process) = self.process(node) {
-            let is_slower = |former: i64| skew < former.saturating_sub(TOLERANCE);
-            process.slower = match process.skew.is_some_and(is_slower) {
-                true => process.slower + 1,
-                false => 0,
-            };
-            if process.slower % SLOWER == 0 || !holds!("lifelate") {
-                (process.skew, process.slower) = (Some(skew), 0);
-            }
-            self.reckon(now, self.expiry.clock.ahead);
-        }
-    }
-}
-
-/// Skews are clamped to this: whoever states more has no clock.
-const MAX_SKEW: i128 = 1 << 62;
-
-fn clamped(skew: i128) -> i64 {
-    skew.clamp(-MAX_SKEW, MAX_SKEW) as i64
 }

@@ -34,7 +34,9 @@ impl Replica {
         let Some((count, _)) = self.gaps().filter(|_| holds!("budgetgap")) else {
             return;
         };
-        let at = self.members_wall(now).or_else(|| self.expiry.wall(now));
+        let at = self
+            .members_wall(now)
+            .or_else(|| self.cluster_clock.wall(now));
         if let Err(error) = self.raise_gaps(now, (count.saturating_add(1), at.unwrap_or(0))) {
             tracing::warn!(%error, "a gap in the memory of the cluster is not noted: count the stocks of budgets");
         }

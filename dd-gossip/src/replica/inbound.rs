@@ -136,6 +136,7 @@ impl Replica {
             if is_bound {
                 self.note_features(node, features);
                 self.note_unsettled(node, state.unsettled);
+                self.note_clock_state(node, state.clock);
             }
             return Ok(());
         }
@@ -238,6 +239,7 @@ impl Replica {
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
+        let announces_clock = self.offset_to_announce().is_some();
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -265,6 +267,7 @@ impl Replica {
         let begins = compares && (initiates || peer.is_far);
         process.due.add_if(begins, Due::Digest);
         process.due.add_if(self.disk.acknowledges(), Due::Kept);
+        process.due.add_if(announces_clock, Due::Features);
         process.due.add_if(holds!("lifecompared"), Due::Clock);
         process.due.add_if(self.quorum.has_readers(), Due::Query);
         let (is_far, must_answer) = (peer.is_far, peer.must_answer());

@@ -6,6 +6,8 @@
 mod anti_entropy;
 mod asking;
 mod caught_up;
+mod clock_exchange;
+mod cluster_clock;
 mod counter_inheritance;
 mod disk;
 mod expired_keys;
@@ -50,6 +52,7 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::anti_entropy::AntiEntropy;
 use crate::replica::caught_up::Start;
+use crate::replica::cluster_clock::ClusterClock;
 use crate::replica::disk::Disk;
 use crate::replica::expiry::Expiry;
 use crate::replica::gate::Gate;
@@ -120,6 +123,9 @@ pub struct Replica {
     scrub: Scrub,
     owned: Owned,
     expiry: Expiry,
+    cluster_clock: ClusterClock,
+    /// When to ask again for the clock readings that were held back.
+    recheck_clocks_at: Option<Time>,
     regions: Regions,
     /// The last push to those who take own events, and to those who are fed: others get the same.
     shared_pushes: [Option<SharedPush>; 2],
@@ -255,6 +261,8 @@ impl Replica {
             scrub: Scrub::new(now + timing.scrub),
             owned: Owned::default(),
             expiry: Expiry::default(),
+            cluster_clock: ClusterClock::default(),
+            recheck_clocks_at: None,
             regions: Regions::default(),
             shared_pushes: [None, None],
             events: VecDeque::new(),

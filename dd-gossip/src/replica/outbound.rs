@@ -100,7 +100,8 @@ impl Replica {
             Due::Ack(sync) => Body::Ack(sync),
             Due::Features => {
                 let unsettled = self.peers.process(node)?.outgoing.unsettled.clone();
-                Body::Features(self.features_for(node), NodeState { unsettled })
+                let clock = self.take_clock_state(node);
+                Body::Features(self.features_for(node), NodeState { unsettled, clock })
             }
             Due::Clock => match self.stated_wall(now, node) {
                 0 => return None,

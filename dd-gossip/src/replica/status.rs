@@ -83,7 +83,7 @@ impl Replica {
                 up: process.is_some(),
                 replica: process.map(|process| process.replica),
                 behind: process.map(|_| unconfirmed),
-                skew: process.and_then(|process| process.skew),
+                skew: process.and_then(|process| Some(process.clock.reading()?.skew)),
                 unconfirmed,
                 ahead: known.difference(&context).len(),
                 brought: process.map_or(0, |process| process.catch_up.brought),

@@ -45,6 +45,7 @@ impl Replica {
         for node in self.peers.to_look_at(now) {
             self.handle_peer_timeout(now, &node);
         }
+        self.recheck_clocks(now);
         self.compare_contexts(now);
         self.look_after_regions(now);
         self.lose_patience(now);
@@ -67,6 +68,7 @@ impl Replica {
             self.tombstone_gc.poll_timeout(),
             self.scrub.poll_timeout(),
             self.poll_regions(),
+            self.recheck_clocks_at,
         ];
         let of_role = if self.is_reader() {
             [self.poll_deadlines(), self.begins_anew_at(), None]

@@ -36,8 +36,8 @@ pub(super) struct Lives {
     pub(super) wall: u64,
     /// It was compared with those of most members.
     pub(super) has_compared: bool,
-    /// Two of them differ, and nobody knows which one is right.
-    pub(super) is_disputed: bool,
+    /// The cluster clock is confirmed and undisputed.
+    pub(super) trusts_clock: bool,
     /// All deadlines may pass, and not only those that this process wrote.
     pub(super) knows_time: bool,
     pub(super) clock: MembersClock,
@@ -435,7 +435,7 @@ impl Transaction<'_> {
 impl Lives {
     /// The members' clock may turn out to be another one.
     fn may_be_wrong(self) -> bool {
-        !self.has_compared || self.is_disputed || self.clock.ahead != 0
+        !self.trusts_clock || self.clock.ahead != 0
     }
 
     /// A member is away, and may have said when a key ends. A store whose keys never had a deadline is spared the words.

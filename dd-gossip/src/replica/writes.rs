@@ -107,7 +107,7 @@ impl Replica {
     /// [`UpdateError::Key`].
     pub fn delete(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
         check_key(key)?;
-        let wall = self.expiry.wall(now);
+        let wall = self.cluster_clock.wall(now);
         let is_over = wall.is_some_and(|wall| self.is_over(key, wall));
         // It is cleared when nothing can prolong it any more.
         Ok(!is_over && self.remove_key(now, key)?)
@@ -137,13 +137,13 @@ impl Replica {
 
     /// All values, by a wall clock in milliseconds since 1970.
     pub fn values(&self, wall: u64) -> Values<'_> {
-        let moment = self.expiry.moment(wall);
+        let moment = self.expiry.moment(&self.cluster_clock, wall);
         Values::new(Some(self.keys.store().root().as_ref()), moment)
     }
 
     /// All values of another state, as of a backup, without those whose deadline has passed since.
     pub fn former_values<'a>(&self, restored: &'a Restored, wall: u64) -> Values<'a> {
-        let moment = self.expiry.moment_of_others(wall);
+        let moment = self.cluster_clock.moment(wall);
         Values::new(Some(restored.keys.store().root().as_ref()), moment)
     }
 
@@ -156,7 +156,7 @@ impl Replica {
 
     /// Everything as it is now, to be read later. O(1).
     pub fn freeze(&self) -> View {
-        View::of(self.keys.store(), self.expiry.latest())
+        View::of(self.keys.store(), self.latest_moment())
     }
 
     /// The shapes that have a value under a key: more than one if nodes disagreed on its type.
@@ -182,7 +182,7 @@ impl Replica {
     /// Up to `limit` keys that begin with `prefix` and come after `after`, in order.
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let root = self.keys.store().root().as_ref();
-        Values::new(Some(root), self.expiry.latest()).page(prefix, after, limit)
+        Values::new(Some(root), self.latest_moment()).page(prefix, after, limit)
     }
 
     /// Where readers find what was there before, while a step of this replica takes long.

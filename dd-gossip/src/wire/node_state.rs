@@ -7,6 +7,10 @@ use crate::sync::unsettled::Unsettled;
 
 /// Feature bit: a list of unsettled origins follows.
 const UNSETTLED: u64 = 1 << 16;
+/// Feature bit: the offset of a confirmed cluster clock follows.
+const CLOCK_OFFSET: u64 = 1 << 17;
+/// Feature bit: the sender asks for a clock frame.
+const WANTS_READING: u64 = 1 << 18;
 /// Maximum number of unsettled origins that are sent, so that they fit in a frame.
 const MAX_UNSETTLED: usize = 2048;
 
@@ -15,6 +19,16 @@ const MAX_UNSETTLED: usize = 2048;
 pub(crate) struct NodeState {
     /// Applies to the data and digests that follow.
     pub(crate) unsettled: Unsettled,
+    pub(crate) clock: ClockState,
+}
+
+/// The sender's part in agreeing on the cluster clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ClockState {
+    /// How many milliseconds the sender's cluster clock is ahead of the readings that follow.
+    /// `None` unless a majority has confirmed that clock.
+    pub(crate) confirmed_offset: Option<i64>,
+    pub(crate) wants_reading: bool,
 }
 
 impl NodeState {
@@ -22,6 +36,12 @@ impl NodeState {
     pub(super) fn encode(&self, mut features: u64, w: &mut Writer) {
         if !self.unsettled.is_empty() {
             features |= UNSETTLED;
+        }
+        if self.clock.confirmed_offset.is_some() {
+            features |= CLOCK_OFFSET;
+        }
+        if self.clock.wants_reading {
+            features |= WANTS_READING;
         }
         w.varint(features);
         if !self.unsettled.is_empty() {
@@ -31,6 +51,9 @@ impl NodeState {
                 w.raw(&origin.to_bytes());
                 w.varint(*settled);
             }
+        }
+        if let Some(offset) = self.clock.confirmed_offset {
+            w.signed(offset.into());
         }
     }
 
@@ -43,6 +66,12 @@ impl NodeState {
                 state.unsettled.0.insert(origin, r.varint()?);
             }
         }
+        if features & CLOCK_OFFSET != 0 {
+            let offset = i64::try_from(r.signed()?);
+            let offset = offset.map_err(|_| DecodeError::Invalid("clock offset"))?;
+            state.clock.confirmed_offset = Some(offset);
+        }
+        state.clock.wants_reading = features & WANTS_READING != 0;
         Ok(state)
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of dd-gossip through its public API: replicas that are handed frames and time.
 
 mod budgets;
+mod cluster_clock;
 mod clusters;
 mod determinism;
 mod disk;

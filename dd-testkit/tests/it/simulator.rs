@@ -26,7 +26,7 @@ fn the_trace_of_a_seed_is_always_the_same() {
         "6: 47b3a9ee44211456",
         "4: 56368d2f39adbf14",
         "14: 33339ad0ec65f930",
-        "7: c32b55679bd19ecf",
+        "7: fd785ebc8c361cf8",
     ];
     assert_eq!(traces, expected);
 }

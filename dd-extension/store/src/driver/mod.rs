@@ -149,12 +149,13 @@ impl Driver {
     /// Does what is due and sends what there is to send.
     fn turn(&mut self) {
         self.repair_later();
-        let now = self.store.now();
         let given_up = std::mem::take(&mut *self.store.given_up.lock());
         let mut replica = self.store.replica.write();
         for barrier in given_up {
             barrier.end(&mut replica);
         }
+        // Read both clocks under the lock, or the wait for it would look like a clock step.
+        let now = self.store.now();
         replica.set_wall(now, wall());
         if replica.poll_timeout() <= now {
             replica.handle_timeout(now);

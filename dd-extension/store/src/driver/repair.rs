@@ -82,7 +82,7 @@ impl Driver {
         }
         *replica = replica.reset(node.incarnation(wall(), nonce as u16), nonce, now);
         *self.store.replica_id.lock() = replica.replica_id();
-        replica.set_wall(now, wall());
+        replica.set_wall(self.store.now(), wall());
         replica.set_members(now, &members);
         for (peer, waiting) in &mut self.peers {
             *waiting = None;

@@ -199,7 +199,8 @@ impl Inner {
         if self.take(&mut hand, units) {
             return Ok(Next::Done);
         }
-        let (now, mut replica) = (self.now(), self.replica.write());
+        let mut replica = self.replica.write();
+        let now = self.now();
         // The driver of a store that has just started may not have said it yet, and windows of time depend on it.
         replica.set_wall(now, wall());
         hand.poll(&mut replica, now, wall())?;

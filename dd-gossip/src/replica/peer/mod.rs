@@ -1,6 +1,7 @@
 //! The state that a replica keeps for one peer. All that it knows of the peer's process dies with that.
 
 pub(crate) mod catch_up;
+pub(crate) mod clock;
 pub(crate) mod comparison;
 pub(crate) mod due;
 pub(crate) mod known;
@@ -12,6 +13,7 @@ use crdt_core::{Context, ReplicaId, VersionVector, holds};
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::catch_up::CatchUp;
+use crate::replica::peer::clock::PeerClock;
 use crate::replica::peer::comparison::ContextComparison;
 use crate::replica::peer::due::DueFrames;
 use crate::replica::peer::known::Known;
@@ -60,6 +62,8 @@ pub(crate) struct Peer {
     /// Whether membership hears it: it is not even suspected.
     pub(crate) answers: bool,
     pub(crate) connected: bool,
+    /// When the current connection was established. No frame on it is older.
+    pub(crate) connected_at: Time,
     pub(crate) region: Option<Region>,
     /// It is in another region.
     pub(crate) is_far: bool,
@@ -90,10 +94,7 @@ pub(crate) struct Process {
     /// Those that count here, and whether it was told those of this process.
     pub(crate) features: u64,
     pub(crate) knows_features: bool,
-    /// Its wall clock less the own one, in milliseconds, as it stated it last.
-    pub(crate) skew: Option<i64>,
-    /// How often in a row it has stated a slower clock since.
-    pub(crate) slower: u8,
+    pub(crate) clock: PeerClock,
     pub(crate) known: Known,
     /// The contexts that it stated itself, each with all that it had made by then. What was sent
     /// to it and acknowledged is none: it may have made events before that are still on their way.
@@ -135,6 +136,7 @@ impl Peer {
             alive: false,
             answers: false,
             connected: false,
+            connected_at: now,
             region: None,
             is_far: false,
             seen: now,
@@ -172,7 +174,7 @@ impl Peer {
 
     /// A connection came or went: nothing of the former one counts any more.
     pub(crate) fn reset(&mut self, connected: bool, now: Time) {
-        (self.connected, self.seen) = (connected, now);
+        (self.connected, self.connected_at, self.seen) = (connected, now, now);
         (self.hello_due, self.hello_sent) = (connected, None);
         // The next process may have nothing, and would otherwise be sent only news.
         if holds!("process") {
@@ -198,8 +200,7 @@ impl Process {
             said: 0,
             features: 0,
             knows_features: false,
-            skew: None,
-            slower: 0,
+            clock: PeerClock::default(),
             known: Known::default(),
             stated: Context::new(),
             kept: Context::new(),

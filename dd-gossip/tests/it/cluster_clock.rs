@@ -1,0 +1,296 @@
+//! Agreement on the cluster clock, and what may be deleted without it.
+
+use std::time::Duration;
+
+use crdt_core::PnCounter;
+use dd_gossip::{MAX_WAITING, Replica, Transaction, UpdateError};
+
+use crate::support::net::Net;
+use crate::support::{craft, restarted};
+
+const START: u64 = 1_700_000_000_000;
+const SECOND: u64 = 1_000;
+const MINUTE: u64 = 60 * SECOND;
+const DAY: u64 = 24 * 60 * MINUTE;
+const BEHIND: i64 = -50 * MINUTE as i64;
+
+/// Returns the true time, shifted by `offset` milliseconds.
+fn wall(net: &Net, offset: i64) -> u64 {
+    (START + net.now.since_start().as_millis() as u64).saturating_add_signed(offset)
+}
+
+fn set_clock(net: &mut Net, name: &str, offset: i64) {
+    let (now, wall) = (net.now, wall(net, offset));
+    net[name].set_wall(now, wall);
+}
+
+/// Starts a cluster whose clocks are right and have been compared.
+fn cluster(names: &[&str]) -> Net {
+    let mut net = Net::of(names);
+    names.iter().for_each(|name| set_clock(&mut net, name, 0));
+    net.connect_all();
+    net.run_millis(20 * SECOND);
+    net
+}
+
+/// Restarts a node with its data, disconnected, and with its clock off by `offset`.
+fn restart(net: &mut Net, name: &str, members: &[&str], offset: i64) {
+    let state = net[name].state();
+    net.put(Replica::restore(
+        restarted(name, 2, members),
+        state,
+        net.now,
+    ));
+    set_clock(net, name, offset);
+}
+
+/// Writes a key with a TTL on a node whose clock is off by `offset`.
+fn set_with_ttl(net: &mut Net, name: &str, offset: i64, key: &str, ttl: u64) {
+    let (now, wall) = (net.now, wall(net, offset));
+    let write = |tx: &mut Transaction<'_>| {
+        tx.edit::<PnCounter>(key.as_bytes()).add(1);
+        Ok::<_, UpdateError>(tx.expire_at(key.as_bytes(), Some(wall + ttl)))
+    };
+    assert_eq!(net[name].update_keys(now, wall, write), Ok(true));
+}
+
+/// Returns how far a node's cluster clock is from the true time.
+fn error(net: &Net, name: &str) -> Option<i64> {
+    let clock = net[name].members_wall(net.now)?;
+    Some(clock as i64 - wall(net, 0) as i64)
+}
+
+/// Returns whether a node still stores a value under `key`, expired or not.
+fn stores(net: &Net, name: &str, key: &str) -> bool {
+    net[name].view::<PnCounter>(key.as_bytes()).value() != 0
+}
+
+#[test]
+fn a_restarted_node_adopts_the_clock_that_was_already_compared() {
+    let clusters: [&[&str]; 3] = [&["a", "b"], &["a", "b", "c"], &["a", "b", "c", "d", "e"]];
+    for names in clusters {
+        for offset in [BEHIND, -BEHIND] {
+            let mut net = cluster(names);
+            names[2..].iter().for_each(|name| drop(net.take(name)));
+            restart(&mut net, "a", names, offset);
+            set_with_ttl(&mut net, "a", offset, "early", 30 * MINUTE);
+            net.connect_all();
+            set_with_ttl(&mut net, "a", offset, "late", 30 * MINUTE);
+            for (passed, live) in [(0, 2), (29 * MINUTE, 2), (2 * MINUTE, 0)] {
+                net.run_millis(passed);
+                for name in ["a", "b"] {
+                    let case = format!("{name} of {names:?}, off by {offset}");
+                    assert_eq!(error(&net, name), Some(0), "{case}");
+                    assert_eq!(net[name].ending_keys(), live, "{case}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn an_adopted_clock_is_passed_on_to_the_next_node_that_restarts() {
+    let names = ["a", "b"];
+    let mut net = cluster(&names);
+    for (name, offset) in [("a", BEHIND), ("b", 0)] {
+        restart(&mut net, name, &names, offset);
+        net.connect_all();
+        net.run_millis(MINUTE);
+        assert_eq!(names.map(|name| error(&net, name)), [Some(0); 2]);
+    }
+}
+
+#[test]
+fn two_clocks_that_were_never_compared_agree_on_the_slower_one() {
+    let names = ["a", "b"];
+    let mut net = cluster(&names);
+    restart(&mut net, "a", &names, BEHIND);
+    restart(&mut net, "b", &names, 0);
+    net.connect_all();
+    net.run_millis(MINUTE);
+    assert_eq!(names.map(|name| error(&net, name)), [Some(BEHIND); 2]);
+}
+
+#[test]
+fn two_compared_clocks_that_drift_apart_agree_on_the_slower_one() {
+    let mut net = cluster(&["a", "b"]);
+    net.disconnect("a", "b");
+    for step in 1..=20 {
+        set_clock(&mut net, "b", step * 500);
+    }
+    net.connect_all();
+    net.run_millis(MINUTE);
+    assert_eq!(["a", "b"].map(|name| error(&net, name)), [Some(0); 2]);
+}
+
+#[test]
+fn expired_keys_are_hidden_but_not_deleted_during_a_dispute() {
+    let names = ["a", "b"];
+    let mut net = cluster(&names);
+    set_with_ttl(&mut net, "b", 0, "session", MINUTE);
+    net.settle();
+    restart(&mut net, "a", &names, DAY as i64);
+    net.connect_all();
+    net.run_millis(5 * MINUTE);
+    for name in names {
+        assert_eq!(net[name].ending_keys(), 0, "{name}");
+        assert!(stores(&net, name, "session"), "{name}");
+    }
+    set_clock(&mut net, "a", 0);
+    net.run_millis(2 * MINUTE);
+    assert!(!names.iter().any(|name| stores(&net, name, "session")));
+}
+
+#[test]
+fn a_clock_that_was_not_compared_deletes_nothing_however_many_keys_wait() {
+    let names = ["a", "b", "c"];
+    let mut net = Net::of(&names);
+    let (now, start) = (net.now, wall(&net, 0));
+    let write = |tx: &mut Transaction<'_>| {
+        for key in (0..=MAX_WAITING as u32).map(|n| format!("{n:06}")) {
+            tx.edit::<PnCounter>(key.as_bytes()).add(1);
+            tx.expire_at(key.as_bytes(), Some(start + DAY));
+        }
+        Ok::<_, UpdateError>(())
+    };
+    net["a"].update_keys(now, start, write).unwrap();
+    let written = net["a"].context().clone();
+    restart(&mut net, "a", &names, 2 * DAY as i64);
+    // `Net::run` does not allow for this many batches at one instant.
+    for _ in 0..MINUTE / SECOND {
+        net.now = net.now + Duration::from_secs(1);
+        let now = net.now;
+        while net["a"].poll_timeout() <= now {
+            net["a"].handle_timeout(now);
+            assert_eq!(net["a"].context(), &written, "nothing is deleted");
+        }
+    }
+    assert_eq!(net["a"].ending_keys(), 0, "all keys are hidden");
+}
+
+#[test]
+fn a_minority_with_wrong_clocks_deletes_nothing() {
+    let names = ["a", "b", "c", "d", "e"];
+    let mut net = cluster(&names);
+    for name in ["a", "b"] {
+        restart(&mut net, name, &names, 0);
+    }
+    net.connect("a", "b");
+    // The first expired key makes the nodes note what the absent members may have.
+    set_with_ttl(&mut net, "a", 0, "first", SECOND);
+    net.run_millis(MINUTE);
+    set_with_ttl(&mut net, "b", 0, "session", DAY);
+    net.settle();
+    for name in ["a", "b"] {
+        set_clock(&mut net, name, 2 * DAY as i64);
+    }
+    net.run_millis(MINUTE);
+    assert!(stores(&net, "a", "session"));
+}
+
+#[test]
+fn frames_that_waited_during_a_pause_are_not_taken_for_clock_readings() {
+    let mut net = cluster(&["a", "b", "c"]);
+    let mut waiting = Vec::new();
+    net.hold_up("b", "a");
+    net.hold_up("c", "a");
+    for _ in 0..120 {
+        net.run_millis(SECOND);
+        for from in ["b", "c"] {
+            waiting.extend(std::iter::from_fn(|| net.poll(from, "a")).map(|frame| (from, frame)));
+        }
+    }
+    assert!(waiting.len() > 8, "several readings of each peer");
+    for (from, frame) in waiting {
+        net.deliver(from, "a", &frame);
+        assert_eq!(error(&net, "a"), Some(0));
+    }
+}
+
+#[test]
+fn a_first_reading_that_waited_does_not_move_the_clock() {
+    let mut net = cluster(&["a", "b", "c"]);
+    let mut waiting = Vec::new();
+    for peer in ["b", "c"] {
+        net.disconnect("a", peer);
+        net.connect("a", peer);
+        let hello = net.poll("a", peer).expect("a hello");
+        net.deliver("a", peer, &hello);
+        waiting.extend(std::iter::from_fn(|| net.poll(peer, "a")).map(|frame| (peer, frame)));
+    }
+    net.now = net.now + Duration::from_secs(10);
+    for (from, frame) in waiting {
+        net.deliver(from, "a", &frame);
+        assert_eq!(error(&net, "a"), Some(0));
+    }
+}
+
+#[test]
+fn clocks_that_were_really_set_back_are_noticed() {
+    let names = ["a", "b", "c"];
+    let mut net = cluster(&names);
+    for name in ["b", "c"] {
+        set_clock(&mut net, name, BEHIND);
+    }
+    net.run_millis(5 * MINUTE);
+    assert_eq!(names.map(|name| error(&net, name)), [Some(BEHIND); 3]);
+}
+
+#[test]
+fn a_wrong_clock_whose_first_reading_was_delayed_is_noticed_within_seconds() {
+    let names = ["a", "b", "c"];
+    let mut net = cluster(&names);
+    restart(&mut net, "a", &names, 5 * SECOND as i64);
+    net.connect("a", "b");
+    net.connect("a", "c");
+    net.now = net.now + Duration::from_secs(10);
+    net.settle();
+    assert_eq!(error(&net, "a"), None, "the readings may have waited");
+    net.run_millis(5 * SECOND);
+    assert_eq!(error(&net, "a"), Some(0));
+}
+
+#[test]
+fn keys_are_live_again_when_a_clock_that_was_ahead_is_set_right() {
+    let names = ["a", "b", "c"];
+    let mut net = cluster(&names);
+    set_with_ttl(&mut net, "a", 0, "session", DAY);
+    restart(&mut net, "a", &names, 2 * DAY as i64);
+    net.run_millis(MINUTE);
+    assert_eq!(net["a"].ending_keys(), 0);
+    set_clock(&mut net, "a", 0);
+    assert_eq!(net["a"].ending_keys(), 1);
+}
+
+#[test]
+fn a_clock_that_jumps_in_a_minority_is_no_longer_confirmed() {
+    let names = ["a", "b", "c", "d", "e"];
+    let mut net = cluster(&names);
+    names[2..].iter().for_each(|name| drop(net.take(name)));
+    // The first expired key makes the nodes note what the absent members may have.
+    for key in ["first", "second"] {
+        set_with_ttl(&mut net, "a", 0, key, SECOND);
+        net.run_millis(MINUTE);
+    }
+    assert!(!stores(&net, "a", "second"), "the clock is still confirmed");
+    set_with_ttl(&mut net, "b", 0, "session", DAY);
+    net.settle();
+    for name in ["a", "b"] {
+        set_clock(&mut net, name, 2 * DAY as i64);
+    }
+    net.run_millis(MINUTE);
+    assert_eq!(net["a"].ending_keys(), 0, "the key is hidden");
+    assert!(stores(&net, "a", "session"));
+}
+
+#[test]
+fn the_offset_follows_the_feature_bits_where_older_versions_skip_it() {
+    let mut net = cluster(&["a", "b", "c"]);
+    let since = net.sent.len();
+    set_clock(&mut net, "a", -2 * SECOND as i64);
+    net.settle();
+    let frames = net.frames(since, "a", "b");
+    assert_eq!(craft::kind(&frames[0]), craft::FEATURES);
+    // After the header and the binding: the bits, with bit 17 set, and 2000 in zigzag encoding.
+    assert_eq!(frames[0][11..], [0xb3, 0x80, 0x08, 0xa0, 0x1f]);
+}
