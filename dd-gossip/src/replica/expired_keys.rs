@@ -21,8 +21,8 @@ use crate::replica::Replica;
 use crate::replica::gate::Verdict;
 use crate::time::Time;
 
-/// Maximum number of expired keys awaiting deletion. Above this, the oldest are deleted without
-/// waiting. At about 100 bytes per key, and later per tombstone, this amounts to 64 MiB.
+/// Keys that wait to be cleared, at most. With more, the first ones go without waiting: at some 100 bytes each, and a tombstone
+/// after that, 64 MiB. The limit applies only while the cluster clock is confirmed and undisputed.
 pub const MAX_WAITING: usize = 640 * 1024;
 
 /// How long a key must have had no visible value before we poll the other members. This is also the
@@ -45,6 +45,11 @@ pub(super) struct ExpiredKeys {
 }
 
 impl ExpiredKeys {
+    /// Revisits the expired keys that were kept, because the trust in the clock has changed.
+    pub(super) fn look_at_expired_keys_again(&mut self) {
+        self.looked[0] = None;
+    }
+
     /// Restarts the scan of idle keys, because they may now expire earlier.
     pub(super) fn look_at_idle_keys_again(&mut self) {
         self.looked[1] = None;
@@ -88,7 +93,7 @@ impl Replica {
     /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
     /// immediately.
     pub(super) fn delete_what_ended(&mut self, now: Time) -> bool {
-        if self.expiry.expired_keys.waiting.len() > MAX_WAITING {
+        if self.expiry.expired_keys.waiting.len() > MAX_WAITING && self.trusts_clock() {
             return self.clear_before(now, now);
         }
         if self.poll_deletes().is_none_or(|due| now < due) {
@@ -108,7 +113,8 @@ impl Replica {
             false => now,
         };
         let more = match &verdict.may_have {
-            None => self.clear_before(now, before),
+            None if self.trusts_clock() => self.clear_before(now, before),
+            None => self.remove_ended_values(now, before, &Context::new()),
             Some(known) => self.remove_ended_values(now, before, known),
         };
         let more = self.delete_idle(now, &verdict) || more;
@@ -152,6 +158,7 @@ impl Replica {
     /// Removes expired values that have no events in `known`, the events that absent members may
     /// have. Keeps their expiry records. Returns true if there may be more.
     fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
+        let trusts_clock = self.trusts_clock();
         let [waiting, _] = self.undecided();
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<(Time, Name)> = due.take(BATCH).cloned().collect();
@@ -159,7 +166,9 @@ impl Replica {
             let place = self.keys.store().root().children().get(key);
             let may_go = place.is_some_and(|place| {
                 let word = word_of(place.children());
-                let is_over = word.is_some_and(|at| self.has_passed(now, key, at));
+                let is_certain = |at| trusts_clock || self.is_own_undisputed_deadline(key, at);
+                let is_over =
+                    word.is_some_and(|at| self.has_passed(now, key, at) && is_certain(at));
                 // An absent member that has the value may have extended its lifetime.
                 let is_known = holds!("lifeknown") && has_any(place, known);
                 is_over && has_value(place.children()) && !is_known

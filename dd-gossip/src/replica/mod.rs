@@ -7,6 +7,8 @@
 mod anti_entropy;
 mod asking;
 mod caught_up;
+mod clock_exchange;
+mod cluster_clock;
 mod counter_inheritance;
 mod disk;
 mod expired_keys;
@@ -51,6 +53,7 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::anti_entropy::AntiEntropy;
 use crate::replica::caught_up::Start;
+use crate::replica::cluster_clock::ClusterClock;
 use crate::replica::disk::Disk;
 use crate::replica::expiry::Expiry;
 use crate::replica::gate::Gate;
@@ -121,6 +124,9 @@ pub struct Replica {
     scrub: Scrub,
     owned: Owned,
     expiry: Expiry,
+    cluster_clock: ClusterClock,
+    /// When to ask again for the clock readings that were held back.
+    recheck_clocks_at: Option<Time>,
     regions: Regions,
     /// The latest push for ordinary peers and for peers that we forward to, cached for reuse.
     shared_pushes: [Option<SharedPush>; 2],
@@ -257,6 +263,8 @@ impl Replica {
             scrub: Scrub::new(now + timing.scrub),
             owned: Owned::default(),
             expiry: Expiry::default(),
+            cluster_clock: ClusterClock::default(),
+            recheck_clocks_at: None,
             regions: Regions::default(),
             shared_pushes: [None, None],
             events: VecDeque::new(),

@@ -37,8 +37,8 @@ pub(super) struct Lives {
     pub(super) wall: u64,
     /// Whether our clock has been compared with the clocks of most members.
     pub(super) has_compared: bool,
-    /// Whether two clocks disagree and we can't tell which is right.
-    pub(super) is_disputed: bool,
+    /// The cluster clock is confirmed and undisputed.
+    pub(super) trusts_clock: bool,
     /// Whether any deadline may expire, rather than only those written by this process.
     pub(super) knows_time: bool,
     pub(super) clock: MembersClock,
@@ -449,7 +449,7 @@ impl Transaction<'_> {
 impl Lives {
     /// Returns `true` if our estimate of the cluster clock may later be corrected.
     fn may_be_wrong(self) -> bool {
-        !self.has_compared || self.is_disputed || self.clock.ahead != 0
+        !self.trusts_clock || self.clock.ahead != 0
     }
 
     /// Returns `true` if an absent member may have written a deadline that we have not seen. A

@@ -113,7 +113,7 @@ impl Replica {
     /// replica.
     pub fn delete(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
         check_key(key)?;
-        let wall = self.expiry.wall(now);
+        let wall = self.cluster_clock.wall(now);
         let is_over = wall.is_some_and(|wall| self.is_over(key, wall));
         // An expired key is cleaned up later, once its deadline can no longer be extended.
         Ok(!is_over && self.remove_key(now, key)?)
@@ -143,13 +143,13 @@ impl Replica {
 
     /// Returns all values that are unexpired at `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
-        let moment = self.expiry.moment(wall);
+        let moment = self.expiry.moment(&self.cluster_clock, wall);
         Values::new(Some(self.keys.store().root().as_ref()), moment)
     }
 
     /// Returns the values in `restored`, such as a backup, except those expired at `wall`.
     pub fn former_values<'a>(&self, restored: &'a Restored, wall: u64) -> Values<'a> {
-        let moment = self.expiry.moment_of_others(wall);
+        let moment = self.cluster_clock.moment(wall);
         Values::new(Some(restored.keys.store().root().as_ref()), moment)
     }
 
@@ -162,7 +162,7 @@ impl Replica {
 
     /// Returns a snapshot of the current state for later reads. O(1).
     pub fn freeze(&self) -> View {
-        View::of(self.keys.store(), self.expiry.latest())
+        View::of(self.keys.store(), self.latest_moment())
     }
 
     /// Returns the shapes that have a value at `key`. There is more than one if nodes disagreed on
@@ -191,7 +191,7 @@ impl Replica {
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
     pub fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
         let root = self.keys.store().root().as_ref();
-        Values::new(Some(root), self.expiry.latest()).page(prefix, after, limit)
+        Values::new(Some(root), self.latest_moment()).page(prefix, after, limit)
     }
 
     /// Returns the handle through which readers get the previous state during a slow operation.

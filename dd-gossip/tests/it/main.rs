@@ -1,6 +1,7 @@
 //! Integration tests that drive replicas through the public API, supplying frames and time.
 
 mod budgets;
+mod cluster_clock;
 mod clusters;
 mod determinism;
 mod disk;

@@ -204,7 +204,8 @@ impl Inner {
         if self.take(&mut hand, units) {
             return Ok(Next::Done);
         }
-        let (now, mut replica) = (self.now(), self.replica.write());
+        let mut replica = self.replica.write();
+        let now = self.now();
         // Time windows depend on the wall clock, which the driver may not have set yet just after
         // startup.
         replica.set_wall(now, wall());
