@@ -1,6 +1,7 @@
 //! Per-peer state. Knowledge about a peer's process is discarded when that process goes away.
 
 pub(crate) mod catch_up;
+pub(crate) mod clock;
 pub(crate) mod comparison;
 pub(crate) mod due;
 pub(crate) mod known;
@@ -12,6 +13,7 @@ use crdt_core::{Context, ReplicaId, VersionVector, holds};
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::catch_up::CatchUp;
+use crate::replica::peer::clock::PeerClock;
 use crate::replica::peer::comparison::ContextComparison;
 use crate::replica::peer::due::DueFrames;
 use crate::replica::peer::known::Known;
@@ -65,6 +67,8 @@ pub(crate) struct Peer {
     /// Whether the peer responds to the membership protocol and is not suspected.
     pub(crate) answers: bool,
     pub(crate) connected: bool,
+    /// When the current connection was established. No frame on it is older.
+    pub(crate) connected_at: Time,
     pub(crate) region: Option<Region>,
     /// Whether the peer is in another region.
     pub(crate) is_far: bool,
@@ -96,10 +100,7 @@ pub(crate) struct Process {
     /// The advertised bits that apply to us. `knows_features` records whether we have sent ours.
     pub(crate) features: u64,
     pub(crate) knows_features: bool,
-    /// The peer's wall clock minus ours, in milliseconds, as last reported.
-    pub(crate) skew: Option<i64>,
-    /// Number of consecutive reports since then that showed a slower clock.
-    pub(crate) slower: u8,
+    pub(crate) clock: PeerClock,
     pub(crate) known: Known,
     /// Union of the contexts that the peer reported, each of which covers all events it had created
     /// by then. Acknowledgements don't count, because earlier events from the peer may still be in
@@ -143,6 +144,7 @@ impl Peer {
             alive: false,
             answers: false,
             connected: false,
+            connected_at: now,
             region: None,
             is_far: false,
             seen: now,
@@ -182,7 +184,7 @@ impl Peer {
 
     /// Discards the previous connection's state after a connect or disconnect.
     pub(crate) fn reset(&mut self, connected: bool, now: Time) {
-        (self.connected, self.seen) = (connected, now);
+        (self.connected, self.connected_at, self.seen) = (connected, now, now);
         (self.hello_due, self.hello_sent) = (connected, None);
         // The next process may start empty, and would otherwise be sent only new events.
         if holds!("process") {
@@ -208,8 +210,7 @@ impl Process {
             said: 0,
             features: 0,
             knows_features: false,
-            skew: None,
-            slower: 0,
+            clock: PeerClock::default(),
             known: Known::default(),
             stated: Context::new(),
             kept: Context::new(),
