@@ -130,7 +130,8 @@ impl Context {
             return adopted;
         }
         for (last, digest) in other.seals.iter() {
-            let is_same = || self.digest_up_to(last) == digest || !holds!("sealadopt");
+            let is_same =
+                || self.digest_up_to(last) == digest || !holds!("adopting-seal-needs-its-events");
             if !self.is_sealed(last) && is_same() {
                 self.seal(last, digest);
                 adopted = true;

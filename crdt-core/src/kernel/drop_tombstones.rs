@@ -56,7 +56,8 @@ impl DotStore {
                 }
                 None => path.into(),
             };
-            let is_all_here = tombstone.seen.is_subset(&self.context) || !holds!("w6");
+            let is_all_here =
+                tombstone.seen.is_subset(&self.context) || !holds!("collect-needs-remover-context");
             let goes = is_all_here && stable(&self.context, &path, &tombstone);
             spent += if goes { 8 } else { 1 };
             gone.extend(goes.then(|| (path.clone(), tombstone.dot)));
@@ -65,7 +66,7 @@ impl DotStore {
         });
         for (path, dot) in &gone {
             self.forget_one(path, *dot);
-            if holds!("floor") {
+            if holds!("collection-raises-floor") {
                 self.floor.raise(dot.replica, dot.seq);
             }
         }
@@ -101,13 +102,13 @@ impl DotStore {
         let goes = |event: &Head| {
             let dot = event.dot(tables);
             let seen = context.get(dot.replica).map_or(0, Seqs::prefix);
-            (dot.seq <= seen + 1 || !holds!("w6")) && may_go(dot)
+            (dot.seq <= seen + 1 || !holds!("collect-needs-remover-context")) && may_go(dot)
         };
         let mut sweep = Sweep::new(&goes, effort);
         place.sweep(from, &mut sweep);
         let Sweep { stopped, gone, .. } = sweep;
         for (origin, seq) in gone.newest() {
-            if holds!("floor") {
+            if holds!("collection-raises-floor") {
                 self.floor.raise(tables.origin((*origin).into()), *seq);
             }
         }
@@ -148,7 +149,9 @@ impl DotStore {
         }
         for end in &gone {
             self.atomic_groups.remove(*end);
-            if holds!("txnfloor") && holds!("txnforget") {
+            if holds!("collected-transaction-raises-floor")
+                && holds!("transaction-kept-until-replicated")
+            {
                 self.floor.raise(end.replica, end.seq);
             }
         }

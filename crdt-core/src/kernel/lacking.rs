@@ -162,7 +162,7 @@ impl DotStore {
             let dots = Heads(place.events).filter(is_new);
             let dots = dots.map(|event| event.dot(place.tables));
             let dots = dots.filter(|dot| !peer.contains(*dot));
-            if !holds!("piece") {
+            if !holds!("path-travels-with-its-tombstones") {
                 dots.for_each(|dot| visit(to.names(), dot));
             } else if let Some(first) = dots.min().filter(|first| within.contains(first)) {
                 visit(to.names(), first);

@@ -183,7 +183,7 @@ impl DotStore {
             // never saw.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
-            holds!("kept") && !brought.contains(*dot) && !joined
+            holds!("reconciliation-removes-dropped-events") && !brought.contains(*dot) && !joined
         };
         unnamed.into_iter().filter(goes).collect()
     }

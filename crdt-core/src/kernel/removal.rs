@@ -116,7 +116,9 @@ impl DotStore {
         let mut note_tombstone = |tombstone: &Tombstone, origins: &mut _, cuts: &mut Vec<_>| {
             let seen = tombstone.seen.iter();
             seen.for_each(|(origin, _)| note(origins, origin));
-            let is_here = |key: &CutKey| holds!("cutjoin") && key.path.starts_with(path);
+            let is_here = |key: &CutKey| {
+                holds!("cuts-include-related-tombstones") && key.path.starts_with(path)
+            };
             let here = tombstone.cuts.iter().filter(|(key, _)| is_here(key));
             cuts.extend(here.map(|(key, cut)| (key.clone(), *cut)));
             // Many tombstones may cut the same runs, so deduplicate periodically.
@@ -166,7 +168,7 @@ impl DotStore {
             let _ = place.walk(&mut roomy(path), Bound::Unbounded, &adds, &mut each);
         }
         let mut seen = self.context.restrict(origins.into_inner());
-        if !holds!("upward") {
+        if !holds!("tombstone-covers-only-seen-events") {
             let tombstones = self.tombstones().filter(|(at, _)| at.starts_with(path));
             tombstones.for_each(|(_, tombstone)| seen.union(&tombstone.seen));
         }
@@ -249,7 +251,10 @@ impl DotStore {
     pub(super) fn carried_cuts(&self, path: &[Name], tombstone: &Tombstone) -> Vec<(CutKey, Cut)> {
         let is_heirs = tombstone.is_heirs();
         let mut carried = Vec::new();
-        if !holds!("carry") || tombstone.cuts.is_empty() || !(is_heirs || self.has_heirs()) {
+        if !holds!("removal-cuts-inherited-runs")
+            || tombstone.cuts.is_empty()
+            || !(is_heirs || self.has_heirs())
+        {
             return carried;
         }
         if is_heirs {
@@ -390,7 +395,7 @@ pub(super) fn left_of<'a>(
     mut event: Event<'a>,
 ) -> Event<'a> {
     event.value = match event.value {
-        Some(ValueRef::Run(run)) if holds!("cuts") => {
+        Some(ValueRef::Run(run)) if holds!("removal-cuts-counter-runs") => {
             let origin = tables.origin(event.origin);
             match removal.cuts.of_run(at, origin, run.start) {
                 Some(cut) => rest_of(run, event.seq, cut),
@@ -402,7 +407,7 @@ pub(super) fn left_of<'a>(
     event.removal = event.removal.filter(|_| {
         let other = event.tombstone(tables, at);
         let stays = |other: Tombstone| !other.is_covered_by(&removal.seen, &removal.cuts);
-        holds!("absorb") && other.is_some_and(stays)
+        holds!("tombstone-absorbs-only-subsets") && other.is_some_and(stays)
     });
     event
 }

@@ -264,7 +264,7 @@ impl DotStore {
         let lacks = |(last, digest)| !peer.is_sealed(last) && peer.digest_up_to(last) != digest;
         let seals = self.context.seals();
         let lacks_one = || seals != peer.seals() && seals.iter().any(lacks);
-        holds!("sealbehind") && lacks_one() || self.is_below_floor(peer)
+        holds!("missing-sealed-events-reconcile") && lacks_one() || self.is_below_floor(peer)
     }
 
     pub(super) fn is_below_floor(&self, peer: &Context) -> bool {
@@ -372,7 +372,7 @@ impl DotStore {
             }
         }
         self.context.extend_sorted(events);
-        if !holds!("void") {
+        if !holds!("void-events-are-not-claimed-early") {
             let mut claim = |dot: &Dot| self.context.insert_range(dot.replica, 1, dot.seq);
             events.iter().for_each(&mut claim);
         }
@@ -388,7 +388,7 @@ impl DotStore {
     /// unit.
     pub fn take_over(&mut self, context: &Context, floor: &VersionVector) {
         self.context.union(context);
-        if holds!("relayfloor") {
+        if holds!("receiver-joins-sender-floor") {
             self.floor.join(floor);
         }
         self.floor.drop_sealed(&self.context);
@@ -444,7 +444,7 @@ impl DotStore {
         let is_dead = |other: &Tombstone| other.seen.contains(dot);
         // Usually all tombstones have been collected, so we can skip the lookup.
         if self.tombstone_count() > 0
-            && holds!("dead")
+            && holds!("incoming-dots-respect-tombstones")
             && self.trace(path).above.iter().any(is_dead)
         {
             return;
@@ -456,8 +456,10 @@ impl DotStore {
             removal: None,
         };
         self.change(path, follow, |rewrite, former| {
-            let is_dead =
-                |other: Event<'_>| holds!("dead") && other.has_seen(dot, rewrite.tables, path);
+            let is_dead = |other: Event<'_>| {
+                holds!("incoming-dots-respect-tombstones")
+                    && other.has_seen(dot, rewrite.tables, path)
+            };
             if Events(former).any(is_dead) {
                 return 0..0;
             }

@@ -71,7 +71,7 @@ impl<'a> UnitBuilder<'a> {
         let mut place = Some(self.store.root().as_ref());
         for (depth, name) in path.iter().enumerate() {
             let Some(here) = place else { break };
-            if holds!("above") && !here.events.is_empty() {
+            if holds!("piece-carries-ancestor-tombstones") && !here.events.is_empty() {
                 let is_new = |tombstone: &Tombstone| {
                     let is_lacking =
                         self.known_tombstones_too || !self.peer.contains(tombstone.dot);
@@ -134,7 +134,7 @@ impl<'a> UnitBuilder<'a> {
     /// Adds an atomic group. The caller is responsible for adding the pieces at its paths.
     pub fn group(&mut self, group: &AtomicGroup) {
         self.weight += group_weight(group);
-        if holds!("txngroup") {
+        if holds!("links-travel-with-pieces") {
             self.unit.atomic_groups.push(group.clone());
         }
     }

@@ -81,7 +81,7 @@ impl Count {
                 Ok(())
             },
         )?;
-        let level = if holds!("budgetall") {
+        let level = if holds!("recount-waits-for-all-members") {
             Consistency::All
         } else {
             Consistency::Local
@@ -98,12 +98,14 @@ impl Count {
     /// Returns whether every member knows about the new period and no removed node can still spend
     /// from the previous one. Only then do the application's records show how many units are left.
     pub fn is_known(&self, replica: &Replica) -> bool {
-        let needed = if holds!("budgetall") {
+        let needed = if holds!("recount-waits-for-all-members") {
             replica.nodes()
         } else {
             1
         };
-        let awaits_removed = !self.is_first && replica.may_anybody_return() && holds!("budgetgone");
+        let awaits_removed = !self.is_first
+            && replica.may_anybody_return()
+            && holds!("removed-node-may-spend-lease");
         replica.confirmed_by(self.confirm).len() >= needed && !awaits_removed
     }
 

@@ -277,7 +277,7 @@ impl Hand {
                     }
                     // Subtract before reading the total. If two nodes claim the last unit, at least
                     // one of them then sees the other's claim.
-                    if holds!("budgetorder") {
+                    if holds!("claim-is-written-before-summing") {
                         self.budget
                             .add(replica, now, wall, period, -signed(units))?;
                     }
@@ -297,12 +297,12 @@ impl Hand {
                 }
                 Stage::Refresh(refresh, tries)
                     if replica.refreshed_by(refresh).len() >= majority
-                        || !holds!("budgetrefresh") =>
+                        || !holds!("claim-sums-majority-state") =>
                 {
                     replica.end_refresh(refresh);
                     let rest = self.budget.rest(replica, period) + i128::from(claim.units);
                     let fits = rest.clamp(0, i128::from(claim.units)) as u64;
-                    let fits = if holds!("budgetfits") {
+                    let fits = if holds!("lease-takes-only-what-fits") {
                         fits
                     } else {
                         claim.units
@@ -333,7 +333,8 @@ impl Hand {
             }
         }
         let is_idle = self.pace.last.is_none_or(|last| now >= last + IDLE);
-        let is_wanted = || self.budget.rest(replica, period) < 0 && holds!("budgetcall");
+        let is_wanted =
+            || self.budget.rest(replica, period) < 0 && holds!("lease-is-returned-on-shortage");
         if self.units > 0 && (is_idle || is_wanted()) {
             return self.give_back(replica, now, wall);
         }
@@ -387,7 +388,7 @@ impl Hand {
     ) -> Result<(), UpdateError> {
         let rest = self.claim.as_ref().map_or(0, |claim| claim.units);
         self.end(ended);
-        if rest > 0 && holds!("budgetrest") {
+        if rest > 0 && holds!("claim-returns-remainder") {
             self.budget.add(replica, now, wall, period, signed(rest))?;
         }
         Ok(())
@@ -410,7 +411,11 @@ impl Hand {
         let random = mix(now.since_start().as_nanos() as u64 ^ replica.replica_id().node());
         let pause = longest.mul_f64((random >> 11) as f64 / (1u64 << 53) as f64);
         claim.stage = Stage::Pause(now + pause);
-        let rest = if holds!("budgetrest") { claim.units } else { 0 };
+        let rest = if holds!("claim-returns-remainder") {
+            claim.units
+        } else {
+            0
+        };
         claim.units = 0;
         let units = std::mem::take(&mut self.units) + rest;
         self.budget.add(replica, now, wall, period, signed(units))
@@ -431,7 +436,7 @@ impl Hand {
                 // Units that are already leased can still be spent without a majority.
                 return self.keep_part(replica, now, wall, period, ended);
             }
-            if holds!("budgetrest") {
+            if holds!("claim-returns-remainder") {
                 self.units += claim.units;
             }
         }
@@ -451,9 +456,9 @@ impl Hand {
         let Some((by, period)) = self.of else {
             return false;
         };
-        let is_same = by == replica.replica_id() || !holds!("budgetreset");
+        let is_same = by == replica.replica_id() || !holds!("reset-drops-leases");
         let present = || self.budget.period(replica, now) == Some(period);
-        is_same && (present() || !holds!("budgetperiod"))
+        is_same && (present() || !holds!("lease-ends-with-period"))
     }
 
     fn forget(&mut self, replica: &mut Replica) {

@@ -119,7 +119,7 @@ impl Budget {
                 let counted = self.counted(replica)?;
                 let (known, .., is_open) = counted;
                 let gaps = replica.gaps().map_or(0, |(count, _)| count);
-                let is_void = known < gaps && holds!("budgetgap");
+                let is_void = known < gaps && holds!("memory-gap-closes-period");
                 (is_open && !is_void).then_some(Period::Counted(counted))
             }
             Supply::Every {

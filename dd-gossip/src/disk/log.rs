@@ -77,7 +77,8 @@ impl Current {
 /// Returns true if `context` has all events of `former`. A seal marks more events as seen than it
 /// actually sealed, so the two must also agree on the sealed events.
 fn has_all(context: &Context, former: &Context) -> bool {
-    former.is_subset(context) && (!former.contradicts(context) || !holds!("aside"))
+    former.is_subset(context)
+        && (!former.contradicts(context) || !holds!("unsealed-events-are-set-aside"))
 }
 
 /// A hook that lets the caller keep committing to the old file during a slow compaction.
@@ -227,11 +228,11 @@ impl<F: Files> DiskLog<F> {
         // fsync did not write (later fsyncs then report success). So fsync the file, drop the cache
         // and read from the disk. Retry the fsync because an error that no process has seen yet is
         // reported once. Data that failed to be written is not read back.
-        if holds!("diskread") {
+        if holds!("loaded-file-needs-fsync") {
             let synced = self.files.sync(name).or_else(|_| self.files.sync(name));
             synced.map_err(DiskError::of("syncing a file"))?;
         }
-        if holds!("diskcache") {
+        if holds!("startup-bypasses-page-cache") {
             let dropped = self.files.drop_cached(name);
             dropped.map_err(DiskError::of("reading a file anew"))?;
         }
@@ -555,7 +556,7 @@ impl<F: Files> DiskLog<F> {
     /// Removes the old file, or sets it aside if it has events that `snapshot` is missing.
     fn retire(&mut self, former: Current, snapshot: &DiskSnapshot) {
         // The file may hold the only copy of some writes.
-        if holds!("diskaside") && !former.is_contained_in(snapshot) {
+        if holds!("file-is-removed-only-if-superseded") && !former.is_contained_in(snapshot) {
             self.to_set_aside.push(former.name);
         } else if let Err(error) = self.files.remove(&former.name)
             && error.kind() != ErrorKind::NotFound
@@ -599,7 +600,7 @@ fn append(
     });
     files.note_replaced(&snapshot.replaced);
     // Without the fsync, a write reported as durable could be lost in a power failure.
-    if written.is_ok() && holds!("disksync") {
+    if written.is_ok() && holds!("commit-needs-fsync") {
         let synced = files.sync(&current.name);
         written = synced.map_err(DiskError::of("syncing a file"));
     }
@@ -608,7 +609,7 @@ fn append(
         // restarted process would consider it durable. Truncate it away. If that fails too, the
         // next process finds out through `drop_cached`.
         let is_sound = matches!(error, DiskError::Full | DiskError::TooLarge { .. });
-        let may_cut = holds!("diskcut") || is_sound;
+        let may_cut = holds!("failed-fsync-is-truncated") || is_sound;
         let is_cut = may_cut && files.truncate(&current.name, before).is_ok();
         current.is_suspect = !is_cut || !is_sound;
         return Err(error);

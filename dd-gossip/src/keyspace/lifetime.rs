@@ -68,12 +68,12 @@ pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
         return false;
     };
     let places = place.children();
-    let stays = if holds!("lifealong") {
+    let stays = if holds!("delete-removes-persist-record") {
         deadline_of(places)
     } else {
         word_of(places)
     };
-    if stays.is_none() || !holds!("lifemark") {
+    if stays.is_none() || !holds!("delete-keeps-deadline") {
         return has_value(places) && tx.at(&[key]).remove();
     }
     let shapes = places.iter().map(|(shape, _)| Name::new(shape));

@@ -68,7 +68,7 @@ impl Entry {
     fn rank(&self) -> (u64, Option<Gone>, &str) {
         // Compare generations first. Otherwise, a stale removal would remove a node that has
         // rejoined.
-        let life = match holds!("laterlife") {
+        let life = match holds!("later-generation-wins") {
             true => self.generation,
             false => 0,
         };

@@ -223,7 +223,8 @@ impl Swim {
         }
         self.refresh_states(now);
         // Otherwise, two nodes that have declared each other down would never talk again.
-        let lonely = holds!("lonely") && !self.left && self.foca.num_members() == 0;
+        let lonely =
+            holds!("isolated-node-announces-itself") && !self.left && self.foca.num_members() == 0;
         let called = lonely && self.connected_and_down().next().is_some();
         self.calls = called.then(|| self.calls.unwrap_or(now + self.timing.suspect));
     }
@@ -359,7 +360,11 @@ impl Swim {
                 (None, Some(foca::State::Suspect)) => MemberState::Suspect,
                 // A member that is down must stay a member. Otherwise, each side of a partition
                 // would have a majority of the nodes that it can see.
-                (None, Some(foca::State::Down) | None) if !holds!("roster") => MemberState::Removed,
+                (None, Some(foca::State::Down) | None)
+                    if !holds!("down-member-stays-in-roster") =>
+                {
+                    MemberState::Removed
+                }
                 (None, Some(foca::State::Down) | None) => MemberState::Down,
             };
             (node.clone(), entry.generation, state)
@@ -436,7 +441,7 @@ impl Swim {
         let own = self.generation();
         let outlived = entry.generation > own || (entry.generation == own && entry.gone.is_some());
         // Without a new generation, a running node that was removed could never rejoin.
-        if self.left || !outlived || !holds!("reborn") {
+        if self.left || !outlived || !holds!("removed-node-rejoins-as-new-generation") {
             return;
         }
         let due = self.renewed.map_or(now, |last| last + self.timing.probe);
@@ -497,7 +502,9 @@ impl Swim {
         let entry = self.roster.get(reader);
         // Reject a read replica that uses a member's name. Otherwise, the cluster would wait for a
         // member that never responds.
-        if entry.is_some_and(|entry| entry.gone.is_none()) && holds!("readername") {
+        if entry.is_some_and(|entry| entry.gone.is_none())
+            && holds!("read-replica-needs-distinct-name")
+        {
             return Err(FrameError::ReaderName);
         }
         self.connected.remove(reader);
@@ -539,7 +546,9 @@ impl Swim {
             .states
             .iter()
             .filter(|(node, ..)| due.contains(node))
-            .filter(|(.., state)| *state != MemberState::Down || holds!("tellall"))
+            .filter(|(.., state)| {
+                *state != MemberState::Down || holds!("joiner-learns-down-members")
+            })
             .filter_map(|(node, _, state)| {
                 Some(Told {
                     node: node.clone(),
@@ -642,7 +651,9 @@ impl Membership for Swim {
             Some((&ROSTER, told)) => self.handle_roster(now, from, told, true),
             // Don't join through a newcomer, or two newcomers would each mistake the other for the
             // cluster.
-            Some((&NEWCOMER, told)) => self.handle_roster(now, from, told, !holds!("newcomers")),
+            Some((&NEWCOMER, told)) => {
+                self.handle_roster(now, from, told, !holds!("newcomers-do-not-join-each-other"))
+            }
             Some((&LOOKS, address)) => self.answer_reader(now, from, address),
             Some((&SUMMARY, summary)) => self.handle_summary(now, from, summary),
             Some((&HASHES, hashes)) => self.handle_hashes(now, from, hashes),

@@ -55,7 +55,8 @@ impl Replica {
         }
         // Matching an equally empty peer proves nothing while we are fetching events from another
         // peer, or a live member has not responded.
-        let waits = holds!("bothnew") && self.awaits_members(Some(node));
+        let waits =
+            holds!("empty-replica-waits-for-live-members") && self.awaits_members(Some(node));
         if !self.is_asking() && !waits {
             self.be_caught_up();
         }
@@ -93,7 +94,9 @@ impl Replica {
     /// wait for.
     pub(super) fn give_up_waiting_for_peers(&mut self) {
         // A read replica is only caught up once its source says so.
-        if self.start.is_caught_up || self.is_reader() && holds!("current") {
+        if self.start.is_caught_up
+            || self.is_reader() && holds!("read-replica-needs-caught-up-source")
+        {
             return;
         }
         let is_alone = !self.peers.values().any(|peer| peer.member && peer.alive);

@@ -58,7 +58,8 @@ impl Replica {
 
     /// Returns whether any deadline may pass, and not only those that this process wrote.
     pub(super) fn knows_time(&self, now: Time) -> bool {
-        self.has_compared() || now >= self.cluster_clock.alone_at() && holds!("lifealone")
+        self.has_compared()
+            || now >= self.cluster_clock.alone_at() && holds!("isolated-node-trusts-own-clock")
     }
 
     /// Returns whether expired keys may be deleted by the cluster clock.
@@ -67,7 +68,7 @@ impl Replica {
     }
 
     fn needs_no_comparison(&self) -> bool {
-        self.others().next().is_none() || !holds!("lifecompared")
+        self.others().next().is_none() || !holds!("expiry-needs-compared-clock")
     }
 
     /// Chooses the cluster clock from the current readings. `step` is how far the local clock has
@@ -76,7 +77,10 @@ impl Replica {
         let reading = |peer: &Peer| {
             let process = peer.process.as_ref().filter(|_| peer.member)?;
             // A wrong clock would otherwise end keys for all nodes.
-            process.clock.reading().filter(|_| holds!("lifeclock"))
+            process
+                .clock
+                .reading()
+                .filter(|_| holds!("members-share-cluster-clock"))
         };
         let poll = Poll {
             readings: self.peers.values().filter_map(reading).collect(),
@@ -163,7 +167,7 @@ impl Replica {
     pub(super) fn stated_wall(&self, now: Time, node: &NodeId) -> u64 {
         let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
         let wall = match is_reader {
-            true if holds!("readerclock") => self.members_wall(now),
+            true if holds!("read-replica-follows-cluster-clock") => self.members_wall(now),
             _ => self.cluster_clock.wall(now),
         };
         wall.unwrap_or(0)

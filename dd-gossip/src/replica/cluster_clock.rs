@@ -153,7 +153,7 @@ impl ClusterClock {
     /// Returns the median offset, and records how well it is supported.
     fn compare(&mut self, now: Time, poll: &Poll, steady: i64) -> i64 {
         let skews = poll.readings.iter().map(|reading| reading.skew);
-        let own = (!poll.is_reader || !holds!("readerclock")).then_some(0);
+        let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
         let clocks: Vec<i64> = skews.chain(own).collect();
         let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
         let (slower, faster) = middle(clocks).unwrap_or((steady, steady));
@@ -164,10 +164,11 @@ impl ClusterClock {
         let anchor = middle(anchors.collect()).map(|(slower, _)| slower);
         let anchor = anchor.or(self.is_compared().then_some(steady));
         let prefers_faster = |anchor: i64| anchor.abs_diff(faster) < anchor.abs_diff(slower);
-        let chosen = match anchor.is_some_and(prefers_faster) && holds!("lifesame") {
-            true => faster,
-            false => slower,
-        };
+        let chosen =
+            match anchor.is_some_and(prefers_faster) && holds!("clock-tie-prefers-previous-time") {
+                true => faster,
+                false => slower,
+            };
 
         self.is_disputed = !agree(slower, faster);
         self.is_confirmed = is_majority && !self.is_disputed

@@ -60,7 +60,7 @@ impl Replica {
         for process in self.peers.untouched_mut() {
             // Otherwise we could inherit counts whose removal is still in flight, and they would
             // survive it.
-            if process.stated.is_subset(here) || !holds!("settled") {
+            if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
                 process.settled = process.stated.clone();
             }
         }

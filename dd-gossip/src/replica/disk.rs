@@ -66,7 +66,7 @@ impl Replica {
                 nonce: self.config.nonce,
                 // No event in the file records the removals made by a reconciliation. Without this
                 // count, a restart would load the removed values again.
-                count: if holds!("diskleaps") {
+                count: if holds!("reconciliation-forces-snapshot") {
                     self.keys.rewrites()
                 } else {
                     0
@@ -161,7 +161,7 @@ impl Replica {
         // If the clock was set back, new events could otherwise reuse the dots of old ones.
         if let Some(last) = former.map(ReplicaId::incarnation).max()
             && last >= config.replica.incarnation()
-            && holds!("diskclock")
+            && holds!("resumed-incarnation-is-later")
         {
             // Advance by one millisecond and keep the random low bits.
             let tail = config.replica.incarnation() & 0xffff;
@@ -183,7 +183,10 @@ impl Replica {
         let disk = self.disk.kept();
         // Otherwise a power failure could leave us with fewer events than were sealed, which forces
         // a reset.
-        let has_all = |disk| digest(disk) == digest(self.keys.context()) || !holds!("diskseals");
+        let has_all = |disk| {
+            digest(disk) == digest(self.keys.context())
+                || !holds!("seal-reports-only-persisted-events")
+        };
         disk.is_none_or(has_all)
     }
 }

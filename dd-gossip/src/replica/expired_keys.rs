@@ -108,7 +108,7 @@ impl Replica {
             self.expiry.expired_keys.changes = self.gate.changes;
         }
         // Leave a margin, or we could delete a value that a member extended after responding.
-        let before = match holds!("lifesince") {
+        let before = match holds!("clearance-must-follow-expiry") {
             true => verdict.since.before(self.grace()),
             false => now,
         };
@@ -170,7 +170,8 @@ impl Replica {
                 let is_over =
                     word.is_some_and(|at| self.has_passed(now, key, at) && is_certain(at));
                 // An absent member that has the value may have extended its lifetime.
-                let is_known = holds!("lifeknown") && has_any(place, known);
+                let is_known =
+                    holds!("absent-member-keeps-its-expired-values") && has_any(place, known);
                 is_over && has_value(place.children()) && !is_known
             });
             if !may_go || self.is_owned_by_another(key) {
@@ -178,7 +179,7 @@ impl Replica {
             }
             // Keep the deadline, or a counter incremented by an absent member would come back
             // without a TTL.
-            let removed = match holds!("lifeleave") {
+            let removed = match holds!("absent-member-keeps-deadlines") {
                 true => self.remove_key(now, key),
                 false => self.remove_at(now, std::slice::from_ref(key)),
             };
@@ -209,7 +210,9 @@ impl Replica {
             let is_known = verdict.may_have.as_ref().zip(place);
             let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
             // An absent node that has the key may still be writing to it.
-            if is_known && holds!("idleknown") || self.is_owned_by_another(key) {
+            if is_known && holds!("absent-node-keeps-its-idle-keys")
+                || self.is_owned_by_another(key)
+            {
                 continue;
             }
             if let Err(error) = self.remove_key(now, key) {

@@ -190,7 +190,11 @@ impl Replica {
         let own = std::mem::take(&mut self.expiry.own_deadlines);
         let mut restated = OwnDeadlines::default();
         // A session would otherwise end by the wrong clock that it began by.
-        for (key, at) in own.by_key().iter().filter(|_| holds!("liferestate")) {
+        for (key, at) in own
+            .by_key()
+            .iter()
+            .filter(|_| holds!("clock-step-rewrites-deadlines"))
+        {
             if self.expiry.words.get(key).is_none_or(|word| word.at != *at) {
                 continue; // somebody has said something else since
             }

@@ -35,7 +35,7 @@ impl Replica {
     /// their state. This must happen in the same step, so that no peer relies on the vote before
     /// the gap is recorded.
     pub(super) fn note_gap(&mut self, now: Time) {
-        let Some((count, _)) = self.gaps().filter(|_| holds!("budgetgap")) else {
+        let Some((count, _)) = self.gaps().filter(|_| holds!("memory-gap-closes-period")) else {
             return;
         };
         let at = self

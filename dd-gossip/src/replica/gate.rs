@@ -72,8 +72,9 @@ impl Replica {
         let counts = |question: &GateQuestion| {
             // Otherwise we could delete a key that was written while this process was paused, or by
             // a node that was only briefly connected.
-            (now <= question.at + FRESH || !holds!("gatefresh"))
-                && (question.changes == self.gate.changes || !holds!("gatecalm"))
+            (now <= question.at + FRESH || !holds!("delete-clearance-expires"))
+                && (question.changes == self.gate.changes
+                    || !holds!("delete-clearance-needs-stable-membership"))
         };
         let Some(question) = self.gate.question.clone().filter(counts) else {
             self.ask_about(now, now, self.context().clone());
@@ -84,7 +85,7 @@ impl Replica {
         let answers = present
             .filter(|peer| peer.must_answer() && !peer.is_absent())
             .map(|peer| self.answer_of(question.asked, &peer.node))
-            .filter(|answer| answer.is_some() || holds!("lifewait"));
+            .filter(|answer| answer.is_some() || holds!("clearing-waits-for-all-members"));
         let answers: Vec<&Context> = answers.collect::<Option<_>>()?;
         if !answers.iter().all(|has| question.noted.is_subset(has)) {
             // Some of our events have not reached all peers yet.

@@ -34,7 +34,7 @@ impl Replica {
         };
         self.scrub.forget_opinion(node);
         // Otherwise a read replica could reset because it was ahead of its previous source.
-        if peer.member && holds!("lostsource") {
+        if peer.member && holds!("read-replica-resets-only-for-current-source") {
             self.role.forget_source();
         }
         let was_up = peer.process.is_some();
@@ -103,7 +103,7 @@ impl Replica {
                 // Don't trust a read replica's claims about which events a member created.
                 let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
                 // Otherwise new writes would reuse dots that peers already have, and be lost.
-                if holds!("setback") && never_made::ALL.contains(error) && !is_reader {
+                if holds!("rollback-is-reported") && never_made::ALL.contains(error) && !is_reader {
                     self.note_set_back();
                 }
                 tracing::warn!(peer = %node, %error, "frame refused");
@@ -133,7 +133,7 @@ impl Replica {
         };
         // Don't attribute a delayed frame from the peer's previous process to the current one,
         // which may have fewer events.
-        let is_bound = bind == process.bind_in || !holds!("process");
+        let is_bound = bind == process.bind_in || !holds!("peer-state-dies-with-process");
         let (is_reader, reads_here) = (process.is_reader(), self.is_reader());
         if let Body::Features(features, state) = body {
             if is_bound {
@@ -249,13 +249,14 @@ impl Replica {
         // A reset replica keeps its connections, so its old hello may arrive after its new one.
         // Accepting the old one would make us ignore the new incarnation.
         let is_former = |process: &Process| {
-            holds!("latehello") && process.nonce != nonce && replica < process.replica
+            holds!("hello-survives-reset") && process.nonce != nonce && replica < process.replica
         };
         if peer.process.as_ref().is_some_and(is_former) {
             return Ok(());
         }
         peer.hello_due |= !heard;
-        let is_same = |process: &Process| process.nonce == nonce || !holds!("process");
+        let is_same =
+            |process: &Process| process.nonce == nonce || !holds!("peer-state-dies-with-process");
         if peer.process.as_ref().is_some_and(is_same) {
             return Ok(());
         }
@@ -266,12 +267,15 @@ impl Replica {
             .due
             .add_if(!self.syncing.published.is_empty(), Due::Features);
         // Once we have caught up, fetching events from other regions is left to the gateway.
-        let compares = !peer.is_far || !is_caught_up || !holds!("farask");
+        let compares =
+            !peer.is_far || !is_caught_up || !holds!("only-gateway-queries-remote-region");
         let begins = compares && (initiates || peer.is_far);
         process.due.add_if(begins, Due::Digest);
         process.due.add_if(self.disk.acknowledges(), Due::Kept);
         process.due.add_if(announces_clock, Due::Features);
-        process.due.add_if(holds!("lifecompared"), Due::Clock);
+        process
+            .due
+            .add_if(holds!("expiry-needs-compared-clock"), Due::Clock);
         process.due.add_if(self.quorum.has_readers(), Due::Query);
         let (is_far, must_answer) = (peer.is_far, peer.must_answer());
         if compares {
@@ -308,7 +312,7 @@ impl Replica {
         let (caught_up, reads_here) = (self.is_caught_up(), self.is_reader());
         let process = self.process(node)?;
         let is_reader = process.is_reader();
-        if is_reader && !caught_up && holds!("current") {
+        if is_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
             return Ok(()); // The read replica would mistake our partial state as complete.
         }
         // Our digest gives the read replica the cluster time and lets it verify its state.
@@ -326,7 +330,7 @@ impl Replica {
             self.settle_events(node, &context);
             self.compare_sums(node, fingerprint);
             self.compare_with_source(now, node);
-            if reads_here && holds!("current") {
+            if reads_here && holds!("read-replica-needs-caught-up-source") {
                 // The source may match us only because it has just started and is empty too. Wait
                 // for its reply, which it sends only after catching up.
                 self.process(node)?.due.add_if(!caught_up, Due::Digest);

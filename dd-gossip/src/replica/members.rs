@@ -28,7 +28,8 @@ impl Replica {
         };
         // Keep track of removed nodes that may return. Otherwise their process would be sealed, and
         // they would lose what they wrote while partitioned. Read replicas wait for no node.
-        let returns = |member: &Member| member.may_return && !is_reader && holds!("mayreturn");
+        let returns =
+            |member: &Member| member.may_return && !is_reader && holds!("removed-node-blocks-seal");
         let others = members.iter().filter(|of| of.node != self.config.node);
         let others: BTreeMap<&NodeId, &Member> = others.map(|of| (&of.node, of)).collect();
         for (node, member) in &others {
@@ -40,11 +41,12 @@ impl Replica {
         for peer in self.peers.values_mut() {
             let member = others.get(&peer.node).copied();
             // A removed member must stop counting towards majorities.
-            let is = member.is_some_and(counts) || peer.member && !holds!("joiner");
+            let is =
+                member.is_some_and(counts) || peer.member && !holds!("majority-follows-membership");
             let is_new = is != peer.member;
             peer.member = is;
             // A read replica's new source may have events that the previous source was missing.
-            if is_new && holds!("lostsource") {
+            if is_new && holds!("read-replica-resets-only-for-current-source") {
                 self.role.forget_source();
             }
             if let Some(process) = peer.process.as_mut().filter(|_| is_reader && is_new) {
@@ -103,6 +105,6 @@ impl Replica {
     /// Returns whether `peer` counts towards majorities.
     pub(super) fn is_counted(&self, peer: &Peer) -> bool {
         // Disconnected members count too, or each side of a partition would have its own majority.
-        peer.member && (peer.connected || holds!("connected"))
+        peer.member && (peer.connected || holds!("majority-counts-all-members"))
     }
 }

@@ -146,7 +146,9 @@ impl Replica {
     pub(super) fn note_members(&mut self, now: Time, members: &[Member]) {
         let own = &self.config.node;
         // Never delete the keys of a live node.
-        let is_dead = |member: &&Member| !member.state.is_alive() || !holds!("living");
+        let is_dead = |member: &&Member| {
+            !member.state.is_alive() || !holds!("only-orphaned-keys-are-deleted")
+        };
         let dead = members.iter().filter(is_dead);
         let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
         let has_families = !self.owned.families.is_empty();
@@ -193,7 +195,8 @@ impl Replica {
         let grace = self.config.timing.orphaned;
         let is_due = |dead: &Dead| now.since(dead.since) >= grace;
         // Without this, a dead node's keys would never be deleted.
-        let goes = |(_, dead): &(&NodeId, &Dead)| holds!("orphans") && is_due(dead);
+        let goes =
+            |(_, dead): &(&NodeId, &Dead)| holds!("orphaned-keys-are-deleted") && is_due(dead);
         let mut keys = Vec::new();
         for (node, _) in self.owned.dead.iter().filter(goes) {
             for family in &self.owned.families {
@@ -289,7 +292,11 @@ impl Replica {
         self.owned.mine.clone_from(&former.mine);
         // Otherwise the first write to an owned key would be mistaken for its entire intended
         // state.
-        for key in former.mine.keys().filter(|_| holds!("ownanew")) {
+        for key in former
+            .mine
+            .keys()
+            .filter(|_| holds!("reset-keeps-owned-keys"))
+        {
             self.put_right(now, key);
         }
     }
@@ -303,14 +310,14 @@ impl Replica {
         let stands = stands.map(NodeRef::to_node);
         let wanted = self.owned.mine.get(key);
         let is_taken = word == Some(TAKEN) && stands.as_ref() != wanted;
-        if wanted.is_some() && is_taken && holds!("taken") {
+        if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
             // Remove only the marker, so that our concurrent writes survive.
             let word = [key.clone(), Name::new(DEADLINE)];
             return self.write_own(now, |tx| _ = tx.at(&word).remove());
         }
         // Restore values that other nodes deleted, and remove those left by a previous process.
-        let counts =
-            (stands.is_some() || holds!("restore")) && (wanted.is_some() || holds!("former"));
+        let counts = (stands.is_some() || holds!("owner-restores-its-keys"))
+            && (wanted.is_some() || holds!("owner-deletes-previous-process-keys"));
         if counts && stands.as_ref() != wanted {
             self.write_anew(now, key);
         }

@@ -113,7 +113,7 @@ impl Confirmation {
     /// Returns `true` if a second round is needed, because the acknowledging processes may not have
     /// been running at the same time.
     fn is_asked_again(&self) -> bool {
-        holds!("again") && self.needed > 2
+        holds!("write-quorum-is-reconfirmed") && self.needed > 2
     }
 }
 
@@ -487,7 +487,7 @@ impl Replica {
         let again = self.quorum.confirmations.values_mut();
         for again in again.filter_map(|confirmation| confirmation.again.as_mut()) {
             // A response to an earlier request predates at least one of the acknowledgements.
-            let is_asked = again.number <= number || !holds!("question");
+            let is_asked = again.number <= number || !holds!("confirmation-matches-its-request");
             if is_asked && again.asked.get(node) == Some(&nonce) {
                 again.answered.insert(node.clone());
             }
@@ -522,7 +522,8 @@ impl Replica {
     fn holds(&self, node: &NodeId, events: &Context) -> Option<u64> {
         let peer = self.peers.get(node).filter(|peer| self.is_counted(peer))?;
         // A read replica may be using the name of a past member that was never removed.
-        let counts = |process: &&Process| !process.is_reader() || !holds!("readerholds");
+        let counts =
+            |process: &&Process| !process.is_reader() || !holds!("read-replica-never-confirms");
         let process = peer.process.as_ref().filter(counts)?;
         let has = match self.disk.acknowledges() {
             true => events.is_subset(&process.kept),
@@ -592,7 +593,8 @@ impl Replica {
         self.others().filter_map(move |node| {
             let of = statement(node)?;
             // Otherwise a read could miss a confirmed write that is still in flight.
-            let is_here = of.lacking == Lacking::Nothing || !holds!("statement");
+            let is_here =
+                of.lacking == Lacking::Nothing || !holds!("quorum-read-waits-for-reported-events");
             is_here.then_some((node, of.votes))
         })
     }
@@ -628,7 +630,7 @@ impl Replica {
         asked.answered = true;
         // Count the response only for refreshes that began before the query. Otherwise a read could
         // miss a write confirmed after the query.
-        let covers = match holds!("covers") {
+        let covers = match holds!("response-covers-only-earlier-requests") {
             true => asked.covers,
             false => u64::MAX,
         };
@@ -726,8 +728,12 @@ impl Replica {
             });
         // Otherwise a majority read could count a process that lost a confirmed write when it
         // restarted.
-        let enough = if holds!("voters") { others / 2 } else { 0 };
-        if all == others || voters > enough || !holds!("vote") {
+        let enough = if holds!("vote-needs-majority-state") {
+            others / 2
+        } else {
+            0
+        };
+        if all == others || voters > enough || !holds!("vote-needs-catch-up") {
             self.quorum.votes = true;
             self.end_refresh(RECOVERY);
             if voters <= enough {

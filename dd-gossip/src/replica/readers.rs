@@ -121,7 +121,8 @@ impl Replica {
     pub(super) fn next_for_stranger(&mut self, node: &NodeId) -> Option<Body> {
         let features = self.features_for(node);
         let process = self.process(node).ok()?;
-        let is_told = std::mem::replace(&mut process.knows_features, true) || !holds!("stranger");
+        let is_told = std::mem::replace(&mut process.knows_features, true)
+            || !holds!("read-replica-identifies-itself");
         (!is_told).then_some(Body::Features(features, NodeState::default()))
     }
 
@@ -159,7 +160,7 @@ impl Replica {
         process.wants_sync |= ask == Ask::Everything;
         // Our context lets the read replica detect that it is ahead. Don't send it while we are
         // catching up, when every read replica would appear to be ahead.
-        if caught_up || !holds!("current") {
+        if caught_up || !holds!("read-replica-needs-caught-up-source") {
             process.due.add(Due::Context { asks: false });
         }
         self.answer_readers(now);
@@ -185,7 +186,9 @@ impl Replica {
             };
             let known = process.known.whole();
             // Otherwise a value that the read replica has seen removed could reappear.
-            if known.is_subset(snapshot.store.context()) || !holds!("ahead") {
+            if known.is_subset(snapshot.store.context())
+                || !holds!("read-replica-refuses-stale-source")
+            {
                 process.wants_sync = false;
                 process.begin_sync(snapshot, chunk);
             }

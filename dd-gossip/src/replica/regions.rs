@@ -129,7 +129,9 @@ impl Regions {
         let process = peer.process.as_ref().map(|process| process.since);
         let is_long = |since: Time| now.since(since) >= FAR;
         // Remote members rarely report their contexts, so tombstones would pile up otherwise.
-        region.is_some_and(is_long) && process.is_some_and(is_long) && holds!("farold")
+        region.is_some_and(is_long)
+            && process.is_some_and(is_long)
+            && holds!("tombstones-skip-remote-region-contexts")
     }
 }
 
@@ -189,7 +191,7 @@ impl Replica {
     /// remote region is left to the gateway, except during our initial catch-up.
     pub(super) fn may_take_from(&self, node: &NodeId) -> bool {
         // Otherwise every member would fetch the region's backlog over the long-distance link.
-        !self.is_far(node) || !self.is_caught_up() || !holds!("farask")
+        !self.is_far(node) || !self.is_caught_up() || !holds!("only-gateway-queries-remote-region")
     }
 
     /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
@@ -199,7 +201,7 @@ impl Replica {
     pub(super) fn fetches(&self, node: &NodeId, theirs: &Context) -> bool {
         let lacking = || theirs.difference(self.keys.context()).len();
         // Otherwise every gateway would fetch the events of all regions.
-        let is_first = self.regions.is_first || !holds!("firstfetches");
+        let is_first = self.regions.is_first || !holds!("one-gateway-fetches-backlog");
         self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
     }
 
@@ -435,7 +437,7 @@ impl Replica {
         // Stagger the members by rank, so that only one becomes the backup gateway.
         let turn = other.map_or(0, |other| other.before.saturating_sub(1));
         let is_late = now >= expected.since + self.config.timing.exchange_idle * (LATE + turn);
-        if !is_late || !self.may_ask(now, &expected.node) || !holds!("late") {
+        if !is_late || !self.may_ask(now, &expected.node) || !holds!("late-events-bypass-gateway") {
             self.regions.expected = Some(expected);
             return;
         }

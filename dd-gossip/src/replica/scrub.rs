@@ -182,7 +182,11 @@ impl Replica {
         // Resync from the peer that reported the seal. Other peers may need a reset too, and would
         // give us our old state back.
         let until = now + self.config.timing.retry;
-        let teacher = self.scrub.sealed_by.clone().filter(|_| holds!("teacher"));
+        let teacher = self
+            .scrub
+            .sealed_by
+            .clone()
+            .filter(|_| holds!("reset-syncs-from-reporting-peer"));
         reborn.scrub.teacher = teacher.map(|node| (node, until));
         reborn.accepted = self.accepted;
         reborn.syncing.started = self.syncing.started;
@@ -269,10 +273,12 @@ impl Replica {
         let here = self.keys.context();
         // Otherwise a removal that the seal does not cover would permanently hide values from this
         // replica.
-        if sealed.is_some() || holds!("sealmore") && here.contradicts(context) {
+        if sealed.is_some()
+            || holds!("contradicting-seal-resets-replica") && here.contradicts(context)
+        {
             let process = self.peers.process(node);
             let its_is = process.is_some_and(|process| here.is_sealed(process.replica));
-            let stays = holds!("bothsides") && here.prevails_over(context);
+            let stays = holds!("mutual-seal-resets-one-side") && here.prevails_over(context);
             if (its_is || context.contradicts(here)) && stays {
                 return true;
             }

@@ -96,7 +96,7 @@ impl Replica {
         self.sealing.question = None;
         let asks = self.others().all(|node| self.config.node < *node);
         // An absent member may have seen more events. Sealing without it would force it to reset.
-        if !asks || self.is_anybody_away() && holds!("sealaway") {
+        if !asks || self.is_anybody_away() && holds!("absent-member-blocks-seal") {
             return;
         }
         let candidates = self.candidates();
@@ -186,12 +186,13 @@ impl Replica {
         let context = self.keys.context();
         // The coordinator may not know yet that a removed node can still return, or it may run an
         // older version that does not check.
-        let waits = holds!("waitsasked") && self.may_anybody_return();
+        let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
         let digest = |last: &ReplicaId| {
             let newest = running.get(&last.node());
             // Sealing a live process would mark its future events as seen, so they would never be
             // replicated.
-            let runs = holds!("sealruns") && newest.is_some_and(|newest| newest <= last);
+            let runs = holds!("connected-process-is-not-sealed")
+                && newest.is_some_and(|newest| newest <= last);
             if runs || waits || !self.is_on_disk(*last) {
                 return None;
             }
@@ -224,7 +225,7 @@ impl Replica {
         question.awaited.remove(node);
         for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
             // Sealing despite a mismatch would force this peer to reset.
-            if *digest != theirs && holds!("sealview") {
+            if *digest != theirs && holds!("seal-needs-all-views") {
                 *digest = None;
             }
         }
@@ -239,12 +240,14 @@ impl Replica {
             return;
         };
         // A node that connected during the round was not asked, and may have seen more events.
-        if question.changes != self.gate.changes && holds!("sealcalm") {
+        if question.changes != self.gate.changes && holds!("seal-needs-stable-membership") {
             return;
         }
         let context = self.keys.context();
         // If we received more events during the round, the peers have not confirmed them.
-        let is_same = |last, digest| context.digest_up_to(last) == digest || !holds!("sealsame");
+        let is_same = |last, digest| {
+            context.digest_up_to(last) == digest || !holds!("seal-covers-requested-events")
+        };
         let mut agreed = question.candidates;
         agreed.retain(|(last, digest)| {
             digest.is_some_and(|digest| is_same(*last, digest)) && !context.is_sealed(*last)
@@ -253,7 +256,7 @@ impl Replica {
             return;
         }
         // An early responder may have received more events before the last peer responded.
-        if holds!("sealround") && !question.second && self.others().next().is_some() {
+        if holds!("seal-needs-two-rounds") && !question.second && self.others().next().is_some() {
             return self.ask_for_seals(now, agreed, true);
         }
         tracing::debug!(node = %self.config.node, sealed = agreed.len(), "sealed");

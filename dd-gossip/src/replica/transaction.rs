@@ -208,7 +208,7 @@ impl Transaction<'_> {
             }
             // Normally we write `NEVER` instead. If the record is only removed, a deadline still in
             // flight would expire the key anyway.
-            None if look.word.is_some() && !holds!("lifenever") => {
+            None if look.word.is_some() && !holds!("persist-writes-expiry-record") => {
                 let word = [Name::new(key), Name::new(DEADLINE)];
                 self.inner.at(&word).remove();
             }
@@ -353,11 +353,11 @@ impl Transaction<'_> {
         let look = self.look(&open.key);
         let is_away = self.notes.lives.is_some_and(Lives::may_be_told);
         let repeats = self.notes.lives.is_some_and(|lives| !lives.has_compared);
-        let repeats = repeats && look.has_value && holds!("liferepeat");
+        let repeats = repeats && look.has_value && holds!("write-repeats-unconfirmed-deadline");
         let begins = look.has_value && !open.shows;
         let deadline = open.word.filter(|at| *at < NEVER);
         // Otherwise a late deadline for the previous value would expire the new one.
-        let had_word = holds!("lifebegin") && open.word.is_some();
+        let had_word = holds!("new-value-clears-old-ttl") && open.word.is_some();
         if begins && (had_word || is_away) && told != Some(&open.key) {
             self.say(&open.key, None, NEVER);
         } else if let (false, None, Some(at)) = (look.has_value, look.word, deadline) {
@@ -455,7 +455,7 @@ impl Lives {
     /// Returns `true` if an absent member may have written a deadline that we have not seen. A
     /// store that has never had a deadline skips the extra expiry records.
     fn may_be_told(self) -> bool {
-        holds!("lifeaway") && self.is_away && self.is_used
+        holds!("new-value-clears-ttl-of-absent-member") && self.is_away && self.is_used
     }
 }
 

@@ -80,7 +80,7 @@ impl Replica {
     ) -> bool {
         let lacking = self.nodes().saturating_sub(holders.clone().count());
         let voters = holders.filter(|node| self.has_voted(node)).count();
-        voters >= lacking || !holds!("newvoters")
+        voters >= lacking || !holds!("new-nodes-do-not-form-majority")
     }
 
     /// Starts or stops asking the members whether they vote, which acknowledgements don't report.

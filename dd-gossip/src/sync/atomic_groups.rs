@@ -119,7 +119,7 @@ impl ConnectedGroups {
     pub(crate) fn part_of(&self, path: &Path) -> Option<usize> {
         let (above, part) = self.by_path.range::<Path, _>(..=path).next_back()?;
         // Otherwise readers would see half of a transaction.
-        (holds!("txn") && path.starts_with(above)).then_some(*part)
+        (holds!("transaction-is-one-unit") && path.starts_with(above)).then_some(*part)
     }
 
     /// Adds `part` to `unit`, unless it has already been sent.
@@ -171,7 +171,7 @@ fn below_tombstones(store: &DotStore, path: &Path, peer: &Context) -> Path {
     let lacks = |depth: &usize| {
         let tombstones = store.tombstones_at(&path[..*depth]);
         // Otherwise a removal would arrive without the same transaction's write under it.
-        holds!("txnabove")
+        holds!("transaction-links-ancestor-tombstones")
             && tombstones
                 .iter()
                 .any(|tombstone| !peer.contains(tombstone.dot))
@@ -199,7 +199,7 @@ impl Groups {
     fn unite(&mut self, a: usize, b: usize) {
         let (a, b) = (self.find(a), self.find(b));
         // Otherwise a transaction would carry half of another one that wrote the same key.
-        if holds!("txnchain") {
+        if holds!("overlapping-transactions-are-linked") {
             self.0[a.max(b)] = a.min(b);
         }
     }

@@ -272,7 +272,9 @@ impl MissingEvents {
         peer: &Context,
     ) -> Self {
         let mut walk = Self::as_one(atomic_groups);
-        if let Some(places) = MissingPlaces::recent(store, peer).filter(|_| holds!("piece")) {
+        if let Some(places) = MissingPlaces::recent(store, peer)
+            .filter(|_| holds!("path-travels-with-its-tombstones"))
+        {
             walk.places = places;
         }
         walk
@@ -284,7 +286,7 @@ impl MissingEvents {
         self.old.get_or_insert_with(|| before.clone());
         let places = MissingPlaces::from(Range::ALL.first());
         // Otherwise events since the previous snapshot would count as seen but never be sent.
-        self.news = holds!("news").then_some(News { before, places });
+        self.news = holds!("rebased-sync-sends-changes").then_some(News { before, places });
         self.connected = connected;
     }
 
@@ -362,7 +364,9 @@ impl MissingEvents {
             if self.old.as_ref().is_none_or(|old| old.contains(dot)) {
                 // Send whole pieces. Otherwise readers could see neither the old value nor its
                 // replacement.
-                if !holds!("piece") && self.connected.part_of(&path).is_none() {
+                if !holds!("path-travels-with-its-tombstones")
+                    && self.connected.part_of(&path).is_none()
+                {
                     let mut unit = builder.finish();
                     add_live(&snapshot.store, &path, |other| other == dot, &mut unit);
                     add_tombstones(&snapshot.store, &path, |other| other == dot, &mut unit);
@@ -454,7 +458,7 @@ impl Statement {
             let mut cuts = snapshot.live().cuts().iter_from(Bound::Included(&(dot, 0)));
             let cut = cuts.next().filter(|((cut, _), _)| *cut == dot);
             if let Some((_, path)) = cut
-                && holds!("base")
+                && holds!("reconciliation-sends-cuts")
             {
                 let is_it = |other: Dot| other == dot;
                 done += add_live(&snapshot.store, path, is_it, &mut part.unit);

@@ -237,7 +237,7 @@ impl OutgoingSync {
         // A reconciliation is committed atomically, so its atomic groups need not be connected.
         let atomic_groups = store.atomic_groups_lacked_by(&against).cloned();
         // Otherwise the peer would forward a transaction's events one by one.
-        let atomic_groups = atomic_groups.filter(|_| holds!("txncompare"));
+        let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
         let walk = MissingEvents::as_one(atomic_groups.collect());
         let lacking = store.context().difference(&against).len();
         let ranges = Reconciliation::new(snapshot.live(), &against, lacking, chunk);
@@ -269,8 +269,9 @@ impl OutgoingSync {
         }
         let atomic_groups = snapshot.store.atomic_groups_lacked_by(&against);
         // Otherwise the peer would forward half of a transaction.
-        let atomic_groups =
-            atomic_groups.filter(|group| holds!("txnpush") && group.is_news(context, &against));
+        let atomic_groups = atomic_groups.filter(|group| {
+            holds!("push-sends-transactions-first") && group.is_news(context, &against)
+        });
         let atomic_groups = atomic_groups.cloned().collect();
         let walk = MissingEvents::of_newest(atomic_groups, &snapshot.store, &against);
         let last_end = base.last_end.as_ref();
@@ -370,7 +371,8 @@ impl OutgoingSync {
     pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
         // Otherwise the peer would keep values whose tombstones have since been collected.
-        self.turns.is_last = holds!("behind") && later.is_behind_floor(&self.against)
+        self.turns.is_last = holds!("rebase-needs-uncollected-tombstones")
+            && later.is_behind_floor(&self.against)
             || later.context().seals() != store.context().seals();
         let connected = ConnectedGroups::with(REBASED_GROUPS, later, &self.against);
         let Some(connected) = connected.ok().filter(|_| !self.turns.is_last) else {
@@ -470,7 +472,9 @@ impl OutgoingSync {
         let next = match self.plan {
             // Send all events before the context. Otherwise an interrupted sync would leave events
             // that count as seen but never arrive.
-            Plan::Everything if !holds!("takeover") && self.number > 0 => None,
+            Plan::Everything if !holds!("adopt-context-after-last-piece") && self.number > 0 => {
+                None
+            }
             Plan::Everything => self.next_old_or_new(sizes),
             Plan::Reconciliation(_) => match self.next_comparison(now, sizes.weight()) {
                 Poll::Ready(next) => next,
@@ -588,7 +592,7 @@ impl OutgoingSync {
     /// Returns true if the floor must be sent before the next piece.
     fn states_floor(&self) -> bool {
         let is_sync = self.kind() == SyncKind::Ordinary;
-        holds!("floorfirst") && is_sync && !self.begun && !self.floor().is_empty()
+        holds!("floor-precedes-first-piece") && is_sync && !self.begun && !self.floor().is_empty()
     }
 
     /// Returns the next unit, or the next part of a unit that is too large for one message.
@@ -601,14 +605,14 @@ impl OutgoingSync {
             };
             let unit = self.walk.pieces(snapshot, against, weight);
             // Stop rebasing. Otherwise the sync would never end under continuous writes.
-            self.turns.is_last |= holds!("endless") && unit.is_none();
+            self.turns.is_last |= holds!("rebase-needs-remaining-old-events") && unit.is_none();
             let unit = unit?;
             if self.kind() == SyncKind::Ordinary && !unit.atomic_groups.is_empty() {
                 // Remember the events, so that linked data is not resent from a newer snapshot.
                 self.under_way = unit.events();
                 // The events must not count as sent yet. Otherwise news would assume that this unit
                 // had arrived, and become visible before it.
-                if !holds!("overtake") {
+                if !holds!("side-push-ignores-data-in-flight") {
                     self.against.extend_sorted(&self.under_way);
                 }
             }

@@ -321,7 +321,7 @@ impl Frame {
         let bind = r.array().map(u64::from_be_bytes);
         match Body::decode(kind, r, bytes)? {
             Some(body) => Ok(Frame::Bound { bind: bind?, body }),
-            None if holds!("unknownkind") => Ok(Frame::Unknown(kind)),
+            None if holds!("unknown-frames-are-ignored") => Ok(Frame::Unknown(kind)),
             None => Err(DecodeError::Invalid("kind of a frame").into()),
         }
     }

@@ -62,7 +62,7 @@ impl AtomicGroup {
             outermost(&mut paths);
         }
         let paths = paths.into();
-        let several = several && (keys > 1 || holds!("onekey"));
+        let several = several && (keys > 1 || holds!("single-key-transaction-is-atomic"));
         Ok(several.then_some(Self {
             replica,
             first,

@@ -46,7 +46,7 @@ impl Swim {
         let nodes = self.nodes.filter(|nodes| *nodes > 1);
         // Require a full set of live members. Otherwise, a member that is merely partitioned would
         // be removed and lose the writes that it is still accepting.
-        if nodes.map_or(holds!("silence"), |nodes| up < nodes) {
+        if nodes.map_or(holds!("silence-never-removes-member"), |nodes| up < nodes) {
             return Vec::new();
         }
         // The monotonic clock starts at zero when this process starts.
@@ -59,7 +59,7 @@ impl Swim {
         since.sort_unstable();
         let last = since.get(nodes.map_or(0, |nodes| nodes - 1));
         let Some(last) = last else { return Vec::new() };
-        let taken_at = match holds!("steady") {
+        let taken_at = match holds!("replacement-needs-uptime") {
             true => *last + self.timing.suspect * STEADY,
             false => Time::ZERO,
         };

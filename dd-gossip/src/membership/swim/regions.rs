@@ -62,7 +62,11 @@ impl Swim {
     pub(super) fn replaced_at(&self, node: &NodeId) -> Option<Time> {
         let since = self.silent.get(node)?.since;
         // Without the delay, a fully partitioned region would lose its members one by one.
-        let Some(region) = self.regions.get(node).filter(|_| holds!("wholeregion")) else {
+        let Some(region) = self
+            .regions
+            .get(node)
+            .filter(|_| holds!("silent-region-is-not-replaced"))
+        else {
             return Some(since);
         };
         let answers = |(node, _, state): &(NodeId, u64, MemberState)| {

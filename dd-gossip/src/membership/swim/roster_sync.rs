@@ -251,6 +251,6 @@ impl Swim {
     /// If the peer compares rosters, we wait for its `WHOLE` message instead, because a partial
     /// roster would make our majorities too small.
     pub(super) fn joins_by_entries(&self, from: &NodeId) -> bool {
-        !self.comparing.contains(from) || !holds!("wholeroster")
+        !self.comparing.contains(from) || !holds!("join-needs-full-roster")
     }
 }

@@ -75,7 +75,8 @@ impl PeerClock {
                 is_slower(skew, expected) && !is_slower(skew.saturating_add(max_delay), expected)
             }
         };
-        if may_be_delayed && holds!("lifelate") && !self.confirm(now, skew) {
+        if may_be_delayed && holds!("delayed-clock-reading-is-ignored") && !self.confirm(now, skew)
+        {
             return false;
         }
         let confirmed = self.announced.map(|offset| skew.saturating_add(offset));

@@ -187,7 +187,7 @@ impl Peer {
         (self.connected, self.connected_at, self.seen) = (connected, now, now);
         (self.hello_due, self.hello_sent) = (connected, None);
         // The next process may start empty, and would otherwise be sent only new events.
-        if holds!("process") {
+        if holds!("peer-state-dies-with-process") {
             self.process = None;
         }
     }

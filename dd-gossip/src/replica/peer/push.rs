@@ -41,7 +41,7 @@ impl Process {
     pub(crate) fn has_pushed(&self, now: Time, within: Duration) -> bool {
         let heard = self.push.heard;
         // Otherwise nodes that write continuously would keep exchanging their full contexts.
-        holds!("pushed") && heard.is_some_and(|heard| now < heard + within)
+        holds!("pushes-defer-anti-entropy") && heard.is_some_and(|heard| now < heard + within)
     }
 
     /// Schedules a push if the peer has not been sent our events up to `newest`, or all of `here`

@@ -517,7 +517,11 @@ impl Members {
                     swim = swim.only_joining();
                 }
                 if let Begins::Again(members) = begins {
-                    let members = if holds!("diskmembers") { members } else { &[] };
+                    let members = if holds!("members-are-persisted") {
+                        members
+                    } else {
+                        &[]
+                    };
                     swim = swim.resume(members);
                 }
                 let membership = Box::new(swim);

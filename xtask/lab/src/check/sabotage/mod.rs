@@ -1,7 +1,7 @@
 //! `cargo xtask sabotage`: disables rules in the real code, one at a time. The simulator must
 //! detect each missing rule, or a test must where the simulator cannot.
 //!
-//! The code guards each rule by name, as in `holds!("takeover")`. A single special build covers all
+//! The code guards each rule by name, as in `holds!("adopt-context-after-last-piece")`. A single special build covers all
 //! rules: at run time it disables the one that `DD_LEFT_OUT` names. Other builds always follow
 //! every rule, with no overhead.
 
@@ -39,12 +39,12 @@ impl Sabotage {
     pub(crate) fn run(&self) -> Result<()> {
         let chosen = self.chosen()?;
         let mut survivors = Vec::new();
-        println!("{:<12} {:>10} {:>10}  left out", "name", "found in", "runs");
+        println!("{:<44} {:>10} {:>10}  left out", "name", "found in", "runs");
         for mutant in chosen {
             let began = Instant::now();
             let (failed, runs) = self.try_one(mutant)?;
             println!(
-                "{:<12} {failed:>10} {runs:>10}  {}{} ({:.0} s)",
+                "{:<44} {failed:>10} {runs:>10}  {}{} ({:.0} s)",
                 mutant.name,
                 mutant.what,
                 mutant.found_by,
