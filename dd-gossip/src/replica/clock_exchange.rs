@@ -26,7 +26,7 @@ impl Replica {
         let step = self.cluster_clock.set_wall(now, wall);
         if step != 0 {
             self.note_off(step);
-            // Neither timers nor frames depend on it.
+            // This adjustment affects neither the peers' timers nor their frames.
             for process in self.peers.untouched_mut() {
                 process.clock.handle_local_step(step);
             }
@@ -35,7 +35,8 @@ impl Replica {
                     process.due.add(Due::Clock);
                 }
                 if step < 0 {
-                    // Its readings would stay ahead, and later writes of others would lose.
+                    // Otherwise the replica's timestamps would stay in the future, and later writes
+                    // from other nodes would lose.
                     self.clock = HybridClock::default();
                 }
             }
@@ -51,7 +52,7 @@ impl Replica {
         self.has_compared().then_some(wall)
     }
 
-    /// Returns whether the cluster clock is known. That of a new process may be wrong.
+    /// Returns whether the cluster clock is known. A new process may start with a wrong clock.
     pub(super) fn has_compared(&self) -> bool {
         self.cluster_clock.is_compared() || self.needs_no_comparison()
     }
@@ -75,7 +76,7 @@ impl Replica {
     pub(super) fn update_cluster_clock(&mut self, now: Time, step: i64) {
         let reading = |peer: &Peer| {
             let process = peer.process.as_ref().filter(|_| peer.member)?;
-            // A wrong clock would otherwise end keys for all nodes.
+            // Otherwise one wrong clock would expire keys on all nodes.
             process.clock.reading().filter(|_| holds!("lifeclock"))
         };
         let poll = Poll {
@@ -121,7 +122,7 @@ impl Replica {
         if self.is_reader() {
             return;
         }
-        // While all clocks agree, the first confirmation is no news to anyone.
+        // While all clocks agree, peers don't need to hear about the first confirmation.
         let differs = |reading: Reading| !agree(reading.skew, 0);
         let is_news = |process: &Process| process.clock.reading().is_some_and(differs);
         if is_first && !self.peers.processes().any(is_news) {
@@ -150,7 +151,7 @@ impl Replica {
 
     /// Handles the clock fields of a features frame.
     pub(super) fn note_clock_state(&mut self, node: &NodeId, state: ClockState) {
-        // The readings that a reader gets are in cluster time already.
+        // The readings that a read replica receives are already in cluster time.
         let offset = state.confirmed_offset.filter(|_| !self.is_reader());
         if let Ok(process) = self.process(node) {
             process.clock.handle_offset(offset);
@@ -158,8 +159,8 @@ impl Replica {
         }
     }
 
-    /// Returns the reading to send to `node`, or 0 if there is none. A member gets the local clock,
-    /// and a reader the cluster clock.
+    /// Returns the reading to send to `node`, or 0 if there is none. Members receive the local
+    /// clock, and read replicas receive the cluster clock.
     pub(super) fn stated_wall(&self, now: Time, node: &NodeId) -> u64 {
         let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
         let wall = match is_reader {

@@ -47,7 +47,8 @@ pub(super) struct Poll {
     pub(super) readings: Vec<Reading>,
     /// The number of members, including this node.
     pub(super) nodes: usize,
-    /// A reader has no vote: it follows the cluster clock that its source reports.
+    /// Whether this node is a read replica. A read replica has no vote, and follows the cluster
+    /// clock that its source reports.
     pub(super) is_reader: bool,
 }
 
@@ -126,7 +127,7 @@ impl ClusterClock {
         former.map_or(0, |former| clamped(origin - former))
     }
 
-    /// Chooses the cluster clock anew. `step` is how far the local clock has just stepped.
+    /// Recomputes the cluster clock. `step` is how far the local clock has just stepped.
     pub(super) fn update(&mut self, now: Time, poll: &Poll, step: i64) {
         let step = if agree(step, 0) { 0 } else { step };
         // The offset at which the cluster clock runs on without a jump.
@@ -134,7 +135,7 @@ impl ClusterClock {
         let chosen = if !poll.readings.is_empty() {
             self.compare(now, poll, steady)
         } else if self.is_compared() && poll.nodes > 1 {
-            // The dissenter is gone, but that does not prove an unconfirmed clock right.
+            // The peer that disagreed is gone, but that does not validate an unconfirmed clock.
             self.is_disputed &= !self.is_confirmed;
             steady
         } else {

@@ -21,8 +21,9 @@ use crate::replica::Replica;
 use crate::replica::gate::Verdict;
 use crate::time::Time;
 
-/// Keys that wait to be cleared, at most. With more, the first ones go without waiting: at some 100 bytes each, and a tombstone
-/// after that, 64 MiB. The limit applies only while the cluster clock is confirmed and undisputed.
+/// Maximum number of keys awaiting deletion. Beyond this, the oldest are deleted without waiting.
+/// At about 100 bytes for each key, and later for its tombstone, this amounts to 64 MiB. The limit
+/// applies only while the cluster clock is confirmed and undisputed.
 pub const MAX_WAITING: usize = 640 * 1024;
 
 /// How long a key must have had no visible value before we poll the other members. This is also the

@@ -1,17 +1,31 @@
-//! Values that end: at a time, or when nobody has written them for a while.
+//! Key expiry: absolute deadlines (TTL) and idle timeouts.
 //!
-//! *At a time.* The [word](crate::keyspace::lifetime) about the end of a key stands beside its values. From its deadline on a key
-//! is hidden. Its values are [cleared](crate::replica::expired_keys) later, when no more events of them can arrive. All members use
-//! the [cluster clock](crate::replica::cluster_clock), so one wrong clock neither ends a key nor keeps it.
+//! # Deadlines
 //!
-//! A process that has just started may have a wrong clock. Until it has heard those of most members, or has run for ten seconds,
-//! only deadlines that it wrote itself end a key. Whoever reads does not see the others either, but nothing is removed for them.
+//! A key's deadline is stored next to its values, in an [expiry record](crate::keyspace::lifetime).
+//! Once the deadline passes, the key is hidden. Its values are
+//! [deleted](crate::replica::expired_keys) later, when no more events for them can arrive. All
+//! members use the [cluster clock](crate::replica::cluster_clock), so a single wrong clock can
+//! neither expire a key nor keep it alive.
 //!
-//! *After inactivity.* The store has the time for each prefix. Each node measures it on its own monotonic clock, from the last
-//! change that it saw, or after a restart from the end of its catch-up. So a key may end late, and never early.
+//! A newly started process may have a wrong clock. Until it has compared clocks with a majority of
+//! members, or has run for ten seconds, it only expires keys whose deadlines it wrote itself. Reads
+//! also hide keys that are past other deadlines, but nothing is deleted because of those.
 //!
-//! The first live member by name deletes, after it has [asked the others](crate::replica::gate). Each next one waits a second longer, and mostly finds nothing to do. Only its owner
-//! deletes an owned key while it is a member, because the owner would write it again.
+//! # Idle timeouts
+//!
+//! Idle timeouts are configured per key prefix and kept in the store. Each node measures a key's
+//! idle time on its own monotonic clock, from the last change that it saw. After a restart, the
+//! timer starts when the key is loaded or arrives from a peer. A key may therefore expire late, but
+//! never early.
+//!
+//! # Deletion
+//!
+//! The live member with the lowest name deletes expired keys, after [polling the other
+//! members](crate::replica::gate). Each subsequent member waits longer than its predecessor, by
+//! five seconds for deadlines and one second for idle timeouts, and usually finds nothing left to
+//! do. While the owner of an owned key is a member, no other node deletes that key, because the
+//! owner would write it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,53 +44,58 @@ use crate::replica::transaction::Lives;
 use crate::replica::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_family, check_key};
 use crate::time::Time;
 
-/// Families with an end after inactivity, at most.
+/// Maximum number of key prefixes that can have an idle timeout.
 pub const MAX_IDLE_FAMILIES: usize = 256;
-/// The longest time after which something ends: some 100 years.
+/// Maximum idle timeout, about 100 years.
 pub const MAX_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
 type Families = LwwMap<Vec<u8>, u64>;
 
-/// Keys that are hidden at one time, when many end together: clients wait for that.
+/// Maximum number of keys hidden per step when many expire together. Clients are blocked during a
+/// step.
 const BATCH: usize = 64;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Expiry {
-    /// The deadlines that this process wrote while the cluster clock or its own may have been wrong.
+    /// The deadlines that this process wrote while the cluster clock or the local clock may have
+    /// been wrong.
     pub(super) own_deadlines: OwnDeadlines,
-    /// How far the members' clock, as it is known here, was set ahead since they were written.
+    /// How many milliseconds our estimate of the cluster clock has shifted forward since
+    /// `own_deadlines` were written.
     off: i64,
-    /// Some key of the store has, or had, a deadline.
+    /// Whether any key in the store has ever had a deadline.
     is_used: bool,
     words: BTreeMap<Name, Word>,
     by_deadline: BTreeSet<(u64, Name)>,
-    /// Number of keys that have a word and show nothing.
+    /// Number of keys that have an expiry record but no visible value.
     hidden: usize,
     pub(super) expired_keys: ExpiredKeys,
     idle: BTreeMap<Name, Duration>,
-    /// When keys of those families changed last, and when they end.
+    /// For each key with an idle timeout, when it last changed and when it expires.
     pub(super) changed: BTreeMap<Name, (Time, Time)>,
     pub(super) by_end: BTreeSet<(Time, Name)>,
-    /// Not before this it is looked again.
+    /// Earliest time of the next check for data to delete.
     wait: Time,
 }
 
-/// The word of a key, as it was read last.
+/// A key's expiry record, as last read from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Word {
     at: u64,
-    /// The key shows a value.
+    /// Whether the key has a visible value.
     shows: bool,
-    /// Since when there is something to clear.
+    /// When the key last changed, if it has data awaiting deletion.
     since: Option<Time>,
 }
 
 impl Expiry {
-    /// Notes the word of a key, and whether a value is to be seen there.
+    /// Updates the indexes for `key`. `word` holds its expiry record and whether it has a visible
+    /// value, or is `None` if the key has no record.
     fn set_word(&mut self, now: Time, key: &Name, word: Option<(u64, bool)>) {
         let former = self.words.get(key).copied();
         let is_same = |former: Word| word == Some((former.at, former.shows));
-        // Once there is something to clear, each change counts: it begins anew when the others have that too.
+        // If the key awaits deletion, any change restarts the wait, because the other members must
+        // receive that change first.
         if former.is_some_and(|former| former.since.is_none() && is_same(former)) {
             return;
         }
@@ -99,7 +118,7 @@ impl Expiry {
         self.words.insert(key.clone(), Word { at, shows, since });
     }
 
-    /// The time by an own wall clock, as values are read then.
+    /// Returns the moment at which values are read, given the local wall clock `wall`.
     pub(super) fn moment(&self, clock: &ClusterClock, wall: u64) -> Moment {
         if !self.is_used {
             return Moment::default();
@@ -120,50 +139,52 @@ impl Expiry {
         }
     }
 
-    /// For how long a key lasts, by the longest prefix.
+    /// Returns the idle timeout of the longest prefix that matches `key`.
     fn lasts(&self, key: &[u8]) -> Option<Duration> {
         let families = self.idle.iter().rev();
         let mut families = families.filter(|(prefix, _)| key.starts_with(prefix));
         families.next().map(|(_, lasts)| *lasts)
     }
 
-    /// The prefixes whose changes have to be noted.
+    /// Returns the key prefixes to watch for changes.
     pub(super) fn prefixes(&self) -> impl Iterator<Item = Name> + '_ {
         self.idle.keys().cloned().chain([Name::new(IDLE)])
     }
 }
 
 impl Replica {
-    /// Number of keys with a deadline.
+    /// Returns the number of visible keys that have a deadline.
     pub fn ending_keys(&self) -> usize {
         self.expiry.by_deadline.len()
     }
 
-    /// Keys whose end is not cleared yet. Those that ended show nothing, and no event says so.
+    /// Returns the keys whose expired values or obsolete expiry records await deletion. The expired
+    /// ones are hidden, although no event records their expiry.
     pub fn ended_keys(&self) -> impl Iterator<Item = &Name> {
         self.expiry.expired_keys.waiting.iter().map(|(_, key)| key)
     }
 
-    /// Returns the moment at which values are read, by the wall clock as it was last set.
+    /// Returns the moment at which values are read, using the wall clock as it was last set.
     pub(super) fn latest_moment(&self) -> Moment {
         let clock = &self.cluster_clock;
         self.expiry.moment(clock, clock.latest())
     }
 
-    /// The members' clock, as it is known here, was set ahead.
+    /// Records that our estimate of the cluster clock shifted forward by `by` milliseconds.
     pub(super) fn note_off(&mut self, by: i64) {
         if !self.expiry.own_deadlines.by_key().is_empty() {
             self.expiry.off = self.expiry.off.saturating_add(by);
         }
     }
 
-    /// Returns true if deadlines that this process wrote are wrong by more than clocks may be.
+    /// Returns whether the deadlines that this process wrote are off by at least the clock
+    /// tolerance, and so must be rewritten.
     pub(super) fn has_to_restate(&self) -> bool {
         !agree(self.expiry.off, 0)
     }
 
-    /// Returns true if the deadline of a key has passed. While the members' clock is not known, only one that this process wrote
-    /// has.
+    /// Returns whether the deadline `at` of `key` has passed. While the cluster time is unknown,
+    /// only deadlines that this process wrote can pass.
     pub(super) fn has_passed(&self, now: Time, key: &Name, at: u64) -> bool {
         let is_own = || self.expiry.own_deadlines.by_key().get(key) == Some(&at);
         let wall = self.cluster_clock.wall(now);
@@ -184,18 +205,19 @@ impl Replica {
         keys.iter().for_each(|key| self.note_word(now, key));
     }
 
-    /// The deadlines that this process wrote by its own clock are said anew by that of the members.
+    /// Rewrites the deadlines that this process wrote, to match the corrected cluster clock.
     pub(super) fn restate_deadlines(&mut self, now: Time) {
         let off = std::mem::take(&mut self.expiry.off);
         let own = std::mem::take(&mut self.expiry.own_deadlines);
         let mut restated = OwnDeadlines::default();
-        // A session would otherwise end by the wrong clock that it began by.
+        // Otherwise a key such as a session would keep a deadline computed from the wrong clock.
         for (key, at) in own.by_key().iter().filter(|_| holds!("liferestate")) {
             if self.expiry.words.get(key).is_none_or(|word| word.at != *at) {
-                continue; // somebody has said something else since
+                continue; // the deadline has since been changed or removed
             }
             let at = at.saturating_add_signed(off).min(NEVER - 1);
-            // It is as old as before: later words of others count.
+            // Don't advance the record's timestamp to the present, so that later writes from other
+            // nodes still win.
             let written: Result<(), UpdateError> = self.write(now, Timestamp::ZERO, |tx| {
                 write_word(tx, key, at);
                 Ok(())
@@ -208,12 +230,15 @@ impl Replica {
         self.expiry.own_deadlines = restated;
     }
 
-    /// The value under a key ends at a time, in milliseconds since 1970; or does not any more. Returns
-    /// whether there is a value: without one there is nothing to end, and no event.
+    /// Sets the deadline of `key`, in milliseconds since the Unix epoch, or clears it if `deadline`
+    /// is `None`.
+    ///
+    /// Returns `true` if the key has a value. Otherwise does nothing and creates no event.
     ///
     /// # Errors
     ///
-    /// [`UpdateError`]; nothing was written then.
+    /// Returns an [`UpdateError`] if `key` is invalid or the write fails. Nothing is written on
+    /// error.
     pub fn expire_at(
         &mut self,
         now: Time,
@@ -229,14 +254,15 @@ impl Replica {
         })
     }
 
-    /// When the value under a key ends, in milliseconds since 1970.
+    /// Returns the deadline of `key` on the local clock, in milliseconds since the Unix epoch, or
+    /// `None` if the key has no deadline or no visible value.
     pub fn deadline(&self, key: &[u8]) -> Option<u64> {
         let word = self.expiry.words.get(key);
         let word = word.filter(|word| word.shows && word.at < NEVER)?;
         Some(self.cluster_clock.offset().to_own(word.at))
     }
 
-    /// The facts about deadlines that a transaction needs, by an own wall clock.
+    /// Returns the expiry state that a transaction needs, given the local wall clock `wall`.
     pub(super) fn lives(&self, now: Time, wall: u64) -> Lives {
         Lives {
             wall: self.cluster_clock.offset().to_members(wall),
@@ -250,24 +276,30 @@ impl Replica {
         }
     }
 
-    /// Whether any key has, or had, a deadline.
+    /// Returns whether any key has ever had a deadline.
     pub(super) fn has_deadlines(&self) -> bool {
         self.expiry.is_used
     }
 
-    /// Whether the deadline of a key has passed by this wall clock: it is not to be shown any more.
+    /// Returns whether the deadline of `key` has passed at the local time `wall`, in which case the
+    /// key must be hidden.
     pub fn is_over(&self, key: &[u8], wall: u64) -> bool {
         let word = self.expiry.words.get(key);
         word.is_some_and(|word| word.at <= self.cluster_clock.offset().to_members(wall))
     }
 
-    /// Keys that begin with a prefix end when nobody has written them for so long, [`MIN_IDLE`] at least; or do not any
-    /// more. Counts in milliseconds, rounded up, and more than [`MAX_IDLE`] as that.
+    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `lasts` is `None`.
+    /// Such a key expires once it has not been written for `lasts`.
+    ///
+    /// The timeout must be at least [`MIN_IDLE`]. It is rounded up to whole milliseconds and capped
+    /// at [`MAX_IDLE`].
     ///
     /// # Errors
     ///
-    /// [`UpdateError::Idle`] if the time is too short; [`UpdateError::Family`] if the prefix is empty or too long,
-    /// [`UpdateError::Reserved`] if it is the store's own; [`UpdateError::TooManyFamilies`].
+    /// * [`UpdateError::Idle`] if `lasts` is too short.
+    /// * [`UpdateError::Family`] if `prefix` is empty or too long.
+    /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store's internal keys.
+    /// * [`UpdateError::TooManyFamilies`] if too many prefixes already have an idle timeout.
     pub fn expire_idle(
         &mut self,
         now: Time,
@@ -278,14 +310,14 @@ impl Replica {
         if let Some(lasts) = lasts.filter(|lasts| *lasts < MIN_IDLE) {
             return Err(UpdateError::Idle(lasts));
         }
-        // As it is kept.
+        // Normalize to the stored form before comparing.
         let lasts = lasts.map(|lasts| lasts.min(MAX_IDLE).as_nanos().div_ceil(1_000_000));
         let lasts = lasts.map(|millis| Duration::from_millis(millis as u64));
         let known = self.expiry.idle.get(prefix).copied();
         if known == lasts {
             return Ok(());
         }
-        // One that is known is among them.
+        // Updating an existing prefix does not count against the limit.
         let others = self.expiry.idle.len() - usize::from(known.is_some());
         check_family(prefix, others, MAX_IDLE_FAMILIES)?;
         let clock = self.clock.read(&mut || wall);
@@ -299,7 +331,8 @@ impl Replica {
         self.write_at::<Families, _, _>(now, clock, IDLE, change)
     }
 
-    /// Reads the keys that end from the state.
+    /// Starts the wait for other members' clocks, and builds the expiry indexes from the stored
+    /// state.
     pub(super) fn begin_expiry(&mut self, now: Time) {
         self.cluster_clock.start(now);
         self.read_idle(now);
@@ -308,7 +341,8 @@ impl Replica {
         }
     }
 
-    /// A noted key changed. Returns whether that was no affair of owned keys.
+    /// Handles a change to a watched `key`. Returns `true` if it is the key that stores the idle
+    /// timeouts, in which case the change does not concern owned keys.
     pub(super) fn note_for_expiry(&mut self, now: Time, key: &Name) -> bool {
         if key.as_bytes() == IDLE {
             self.read_idle(now);
@@ -351,7 +385,7 @@ impl Replica {
         let all = self.view::<Families>(IDLE);
         let usable = |(prefix, lasts): (Vec<u8>, Result<u64, _>)| {
             let prefix = Some(prefix).filter(|p| (1..=MAX_FAMILY).contains(&p.len()))?;
-            // Others may have written anything.
+            // Other nodes may have written an out-of-range value.
             let lasts = Duration::from_millis(lasts.ok()?).clamp(MIN_IDLE, MAX_IDLE);
             Some((Name::new(prefix.as_slice()), lasts))
         };
@@ -369,7 +403,7 @@ impl Replica {
         }
     }
 
-    /// When [`delete_expired`](Self::delete_expired) has something to look at.
+    /// Returns when [`delete_expired`](Self::delete_expired) next has work to do.
     pub(super) fn poll_expiry(&self) -> Option<Time> {
         if self.has_to_restate() {
             return Some(Time::ZERO);
@@ -378,7 +412,7 @@ impl Replica {
         deletes.into_iter().chain(self.poll_deadlines()).min()
     }
 
-    /// When the next deadline passes.
+    /// Returns when the next deadline passes.
     pub(super) fn poll_deadlines(&self) -> Option<Time> {
         let expiry = &self.expiry;
         let passes = |at: u64| self.cluster_clock.time_of(at);
@@ -412,7 +446,8 @@ impl Replica {
         }
     }
 
-    /// Tells subscribers of keys whose deadline has passed. If there are more, [`poll_deadlines`](Self::poll_deadlines) says so.
+    /// Hides a batch of keys whose deadline has passed, and notifies subscribers. If more remain,
+    /// [`poll_deadlines`](Self::poll_deadlines) returns a time that is already due.
     pub(super) fn hide_what_is_over(&mut self, now: Time) {
         let Some(wall) = self.cluster_clock.wall(now) else {
             return;

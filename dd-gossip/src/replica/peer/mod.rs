@@ -131,7 +131,7 @@ pub(crate) struct Outgoing {
     pub(crate) last_end: Option<Context>,
     /// Our floor as sent in the last sync.
     pub(crate) floor: VersionVector,
-    /// The unsettled events that the peer is told of. Only grows while a sync is being sent.
+    /// The unsettled events that we report to the peer. Only grows while a sync is being sent.
     pub(crate) unsettled: Unsettled,
 }
 
