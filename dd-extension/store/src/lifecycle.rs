@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, ClusterRef};
 use crate::driver::Driver;
 use crate::driver::disk_writer::{DiskThread, DiskWriter};
 use crate::error::{NotStarted, StartError, StopError};
-use crate::folder::DataFolder;
+use crate::folder::{DataFolder, stamp};
 use crate::host;
 use crate::store::Store;
 use crate::store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
@@ -352,11 +352,15 @@ async fn open(
         Some(host) => host.files(),
         None => Box::new(files),
     };
+    let is_real_disk = host.is_none();
     let read = move || {
         let mut opened = DiskLog::open(files, &id, &node, seed)?;
         if config.durability != Durability::Acknowledged {
             // From now on it acknowledges what is not on disk yet.
             opened.log.forget_vote()?;
+        }
+        if is_real_disk {
+            stamp::withhold_vote_of_copy(folder.path(), &node, &mut opened)?;
         }
         Ok::<_, OpenError>(opened)
     };
@@ -383,6 +387,9 @@ async fn open(
         match notice {
             DiskNotice::TornTail { bytes } => {
                 log!(info, node = %cluster.node(), bytes, "the last commit was cut off, and never counted");
+            }
+            DiskNotice::DamagedTail { bytes } => {
+                log!(warn, node = %cluster.node(), bytes, "dropped a damaged last commit; this node votes again after catching up");
             }
             notice => {
                 log!(error, node = %cluster.node(), ?notice, "a file was set aside; peers bring its events back")

@@ -98,6 +98,12 @@ pub enum DiskNotice {
         /// The bytes of it that were there.
         bytes: u64,
     },
+    /// The last commit was dropped, and looks damaged rather than interrupted. It may have been
+    /// acknowledged, so the node catches up before it votes.
+    DamagedTail {
+        /// The number of bytes that were removed from the file.
+        bytes: u64,
+    },
 }
 
 /// The files of a store, as they were found at a start.
@@ -168,10 +174,7 @@ impl<F: Files> DiskLog<F> {
         }
         if !log.to_set_aside.is_empty() {
             // It may have acknowledged what is in another file.
-            restored = restored.map(|restored| Restored {
-                votes: false,
-                ..restored
-            });
+            restored = restored.map(Restored::without_vote);
         }
         if let Some(current) = &mut log.current {
             current.is_suspect = !log.to_set_aside.is_empty();
@@ -259,7 +262,10 @@ impl<F: Files> DiskLog<F> {
         }
         if found.end < length {
             let bytes = length - found.end;
-            notices.push(DiskNotice::TornTail { bytes });
+            notices.push(match found.restored.is_in_doubt {
+                true => DiskNotice::DamagedTail { bytes },
+                false => DiskNotice::TornTail { bytes },
+            });
             let cut = self.files.truncate(name, found.end);
             cut.map_err(DiskError::of("cutting a file"))?;
             let synced = self.files.sync(name);

@@ -10,3 +10,4 @@ pub(crate) mod log;
 pub(crate) mod reader;
 pub(crate) mod record;
 pub(crate) mod snapshot;
+mod tail;

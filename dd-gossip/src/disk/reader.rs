@@ -8,6 +8,7 @@ use crdt_core::{Context, Dot, Limits, Name, VersionVector};
 
 use crate::disk::record::{FORMAT, HEAD, Mark, Record, check, head};
 use crate::disk::snapshot::{DiskSnapshot, Leaps};
+use crate::disk::tail::Tail;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::{ClusterId, NodeId};
@@ -27,9 +28,22 @@ pub struct Restored {
     pub(crate) keys: KeySpace,
     /// It has everything that the node ever acknowledged.
     pub(crate) votes: bool,
+    /// It would have a vote, but the file's last commit was dropped and may have been acknowledged.
+    pub(crate) is_in_doubt: bool,
 }
 
 impl Restored {
+    /// Returns the same state for a node that may have acknowledged more than it contains. The
+    /// node has to catch up before it votes.
+    #[must_use]
+    pub fn without_vote(self) -> Self {
+        Self {
+            votes: false,
+            is_in_doubt: false,
+            ..self
+        }
+    }
+
     /// The store.
     pub fn state(&self) -> DotStore {
         self.keys.store().clone()
@@ -57,6 +71,7 @@ impl Restored {
         Self {
             keys: KeySpace::restore(self.state(), Hashes::new(cluster)),
             votes: false,
+            is_in_doubt: false,
         }
     }
 }
@@ -328,8 +343,16 @@ pub(crate) fn read(
     }
     let is_damaged = records.has_more_behind()?;
     let mut end = end.ok_or_else(|| damaged(&"its base is not whole"))?;
-    if let (true, Some(at)) = (is_damaged, end.vote.take_if(|_| is_damaged)) {
-        // The node acknowledged more since.
+    let mut tail = Tail {
+        read: &mut *records.read,
+        mark: records.mark.unwrap_or_default(),
+        start: records.at,
+        end: length,
+    };
+    let is_in_doubt = !is_damaged && end.vote.is_some() && tail.looks_damaged()?;
+    if let Some(at) = end.vote.take_if(|_| is_damaged || is_in_doubt) {
+        // The node may have acknowledged more since. Truncating the file here removes the vote, so
+        // a second restart does not regain it.
         end.at = at;
     }
     records.at = begin;
@@ -347,7 +370,8 @@ pub(crate) fn read(
         is_damaged,
         restored: Restored {
             keys,
-            votes: end.vote.is_some() && !is_damaged,
+            votes: end.vote.is_some(),
+            is_in_doubt,
         },
         mark,
         base,

@@ -160,6 +160,7 @@ impl Replica {
         let mut replica = Self::over(config, restored.keys, Role::Member, now);
         replica.start.has_resumed = true;
         replica.resume_syncing();
+        replica.quorum.is_in_doubt = restored.is_in_doubt;
         replica
     }
 

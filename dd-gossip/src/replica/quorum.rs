@@ -111,6 +111,8 @@ impl Confirmation {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quorum {
     votes: bool,
+    /// We restarted from a disk that has everything we acknowledged, except perhaps one commit.
+    pub(super) is_in_doubt: bool,
     pub(super) voters: Voters,
     /// The statements since each refresh began. A question carries the number of the newest refresh, and its answer
     /// counts for all up to that one.
@@ -698,16 +700,22 @@ impl Replica {
 
     /// A process votes when it has what a majority of the others had after it started, if those vote, or
     /// what all of them had: what none of them has is lost whatever anybody does.
+    ///
+    /// A process that only doubts its last commit also counts members without a vote. One power
+    /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
     pub(super) fn recover(&mut self, now: Time) {
         if self.quorum.votes {
             return;
         }
         let others = self.others().count();
-        let (all, voters) = self
-            .caught_up_with(RECOVERY)
-            .fold((0, 0), |(all, voters), (_, votes)| {
-                (all + 1, voters + usize::from(votes))
-            });
+        let (all, voters) =
+            self.caught_up_with(RECOVERY)
+                .fold((0, 0), |(all, voters), (_, votes)| {
+                    (
+                        all + 1,
+                        voters + usize::from(votes || self.quorum.is_in_doubt),
+                    )
+                });
         // Reads of a majority would otherwise count a process that lost a confirmed write when it restarted.
         let enough = if holds!("voters") { others / 2 } else { 0 };
         if all == others || voters > enough || !holds!("vote") {

@@ -3,6 +3,7 @@
 mod budgets;
 mod cluster_clock;
 mod clusters;
+mod damaged_commit;
 mod determinism;
 mod disk;
 mod expiry;

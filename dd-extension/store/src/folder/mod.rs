@@ -15,6 +15,7 @@ use crate::error::FolderError;
 use crate::file_system::{drop_cached, explain, explained, make_folder, open_private, sync_folder};
 
 pub(crate) mod history;
+pub(crate) mod stamp;
 mod uptime;
 
 use history::History;
