@@ -100,7 +100,7 @@ pub const USAGE: [(&str, &str, &str); 33] = [
     (
         "leave",
         "leave",
-        "leaves the cluster for good, and stops the node",
+        "leaves the cluster for good, and stops the node; `leave --force` does so even if no other member has its data",
     ),
     (
         "renew",

@@ -223,6 +223,18 @@ async fn a_stop_that_peers_hold_up_ends_at_its_limit() {
     assert_eq!(node.store.read(&HITS, |_| ()), Err(StoreError::Stopped));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stop_that_peers_hold_up_succeeds_when_everything_is_on_disk() {
+    let folder = tempfile::tempdir().unwrap();
+    let (script, transport) = scripted();
+    script.never_close();
+    let cluster = cluster_over(transport, "a", &["a", "b"]).data(folder.path());
+    let node = Node::start(cluster.unwrap(), StoreConfig::default()).await;
+    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    assert_eq!(node.dd.stop().await, Ok(()));
+    assert_eq!(dd_extension::verify(folder.path()).unwrap().keys, 1);
+}
+
 #[test]
 fn without_a_runtime_there_is_an_error_and_no_panic() {
     let (dd, cluster) = (DistributedData::new(), cluster("a"));

@@ -1,6 +1,8 @@
 //! Leaving a cluster whose other members are unreachable.
 
 use crate::fast;
+#[cfg(unix)]
+use crate::program::{ALONE, Program, command};
 
 #[test]
 fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
@@ -32,4 +34,62 @@ fn more_members_up_than_configured_is_a_problem() {
         .unwrap();
     let status = String::from_utf8_lossy(&status.stdout);
     assert!(status.contains("too_many_nodes"), "{status}");
+}
+
+#[test]
+fn help_mentions_forced_leaving() {
+    let mut a = fast("a", &["--bootstrap"]);
+    a.say("help");
+    let lines = std::iter::repeat_with(|| a.line());
+    let mut help = lines.take_while(|line| !line.starts_with("ok"));
+    assert!(help.any(|line| line.contains("leave --force")));
+}
+
+#[cfg(unix)]
+#[test]
+fn the_leave_subcommand_fails_until_forced_while_no_member_has_the_writes() {
+    let place = tempfile::tempdir().unwrap();
+    let data = place.path().to_str().unwrap();
+    let mut a = fast("a", &["--bootstrap"]);
+    let mut b = fast("b", &["--seed", a.address(), "--data", data]);
+    b.ask_until("members", |members| members.contains("a up "));
+    a.kill();
+    assert_eq!(b.ask("add hits 1"), "ok 1");
+
+    let refused = command(&["leave", "--data", data]).output().unwrap();
+    assert_eq!(refused.status.code(), Some(1), "{refused:?}");
+    assert!(refused.stdout.is_empty(), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("--force"));
+    assert!(!place.path().join("left").exists());
+    assert_eq!(b.ask("add hits 1"), "ok 2");
+
+    let forced = command(&["leave", "--force", "--data", data]).output();
+    assert!(forced.unwrap().status.success());
+    assert!(b.end().success());
+    assert!(place.path().join("left").exists());
+}
+
+#[cfg(unix)]
+#[test]
+fn sigterm_on_a_partitioned_node_reports_no_loss_when_everything_is_on_disk() {
+    let place = tempfile::tempdir().unwrap();
+    let (data, log) = (place.path().join("b"), place.path().join("log"));
+    let data = data.to_str().unwrap();
+    // With the default probe interval, b still considers a up when it starts to stop.
+    let a = Program::start(&ALONE);
+    let options = ["--dev", "secret", "--node", "b", "--seed", a.address()];
+    let mut b = command(&options);
+    b.args(["--data", data]);
+    let mut b = Program::spawn(b.stderr(std::fs::File::create(&log).unwrap()));
+    assert_eq!(b.ask("ready"), "ok ready");
+    a.signal("STOP");
+    assert_eq!(b.ask("add hits 1"), "ok 1");
+    b.signal("TERM");
+    let status = b.end();
+    let log = std::fs::read_to_string(log).unwrap();
+    assert!(status.success(), "{log}");
+    assert!(!log.contains("lost"), "{log}");
+
+    let mut b = Program::spawn(command(&options).args(["--data", data]));
+    assert_eq!(b.ask("get hits"), "ok pn_counter 1");
 }

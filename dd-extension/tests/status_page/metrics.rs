@@ -240,3 +240,17 @@ async fn several_stores_share_each_metric() {
     assert_eq!(count("dd_keys{store="), 2, "{text}");
     assert!(text.contains("dd_keys{store=\"shop/a\"} 1\n"), "{text}");
 }
+
+#[tokio::test]
+async fn every_problem_kind_is_documented() {
+    let page = include_str!("../../docs/metrics.md");
+    let metrics = Served::start().await.metrics().await;
+    let kinds: Vec<&str> = metrics
+        .lines()
+        .filter_map(|line| line.strip_prefix("dd_problems{kind=\"")?.split('"').next())
+        .collect();
+    assert!(kinds.contains(&"too_many_nodes"), "{metrics}");
+    for kind in kinds {
+        assert!(page.contains(&format!("`{kind}`")), "{kind}");
+    }
+}
