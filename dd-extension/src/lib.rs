@@ -75,8 +75,8 @@ pub mod disk {
     #[doc(inline)]
     pub use dd_store::{
         DataReport, DecodeError, DiskStatus, Durability, FileDamage, FolderError, Former,
-        OpenError, PersistError, RestoreError, RestoreKeysError, Reverted, VerifyError, restore,
-        restore_for_cluster, verify,
+        MergeAsideError, MergedAside, OpenError, PersistError, RestoreError, RestoreKeysError,
+        Reverted, VerifyError, restore, restore_for_cluster, verify,
     };
 }
 

@@ -22,6 +22,7 @@ mod membership;
 mod node_id;
 mod replica;
 mod rng;
+mod salvage;
 mod sync;
 mod time;
 mod transport;
@@ -54,6 +55,8 @@ pub use replica::{
     PeerStatus, Refresh, RegionStatus, Replica, Status, TombstonesAwaited, TooManyBarriers,
     Transaction, UpdateError, check_key,
 };
+pub use salvage::baseline::Baseline;
+pub use salvage::{Salvage, SalvageKeys};
 pub use sync::atomic_groups::MAX_LINKED;
 pub use sync::receiver::{MAX_HELD, max_held_bytes, max_staged_bytes};
 pub use sync::sender::{DuePush, MadePush};

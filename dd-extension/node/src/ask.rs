@@ -102,6 +102,15 @@ pub(crate) enum Ask {
         #[command(flatten)]
         node: Node,
     },
+    /// Merges the writes in the node's aside-… files back into the store, and lists the keys that
+    /// this changed. What other nodes wrote in the meantime is kept
+    MergeAside {
+        /// Only list the keys that have set-aside writes
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        node: Node,
+    },
     /// Takes back what one node wrote since a time, on all nodes, and lists the keys. Those that others wrote as well stay as
     /// they are. The node that is asked needs --history
     Revert {
@@ -219,6 +228,10 @@ impl Ask {
                 };
                 (node, request)
             }
+            Self::MergeAside { dry_run, node } => {
+                let only_look = *dry_run;
+                (node, Request::MergeAside { only_look })
+            }
             Self::Keys { prefix, node } => {
                 return until_closed(keys(&node.socket()?, prefix, node.json));
             }
@@ -282,6 +295,13 @@ impl Ask {
                     eprintln!(
                         "as they are, because others wrote them as well: {count}: {first}{more}"
                     );
+                }
+                restored(&said["keys"], *only_look)
+            }
+            Request::MergeAside { only_look } => {
+                let incomplete = said["incomplete"].as_array().into_iter().flatten();
+                for key in incomplete.filter_map(Value::as_str).map(key_as_word) {
+                    eprintln!("increments left out, because the counter was reset: {key}");
                 }
                 restored(&said["keys"], *only_look)
             }

@@ -63,6 +63,9 @@ pub(crate) enum Request {
         is_exact: bool,
         only_look: bool,
     },
+    MergeAside {
+        only_look: bool,
+    },
     Revert {
         node: String,
         since: SystemTime,
@@ -375,6 +378,14 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 return Err(unknown.into());
             }
             json!({ "keys": reverted.keys, "shared": reverted.shared })
+        }
+        Request::MergeAside { only_look } => {
+            catch_up(node).await;
+            let merged = match only_look {
+                true => node.store.keys_to_merge().await?,
+                false => node.store.merge_aside().await?,
+            };
+            json!({ "keys": merged.keys, "incomplete": merged.incomplete })
         }
         Request::Keys { prefix, after } => {
             let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));

@@ -61,6 +61,7 @@ pub use store::disk::DiskStatus;
 pub use store::key::{Key, Keys, OwnedKeys};
 pub use store::member_log::MemberEvent;
 pub use store::memory::MaxMemory;
+pub use store::merge_aside::{MergeAsideError, MergedAside};
 pub use store::problems::{Problem, ProblemKind, Severity};
 pub use store::profile::NodeProfile;
 pub use store::quorum::{BarrierCounts, BarrierError, MAX_DEADLINE, Token};

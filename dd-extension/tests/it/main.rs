@@ -31,6 +31,7 @@ mod readers;
 mod regions;
 mod repair;
 mod scripted;
+mod set_aside;
 mod stale_disks;
 mod status;
 mod streams;

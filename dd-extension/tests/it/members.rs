@@ -26,7 +26,7 @@ pub(crate) fn swim(
     swim_with(network, name, generation, seed, SwimTiming::default())
 }
 
-fn swim_with(
+pub(crate) fn swim_with(
     network: &MemoryNetwork,
     name: &str,
     generation: u64,

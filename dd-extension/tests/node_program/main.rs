@@ -12,6 +12,8 @@ mod enrolment;
 mod leaving;
 mod lines;
 #[cfg(unix)]
+mod merge_aside;
+#[cfg(unix)]
 mod outages;
 mod packages;
 #[cfg(unix)]

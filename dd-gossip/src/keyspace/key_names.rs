@@ -19,6 +19,8 @@ pub(crate) const GAPS: &[u8] = b"\0gaps";
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 /// Where the [profiles](crate::replica) of the nodes are kept.
 pub(crate) const PROFILES: &[u8] = b"\0profiles";
+/// The last key merged from each [set-aside file](crate::Salvage).
+pub(crate) const SALVAGED: &[u8] = b"\0salvaged";
 /// Before all keys that a user names, behind all that are the store's own.
 pub(crate) const FIRST: &[u8] = &[0, 0xff];
 

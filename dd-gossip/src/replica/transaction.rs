@@ -3,6 +3,8 @@
 //! They follow the lives of keys too. A life begins with the first write to a key that shows no value. It begins without a
 //! deadline: if there is a word about the end of the key, or one of an absent member may come, the write says "never".
 
+mod salvage;
+
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -13,6 +13,7 @@ use crate::folder::DataFolder;
 use crate::host;
 use crate::store::config::Durability;
 use crate::store::disk::{Attempt, Disk};
+use crate::store::merge_aside::track_aside_files;
 use crate::store::shared::Inner;
 
 /// The pause after an attempt that found no room.
@@ -235,7 +236,9 @@ impl DiskWriter {
         if caught_up && committed.is_ok() {
             self.log.note_current(interval);
         }
-        let result = committed.and(saved);
+        let tracked = track_aside_files(&self.store, &self.disk);
+        let tracked = tracked.map_err(DiskError::of("recording a set-aside file"));
+        let result = committed.and(saved).and(tracked);
         let mut status = self.disk.status.lock();
         status.bytes = self.log.size();
         status.free = free_bytes(self.folder.path());

@@ -74,7 +74,7 @@ impl Driver {
         let mut replica = self.store.replica.write();
         let unshared = replica.unshared();
         if damage == Damage::Sealed {
-            log!(error, %node, unshared, "others had removed this node, and it was away for too long: it begins anew with their data. `unshared` of its own writes were on no other node; if it has a folder they are kept there in a file `aside-…`");
+            log!(error, %node, unshared, "others had removed this node, and it was away for too long: it begins anew with their data. `unshared` of its own writes were on no other node; if it has a folder they are kept there in a file `aside-…`, and `dd-node merge-aside` merges them back in");
         } else if damage == Damage::Ahead {
             log!(warn, %node, "this reader has changes that were lost with the last member that had them: it begins anew");
         } else {

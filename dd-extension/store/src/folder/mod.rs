@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::error::FolderError;
 use crate::file_system::{drop_cached, explain, explained, make_folder, open_private, sync_folder};
 
+pub(crate) mod aside;
 pub(crate) mod history;
 pub(crate) mod stamp;
 mod uptime;

@@ -39,6 +39,9 @@ pub struct DiskStatus {
     pub deleted: Option<SystemTime>,
     /// Since when the [history](crate::StoreConfig::history) reaches back. None if none is kept.
     pub history_since: Option<SystemTime>,
+    /// Data files that were set aside after a reset or damage, and may hold writes that the store
+    /// lacks. See [`Store::merge_aside`].
+    pub set_aside: Vec<PathBuf>,
 }
 
 impl DiskStatus {

@@ -16,6 +16,7 @@ pub(crate) mod key;
 pub(crate) mod key_text;
 pub(crate) mod member_log;
 pub(crate) mod memory;
+pub(crate) mod merge_aside;
 pub(crate) mod problems;
 pub(crate) mod profile;
 pub(crate) mod quorum;

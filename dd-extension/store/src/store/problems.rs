@@ -89,6 +89,8 @@ pub enum ProblemKind {
     Reset,
     /// More members are up than the cluster is configured to have.
     TooManyNodes,
+    /// A data file of this node was set aside, and may hold writes that the store lacks.
+    SetAside,
     /// A key has values of several types.
     TypeConflict,
     /// This node has not caught up since its start.
@@ -105,7 +107,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     #[cfg(feature = "metrics")]
-    pub(crate) const ALL: [Self; 25] = [
+    pub(crate) const ALL: [Self; 26] = [
         Self::Diverged,
         Self::NoSource,
         Self::CutOff,
@@ -125,6 +127,7 @@ impl ProblemKind {
         Self::CertificateEndsSoon,
         Self::Reset,
         Self::TooManyNodes,
+        Self::SetAside,
         Self::TypeConflict,
         Self::CatchingUp,
         Self::StoodStill,
@@ -260,6 +263,14 @@ impl<'s> Diagnosis<'s> {
                 lost => format!("{lost} of its own writes may be lost. The log says more"),
             };
             self.find(ProblemKind::Reset, text, remedy).since = Some(repair.at);
+        }
+        for file in status.disk.iter().flat_map(|disk| &disk.set_aside) {
+            let text = format!("{} may hold writes that the store lacks", file.display());
+            let remedy = "This node set the file aside after a reset or damage. Delete it to give \
+                          those writes up, or merge them back in";
+            let problem = self.find(ProblemKind::SetAside, text, remedy);
+            problem.node = Some(status.replica.node.clone());
+            problem.command = Some("dd-node merge-aside".to_owned());
         }
         for key in &status.conflicts {
             let text = format!("the key {key:?} has values of several types");

@@ -1,0 +1,190 @@
+//! A removed node that returns after its grace period, and the merge of its set-aside writes.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use dd_extension::types::{LwwRegister, OrSet, PnCounter};
+use dd_extension::{Key, Keys, MemberState, Problem, ProblemKind, StoreConfig, SwimTiming};
+use dd_testkit::MemoryNetwork;
+use tokio::time::sleep;
+
+use crate::members::swim_with;
+use crate::node::{Node, agree, id, until};
+
+const FRUIT: Key<OrSet<String>> = Key::new("fruit");
+const COUNTERS: Keys<PnCounter> = Keys::with_prefix("count/");
+const TEXTS: Keys<LwwRegister<String>> = Keys::with_prefix("text/");
+
+async fn start(network: &MemoryNetwork, name: &str, generation: u64, data: Option<&Path>) -> Node {
+    let timing = SwimTiming {
+        remove_after: Duration::from_secs(60),
+        ..SwimTiming::default()
+    };
+    let seed = (name != "a").then_some("a");
+    let mut cluster = swim_with(network, name, generation, seed, timing);
+    if let Some(data) = data {
+        cluster = cluster.data(data).unwrap();
+    }
+    Node::start(cluster, StoreConfig::default()).await
+}
+
+/// Waits for a commit without letting the paused clock run ahead of the disk thread.
+async fn persist(node: &Node) {
+    let store = node.store.clone();
+    let runtime = tokio::runtime::Handle::current();
+    let wait = tokio::task::spawn_blocking(move || runtime.block_on(store.persisted()));
+    wait.await.unwrap().unwrap();
+}
+
+fn problem(node: &Node) -> Option<Problem> {
+    let mut problems = node.store.problems().unwrap().into_iter();
+    problems.find(|problem| problem.kind == ProblemKind::SetAside)
+}
+
+fn add(node: &Node, key: &str, amount: i64) {
+    let key = COUNTERS.key(key);
+    node.store.update(&key, |it| it.add(amount)).unwrap();
+}
+
+fn set(node: &Node, key: &str, text: &str) {
+    let key = TEXTS.key(key);
+    node.store.update(&key, |it| it.set(text)).unwrap();
+}
+
+/// Returns nodes a, b and c after both sides of a partition wrote, and c was reset.
+async fn after_a_reset(network: &MemoryNetwork, data: &Path) -> [Node; 3] {
+    let a = start(network, "a", 1, None).await;
+    let b = start(network, "b", 1, None).await;
+    let c = start(network, "c", 1, Some(data)).await;
+    let insert = |node: &Node, word| node.store.update(&FRUIT, |it| it.insert(word)).unwrap();
+    let remove = |node: &Node, word| node.store.update(&FRUIT, |it| it.remove(word)).unwrap();
+    for key in ["both", "reset by a", "reset by c"] {
+        add(&a, key, 1);
+        add(&c, key, 10);
+    }
+    for key in ["c only", "a later", "c later", "deleted by c"] {
+        set(&a, key, "old");
+    }
+    insert(&a, "apple");
+    insert(&c, "pear");
+    // The last write that the cluster gets from c. It must not come back after a has deleted it.
+    set(&c, "deleted by a", "old");
+    sleep(Duration::from_secs(30)).await;
+    until(|| agree(&[&a, &b, &c])).await;
+    persist(&c).await;
+
+    network.cut(&id("a"), &id("c"));
+    network.cut(&id("b"), &id("c"));
+    until(|| a.cluster.members()[2].state == MemberState::Down).await;
+    a.cluster.remove(&id("c")).unwrap();
+    set(&c, "a later", "c");
+    set(&a, "c later", "a");
+    sleep(Duration::from_secs(1)).await;
+    set(&a, "a later", "a");
+    set(&c, "c later", "c");
+    set(&c, "c only", "c");
+    for (key, seconds) in [("expiring", 1_000_000), ("expired", 300)] {
+        set(&c, key, "c");
+        let at = SystemTime::now() + Duration::from_secs(seconds);
+        c.store.expire_at(&TEXTS.key(key), Some(at)).unwrap();
+    }
+    c.store.delete(&TEXTS.key("deleted by c")).unwrap();
+    a.store.delete(&TEXTS.key("deleted by a")).unwrap();
+    c.store.delete(&COUNTERS.key("reset by c")).unwrap();
+    a.store.delete(&COUNTERS.key("reset by a")).unwrap();
+    for key in ["both", "new", "reset by a", "reset by c"] {
+        add(&a, key, 100);
+        add(&c, key, 1000);
+    }
+    insert(&b, "banana");
+    insert(&c, "cherry");
+    remove(&a, "apple");
+    remove(&c, "pear");
+    persist(&c).await;
+    sleep(Duration::from_secs(600)).await;
+
+    network.heal(&id("a"), &id("c"));
+    network.heal(&id("b"), &id("c"));
+    until(|| !c.store.status().unwrap().repairs.is_empty()).await;
+    until(|| c.store.is_ready() && agree(&[&a, &b, &c])).await;
+    persist(&c).await;
+    [a, b, c]
+}
+
+fn count(node: &Node, key: &str) -> i128 {
+    let value = node.store.read(&COUNTERS.key(key), |it| it.value());
+    value.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn set_aside_writes_are_a_problem_across_restarts_until_they_are_merged() {
+    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let [a, b, c] = after_a_reset(&network, data.path()).await;
+    let command = problem(&c).unwrap().command;
+    assert_eq!(command.as_deref(), Some("dd-node merge-aside"));
+
+    // The restart replaces c's seal, and the last increment inherits its former counter runs.
+    add(&c, "both", 10_000);
+    until(|| agree(&[&a, &b, &c])).await;
+    c.dd.stop().await.unwrap();
+    drop(c);
+    let c = start(&network, "c", 2, Some(data.path())).await;
+    sleep(Duration::from_secs(300)).await;
+    persist(&c).await;
+    sleep(Duration::from_secs(300)).await;
+    add(&c, "both", 10_000);
+    assert!(problem(&c).is_some());
+
+    let planned = c.store.keys_to_merge().await.unwrap();
+    assert!(planned.keys.contains(&"fruit".to_owned()));
+    assert_eq!(count(&c, "both"), 20_111);
+    let merged = c.store.merge_aside().await.unwrap();
+    assert_eq!(merged.incomplete, ["count/reset by a"]);
+    assert_eq!(problem(&c), None);
+    until(|| agree(&[&a, &b, &c])).await;
+
+    let fruit = a.store.read(&FRUIT, |it| it.iter().collect::<Vec<_>>());
+    let mut fruit = fruit.unwrap();
+    fruit.sort();
+    assert_eq!(fruit, ["banana", "cherry"]);
+    let counts = ["both", "new", "reset by a", "reset by c"].map(|key| count(&a, key));
+    assert_eq!(counts, [21_111, 1100, 100, 1100]);
+    for (key, expected) in [
+        ("c only", Some("c")),
+        ("a later", Some("a")),
+        ("c later", Some("c")),
+        ("deleted by a", None),
+        ("deleted by c", None),
+        ("expiring", Some("c")),
+        ("expired", None),
+    ] {
+        let text = a.store.read(&TEXTS.key(key), |it| it.get().unwrap());
+        assert_eq!(text.unwrap().as_deref(), expected, "{key}");
+    }
+    let deadline = a.store.deadline(&TEXTS.key("expiring")).unwrap();
+    assert!(deadline.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_merge_counts_nothing_twice_and_deleting_the_file_clears_the_problem() {
+    let (network, data) = (MemoryNetwork::new(), tempfile::tempdir().unwrap());
+    let [_a, _b, c] = after_a_reset(&network, data.path()).await;
+    let file = c.store.status().unwrap().disk.unwrap().set_aside.remove(0);
+    let bytes = fs::read(&file).unwrap();
+    c.store.merge_aside().await.unwrap();
+
+    // As if the node had crashed before it renamed the file.
+    fs::write(&file, &bytes).unwrap();
+    assert!(c.store.merge_aside().await.unwrap().keys.is_empty());
+    assert_eq!(count(&c, "both"), 1111);
+
+    fs::write(&file, b"garbage").unwrap();
+    let error = c.store.merge_aside().await.unwrap_err().to_string();
+    assert!(error.contains("give up its writes"), "{error}");
+    persist(&c).await;
+    assert!(problem(&c).is_some());
+    fs::remove_file(&file).unwrap();
+    persist(&c).await;
+    assert_eq!(problem(&c), None);
+}

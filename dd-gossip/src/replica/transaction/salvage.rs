@@ -1,0 +1,88 @@
+//! Applies a [`Salvage`] key by key, so that no key is merged twice.
+
+use crdt_core::{Crdt, LwwMap, Name, Shape};
+
+use super::Transaction;
+use crate::keyspace::key_names::{DEADLINE, DEADLINES, SALVAGED};
+use crate::keyspace::lifetime::{NEVER, deadline_of, write_word};
+use crate::salvage::{Salvage, Step};
+
+/// The last key that was merged from each file, by the file's ID.
+type Progress = LwwMap<u64, Vec<u8>>;
+
+impl Transaction<'_> {
+    /// Merges the writes that `salvage` has for `key`, and returns whether that changed anything.
+    ///
+    /// Call this for the keys in ascending order. The store records the last key that was merged
+    /// from each file and skips all up to it, so an interrupted merge can be repeated without
+    /// counting an increment twice.
+    pub fn salvage(&mut self, salvage: &Salvage, key: &[u8]) -> bool {
+        self.settle(None);
+        let path = [Name::new(SALVAGED), Shape::of::<Progress>().name().clone()];
+        let last = Progress::view(self.inner.node(&path)).get(&salvage.id);
+        let is_done = match last {
+            Ok(last) => last.is_some_and(|last| *last >= *key),
+            Err(error) => {
+                self.inner.at(&path).fail(error.into());
+                return false;
+            }
+        };
+        if is_done || !self.check(key) {
+            return false;
+        }
+        let is_changed = self.merge_key(salvage, key);
+        self.settle(None);
+        Progress::edit(self.inner.at(&path)).insert(&salvage.id, &key.to_vec());
+        is_changed
+    }
+
+    fn merge_key(&mut self, salvage: &Salvage, key: &[u8]) -> bool {
+        let in_file = salvage.file.keys.store().root().children().get(key);
+        let deadline = in_file.and_then(|place| deadline_of(place.children()));
+        let lives = self.notes.lives;
+        let has_expired = deadline
+            .zip(lives)
+            .is_some_and(|(at, lives)| at <= lives.wall);
+        let existed = self.look(key).shows();
+        if has_expired && !existed {
+            return false;
+        }
+        let live = self.inner.node(&[Name::new(key)]).filter(|_| existed);
+        let mut steps = salvage.plan(key, live).steps;
+        let is_deadline = |path: &[Name]| path.get(1).is_some_and(|name| **name == *DEADLINE);
+        // A key that comes back gets the file's deadline below, whichever node had set it.
+        steps.retain(|(path, _)| existed || !is_deadline(path));
+        if steps.is_empty() {
+            return false;
+        }
+        if lives.is_some_and(|lives| lives.is_used) {
+            self.open(key);
+        }
+        for (path, step) in steps {
+            if is_deadline(&path) {
+                self.before_deadline_change(key);
+            }
+            let mut place = self.inner.at(&path);
+            match step {
+                Step::Remove => _ = place.remove(),
+                Step::Add(value) => place.add(value),
+                Step::Count(amount) => place.count(amount),
+            }
+        }
+        if !existed {
+            let clock = lives.map(|lives| lives.clock).unwrap_or_default();
+            self.begin_life(key, deadline.map(|at| clock.to_own(at)));
+        }
+        true
+    }
+
+    /// Prepares for a direct write to the deadline of `key`.
+    fn before_deadline_change(&mut self, key: &[u8]) {
+        self.touch(key);
+        if let Some(lives) = &mut self.notes.lives
+            && !std::mem::replace(&mut lives.is_used, true)
+        {
+            write_word(&mut self.inner, DEADLINES, NEVER);
+        }
+    }
+}

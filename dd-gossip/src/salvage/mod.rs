@@ -1,0 +1,219 @@
+//! Merges a node's unreplicated writes from a set-aside data file back into the store.
+//!
+//! The file can't be joined with the store: the cluster has sealed the incarnation that wrote it,
+//! so its events count as seen and deleted. Instead we work out what a join would have changed,
+//! and make those changes again as new events:
+//!
+//! * A value that the cluster never received is added next to the current ones.
+//! * A current value that the file had seen and no longer contains is removed.
+//! * A counter gets the increments and resets that the cluster never received.
+//!
+//! Only the additions and increments of the file's own node are repeated. Several nodes may have
+//! been cut off together, and their files would otherwise count each other's increments twice.
+
+pub(crate) mod baseline;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crdt_core::kernel::{Cut, CutKey, DotStore, EntryRef, NodeRef, Run, Value, ValueRef};
+use crdt_core::{Context, Dot, Name, ReplicaId};
+
+use crate::keyspace::key_names::is_reserved;
+use crate::{NodeId, Restored};
+use baseline::{Baseline, newest_cuts, run_key};
+
+/// The unreplicated writes in a set-aside file. Apply them with
+/// [`Transaction::salvage`](crate::Transaction::salvage).
+#[derive(Debug)]
+pub struct Salvage {
+    pub(crate) file: Restored,
+    baseline: Baseline,
+    /// Identifies the file by its node's events.
+    pub(crate) id: u64,
+    /// The node's events that never reached the cluster.
+    missing: Context,
+    /// What those events took away from counters.
+    cuts: BTreeMap<CutKey, Cut>,
+    /// The nodes whose seals in the file hide no events that the cluster has.
+    trusted_seals: BTreeSet<u64>,
+}
+
+/// The keys that a [`Salvage`] affects, in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SalvageKeys {
+    /// Keys to merge.
+    pub changed: Vec<Name>,
+    /// Keys with a counter whose missing increments can't be told from those that the cluster has
+    /// since reset. These increments are left out.
+    pub incomplete: Vec<Name>,
+}
+
+/// One event to make at a path.
+#[derive(Debug)]
+pub(crate) enum Step {
+    Remove,
+    Add(Value),
+    Count(i128),
+}
+
+/// The events that merge one key.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    pub(crate) steps: Vec<(Vec<Name>, Step)>,
+    is_incomplete: bool,
+}
+
+impl Salvage {
+    /// Finds the writes of `node` in `file` that `baseline` lacks.
+    pub fn new(file: Restored, node: &NodeId, baseline: Baseline) -> Self {
+        let own = node.hashed();
+        let state = file.keys.store();
+        let context = state.context();
+        let missing = baseline.missing(context, own);
+        let mut cuts = Vec::new();
+        for (_, tombstone) in state.tombstones() {
+            if missing.contains(tombstone.dot) {
+                cuts.extend(tombstone.cuts.iter().map(|(key, cut)| (key.clone(), *cut)));
+            }
+        }
+        // The node may have sealed a process that was still writing on the other side of the
+        // partition. That is ruled out if the cluster has the same seal, or we saw a successor.
+        let is_shared =
+            |seal: &(ReplicaId, u64)| baseline.context.seals().digest_of(seal.0) == Some(*seal);
+        let shared = context.seals().iter().filter(is_shared);
+        let shared = shared.map(|(last, _)| last);
+        let successors = context.iter().map(|(origin, _)| origin);
+        Self {
+            id: context.digest_up_to(ReplicaId::new(own, u64::MAX)),
+            trusted_seals: shared.chain(successors).map(ReplicaId::node).collect(),
+            cuts: newest_cuts(cuts),
+            missing,
+            baseline,
+            file,
+        }
+    }
+
+    /// Lists the keys that a merge into `state` affects. Walks both stores.
+    pub fn keys(&self, state: &DotStore) -> SalvageKeys {
+        let mut keys = SalvageKeys::default();
+        if self.missing.is_empty() {
+            return keys;
+        }
+        let live = state.root().as_ref();
+        let file = self.file.keys.store().root().as_ref();
+        for key in child_names(Some(live), Some(file)) {
+            if is_reserved(key) {
+                continue;
+            }
+            let plan = self.plan(key, live.children().get(key));
+            if !plan.steps.is_empty() {
+                keys.changed.push(Name::new(key));
+            }
+            if plan.is_incomplete {
+                keys.incomplete.push(Name::new(key));
+            }
+        }
+        keys
+    }
+
+    /// Plans the merge of `key`, whose current content is `live`.
+    pub(crate) fn plan(&self, key: &[u8], live: Option<NodeRef<'_>>) -> Plan {
+        let mut plan = Plan::default();
+        let file = self.file.keys.store().root().children().get(key);
+        self.plan_place(&mut plan, &mut vec![Name::new(key)], live, file, false);
+        plan
+    }
+
+    /// Plans the merge at and below `path`. An event can only remove a whole subtree, so the
+    /// surviving values are written again. `is_cleared` says that an ancestor was removed.
+    fn plan_place(
+        &self,
+        plan: &mut Plan,
+        path: &mut Vec<Name>,
+        live: Option<NodeRef<'_>>,
+        file: Option<NodeRef<'_>>,
+        mut is_cleared: bool,
+    ) {
+        let (removed, kept): (Vec<_>, Vec<_>) =
+            entries(live).partition(|entry| self.was_removed(*entry, file));
+        let mut steps = Vec::new();
+        if !is_cleared && !removed.is_empty() {
+            steps.push(Step::Remove);
+            is_cleared = true;
+        }
+        let mut amounts = Vec::new();
+        for entry in &kept {
+            match entry.value {
+                ValueRef::Run(run) => {
+                    amounts.extend(is_cleared.then(|| run.amount()));
+                    amounts.extend(self.missing_reset(path, entry.dot, run));
+                }
+                _ if is_cleared => steps.push(Step::Add(entry.to_entry().value)),
+                _ => {}
+            }
+        }
+        for entry in entries(file).filter(|entry| self.missing.contains(entry.dot)) {
+            match entry.value {
+                ValueRef::Run(run) => match self.missing_increments(path, entry.dot, run) {
+                    Some(amount) => amounts.push(amount),
+                    None => plan.is_incomplete = true,
+                },
+                value if kept.iter().any(|other| other.value == value) => {}
+                _ => steps.push(Step::Add(entry.to_entry().value)),
+            }
+        }
+        let amount = amounts.into_iter().reduce(i128::saturating_add);
+        steps.extend(amount.map(Step::Count));
+        let steps = steps.into_iter().map(|step| (path.clone(), step));
+        plan.steps.extend(steps);
+        for name in child_names(live, file) {
+            let live = live.and_then(|place| place.children().get(name));
+            let file = file.and_then(|place| place.children().get(name));
+            path.push(Name::new(name));
+            self.plan_place(plan, path, live, file, is_cleared);
+            path.pop();
+        }
+    }
+
+    /// Returns true if the file had seen the live `entry` and no longer has it at `place`.
+    fn was_removed(&self, entry: EntryRef<'_>, place: Option<NodeRef<'_>>) -> bool {
+        let context = self.file.keys.context();
+        let origin = entry.dot.replica;
+        let had_seen = match context.is_sealed(origin) {
+            true => self.trusted_seals.contains(&origin.node()),
+            false => context.contains(entry.dot),
+        };
+        let is_same = |other: EntryRef<'_>| match (entry.value, other.run_of(origin)) {
+            (ValueRef::Run(run), Some((_, other))) => run.start == other.start,
+            _ => other.dot == entry.dot,
+        };
+        had_seen && !entries(place).any(is_same)
+    }
+
+    /// Returns the change to a live `run` from a reset in the file that saw only part of it.
+    fn missing_reset(&self, path: &[Name], dot: Dot, run: Run) -> Option<i128> {
+        let cut = self.cuts.get(&run_key(path, dot.replica, run.start))?;
+        (cut.newest > run.cut_seq).then(|| run.cut_total.saturating_sub(cut.total))
+    }
+
+    /// Returns the part of the file's `run` that the cluster never received, if it is known.
+    fn missing_increments(&self, path: &[Name], dot: Dot, run: Run) -> Option<i128> {
+        if self.missing.contains(Dot::new(dot.replica, run.start)) {
+            return Some(run.amount());
+        }
+        let key = run_key(path, dot.replica, run.start);
+        let shared = self.baseline.runs.get(&key)?;
+        Some(run.total.saturating_sub(shared.total))
+    }
+}
+
+fn entries(place: Option<NodeRef<'_>>) -> impl Iterator<Item = EntryRef<'_>> {
+    place.into_iter().flat_map(NodeRef::entries)
+}
+
+/// Returns the names of the children of both places, in order.
+fn child_names<'a>(a: Option<NodeRef<'a>>, b: Option<NodeRef<'a>>) -> BTreeSet<&'a [u8]> {
+    let children = a.into_iter().chain(b).flat_map(NodeRef::children);
+    children.map(|(name, _)| name).collect()
+}
