@@ -20,6 +20,8 @@ pub(crate) const GAPS: &[u8] = b"\0gaps";
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 /// The key that holds the nodes' [profiles](crate::replica).
 pub(crate) const PROFILES: &[u8] = b"\0profiles";
+/// The last key merged from each [set-aside file](crate::Salvage).
+pub(crate) const SALVAGED: &[u8] = b"\0salvaged";
 /// A bound that sorts after all internal keys and before all user keys.
 pub(crate) const FIRST: &[u8] = &[0, 0xff];
 

@@ -4,6 +4,8 @@
 //! no visible value, and starts without a deadline. If the key has an expiry record, or one may
 //! still arrive from an absent member, the write overrides it with `NEVER`.
 
+mod salvage;
+
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
