@@ -106,6 +106,15 @@ pub(crate) enum Ask {
         #[command(flatten)]
         node: Node,
     },
+    /// Merges the writes in the node's aside-… files back into the store, and lists the keys that
+    /// this changed. What other nodes wrote in the meantime is kept
+    MergeAside {
+        /// Only list the keys that have set-aside writes
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        node: Node,
+    },
     /// Undoes one node's writes since a given time, on all nodes, and lists the keys. Keys that
     /// other nodes also wrote are left unchanged. The node that runs the command needs --history
     Revert {
@@ -225,6 +234,10 @@ impl Ask {
                 };
                 (node, request)
             }
+            Self::MergeAside { dry_run, node } => {
+                let only_look = *dry_run;
+                (node, Request::MergeAside { only_look })
+            }
             Self::Keys { prefix, node } => {
                 return until_closed(keys(&node.socket()?, prefix, node.json));
             }
@@ -288,6 +301,13 @@ impl Ask {
                     eprintln!(
                         "as they are, because others wrote them as well: {count}: {first}{more}"
                     );
+                }
+                restored(&said["keys"], *only_look)
+            }
+            Request::MergeAside { only_look } => {
+                let incomplete = said["incomplete"].as_array().into_iter().flatten();
+                for key in incomplete.filter_map(Value::as_str).map(key_as_word) {
+                    eprintln!("increments left out, because the counter was reset: {key}");
                 }
                 restored(&said["keys"], *only_look)
             }

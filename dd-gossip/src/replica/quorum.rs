@@ -121,6 +121,8 @@ impl Confirmation {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Quorum {
     votes: bool,
+    /// We restarted from a disk that has everything we acknowledged, except perhaps one commit.
+    pub(super) is_in_doubt: bool,
     pub(super) voters: Voters,
     /// The responses received since each refresh began. A query covers the newest refresh at the
     /// time it is sent, and its response counts for all refreshes up to that one.
@@ -713,19 +715,24 @@ impl Replica {
         *awaited == 0
     }
 
-    /// Grants this process its vote once it has caught up with a voting majority of the other
-    /// nodes, or with all of them. In the second case, any write that none of them has is lost
-    /// anyway. Only contexts reported after this process started count.
+    /// A process votes when it has what a majority of the others had after it started, if those vote, or
+    /// what all of them had: what none of them has is lost whatever anybody does.
+    ///
+    /// A process that only doubts its last commit also counts members without a vote. One power
+    /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
     pub(super) fn recover(&mut self, now: Time) {
         if self.quorum.votes {
             return;
         }
         let others = self.others().count();
-        let (all, voters) = self
-            .caught_up_with(RECOVERY)
-            .fold((0, 0), |(all, voters), (_, votes)| {
-                (all + 1, voters + usize::from(votes))
-            });
+        let (all, voters) =
+            self.caught_up_with(RECOVERY)
+                .fold((0, 0), |(all, voters), (_, votes)| {
+                    (
+                        all + 1,
+                        voters + usize::from(votes || self.quorum.is_in_doubt),
+                    )
+                });
         // Otherwise a majority read could count a process that lost a confirmed write when it
         // restarted.
         let enough = if holds!("vote-needs-majority-state") {

@@ -41,6 +41,9 @@ pub struct DiskStatus {
     /// Earliest time covered by the [history](crate::StoreConfig::history), or `None` if none is
     /// kept.
     pub history_since: Option<SystemTime>,
+    /// Data files that were set aside after a reset or damage, and may hold writes that the store
+    /// lacks. See [`Store::merge_aside`].
+    pub set_aside: Vec<PathBuf>,
 }
 
 impl DiskStatus {
