@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dd_extension::types::PnCounter;
 use dd_extension::{
-    Cluster, ClusterConfig, Consistency, DistributedData, Identity, JoinError, Key, Keys,
-    MemberState, NotStarted, StartError, StopError, StoreConfig, StoreError, SwimTiming,
+    BarrierError, Cluster, ClusterConfig, Consistency, DistributedData, Identity, JoinError, Key,
+    Keys, MemberState, NotStarted, StartError, StopError, StoreConfig, StoreError, SwimTiming,
 };
 use dd_testkit::MemoryNetwork;
 
@@ -221,6 +221,25 @@ async fn a_stop_that_peers_hold_up_ends_at_its_limit() {
     assert_eq!(error, StopError::TimedOut);
     assert!(!node.dd.is_started());
     assert_eq!(node.store.read(&HITS, |_| ()), Err(StoreError::Stopped));
+}
+
+#[tokio::test(start_paused = true)]
+async fn barriers_time_out_while_a_leaving_node_waits_for_its_peers() {
+    let (script, transport) = scripted();
+    let cluster = cluster_over(transport, "a", &["a", "b"]);
+    let node = Node::start(cluster, StoreConfig::default()).await;
+    script.set_full(true);
+    script.connect();
+    node.store.update(&HITS, |hits| hits.add(1)).unwrap();
+    let second = Duration::from_secs(1);
+    tokio::time::sleep(second).await;
+    let confirm = async {
+        tokio::time::sleep(second).await;
+        tokio::time::timeout(2 * second, node.store.confirmed_by(2, second)).await
+    };
+    let ((), confirmed) = tokio::join!(node.cluster.leave(), confirm);
+    let error = confirmed.expect("the barrier outlived its deadline");
+    assert!(matches!(error, Err(BarrierError::TimedOut { .. })));
 }
 
 #[tokio::test(start_paused = true)]

@@ -177,15 +177,20 @@ impl Driver {
         self.more = self.transmit(now) || soon;
         self.tell();
         self.store.stale_views.sweep();
-        if self.store.deadlines.pass(now) | std::mem::take(&mut self.heard) {
-            self.store.progress.notify_waiters();
-        }
+        self.wake_barriers(now);
         let transport = self.wire.transport();
         *self.store.transport_stats.lock() = transport.stats();
         if now >= self.round_trips_at {
             self.round_trips_at = now + ROUND_TRIPS;
             let round_trip = |peer| Some((Clone::clone(peer), transport.round_trip(peer)?));
             *self.store.round_trips.lock() = self.peers.keys().filter_map(round_trip).collect();
+        }
+    }
+
+    /// Wakes the calls that wait for other nodes, if input has arrived or a deadline has passed.
+    fn wake_barriers(&mut self, now: Time) {
+        if self.store.deadlines.pass(now) | std::mem::take(&mut self.heard) {
+            self.store.progress.notify_waiters();
         }
     }
 
@@ -519,16 +524,20 @@ impl Driver {
             if lacking.is_empty() {
                 return;
             }
-            let wire = &mut self.wire;
-            let event = poll_fn(|cx| wire.poll_event(cx));
-            let event = if has_another {
-                let Ok(event) = timeout_at(silent_at, event).await else {
-                    log!(info, node = %self.store.node, silent = ?lacking, "stopping without silent peers");
+            // Clients are still served while the node leaves, so their barriers must complete or
+            // time out as usual.
+            self.wake_barriers(now);
+            let (store, wire) = (&self.store, &mut self.wire);
+            let deadline = store.deadlines.next();
+            let event = tokio::select! {
+                biased;
+                event = poll_fn(|cx| wire.poll_event(cx)) => event,
+                () = sleep_until(silent_at), if has_another => {
+                    log!(info, node = %store.node, silent = ?lacking, "stopping without silent peers");
                     return;
-                };
-                event
-            } else {
-                event.await
+                }
+                () = store.work.notified() => continue,
+                () = sleep_until(store.instant(deadline.unwrap_or(now))), if deadline.is_some() => continue,
             };
             if event.heard().is_some_and(|peer| lacking.contains(peer)) {
                 silent_at = Instant::now() + SILENCE_LIMIT;
