@@ -85,8 +85,10 @@ fn a_node_that_loses_the_majority_disconnects_blocked_clients() {
 
 #[test]
 fn a_long_script_is_atomic_and_keeps_its_node_in_the_cluster() {
-    let (mut a, at_a) = start("a", &["--bootstrap"]);
-    let (mut b, at_b) = start("b", &["--seed", a.address()]);
+    // A script can delay probes. Slow probing keeps its time limit well below failure detection,
+    // also on a busy machine.
+    let (mut a, at_a) = start("a", &["--bootstrap", "--probe", "3000"]);
+    let (mut b, at_b) = start("b", &["--seed", a.address(), "--probe", "3000"]);
     let mut writer = Client::connect(&at_a).unwrap();
     let mut readers = [&at_a, &at_b].map(|address| Client::connect(address).unwrap());
     // Peers delete an owned key when they consider its owner down.
