@@ -70,6 +70,8 @@ impl<'a> Reader<'a> {
         Horizon {
             context: self.context,
             released: self.stalled.released(self.context),
+            // The position of an `XREAD` client only lists logs that this node has had.
+            may_lack_logs: false,
         }
     }
 

@@ -120,6 +120,12 @@ impl Relay {
             for key in keys {
                 self.collect(key, &view);
             }
+            // The view may already have closed a gap with messages whose keys are not reported yet.
+            if !self.held.is_empty() {
+                for key in view.keys(PREFIX.as_bytes(), None, MOST) {
+                    self.collect(key, &view);
+                }
+            }
             self.deliver(view.context());
             if pruned.elapsed() >= Duration::from_millis(SPAN) {
                 pruned = Instant::now();

@@ -38,7 +38,7 @@ impl Connection {
         Self(Some(node.connect()))
     }
 
-    async fn run<R: Send + 'static>(
+    pub(crate) async fn run<R: Send + 'static>(
         &mut self,
         talk: impl FnOnce(&mut Client) -> R + Send + 'static,
     ) -> R {

@@ -21,6 +21,7 @@ mod scripts;
 mod served;
 mod settings;
 mod stream_delivery;
+mod stream_progress;
 mod stream_restarts;
 mod stream_upgrade;
 mod streams;

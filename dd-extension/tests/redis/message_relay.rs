@@ -1,9 +1,15 @@
 //! The delivery of other nodes' pub/sub messages to local subscribers.
 
-use dd_extension::UpdateError;
+use std::future::poll_fn;
+use std::task::Poll;
+
 use dd_extension::by_bytes::Writing;
 use dd_extension::types::LwwMap;
+use dd_extension::{StoreConfig, UpdateError};
+use dd_testkit::MemoryNetwork;
 
+use crate::client::Client;
+use crate::interrupted_sync::{Connection, start};
 use crate::served::Served;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,4 +35,49 @@ async fn messages_that_arrive_while_others_are_delivered_are_not_lost() {
     for _ in 0..PUBLISHERS {
         assert!(subscriber.reply().contains("message"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_under_keys_that_are_not_reported_yet_keep_their_order() {
+    const MESSAGES: u64 = 100;
+    let network = MemoryNetwork::new();
+    let node = start(&network, "a", StoreConfig::default()).await;
+    let _peer = start(&network, "b", StoreConfig::default()).await;
+    node.store.ready().await.unwrap();
+    let mut subscriber = Connection::to(&node);
+    subscriber.ask("SUBSCRIBE news").await;
+    let store = node.store.by_bytes();
+    let mut numbers = 0..MESSAGES;
+    // Each poll writes to a new key and then to key 0. Waking itself, unlike `yield_now`, lets the
+    // task run after the store has reported key 0 and before the relay takes its view.
+    let publisher = poll_fn(move |cx| {
+        for number in numbers.by_ref().take(2) {
+            let span = if number % 2 == 0 { number + 1 } else { 0 };
+            let key = format!("\u{1}\u{2}messages/b/{span}");
+            let publish = |w: Writing<'_, '_>| {
+                let mut messages = w
+                    .transaction
+                    .edit::<LwwMap<u64, (Vec<u8>, String)>>(key.as_bytes());
+                messages.insert(&number, &(b"news".to_vec(), format!("m{number:03}")));
+                Ok::<_, UpdateError>(())
+            };
+            store.write(Default::default(), publish, |_| {}).unwrap();
+        }
+        if numbers.is_empty() {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    });
+    tokio::spawn(publisher).await.unwrap();
+    let receive = |client: &mut Client| {
+        for number in 0..MESSAGES {
+            let message = client.reply();
+            assert!(
+                message.contains(&format!("m{number:03}")),
+                "{number}: {message}"
+            );
+        }
+    };
+    subscriber.run(receive).await;
 }

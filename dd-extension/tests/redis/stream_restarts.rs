@@ -5,10 +5,12 @@ use std::time::Duration;
 use dd_extension::StoreConfig;
 use dd_extension::by_bytes::wall;
 use dd_extension::redis::RedisStream;
+use dd_extension::types::{Causal, ReplicaId};
 use dd_testkit::MemoryNetwork;
 use tokio::time::sleep;
 
 use crate::interrupted_sync::{Connection, start};
+use crate::served::Served;
 use crate::streams::ids;
 
 #[tokio::test(start_paused = true)]
@@ -44,4 +46,35 @@ async fn bookkeeping_stays_bounded_over_1000_restarts() {
         assert!(records.iter().all(|len| *len <= MAX_RECORDS), "{records:?}");
         assert_eq!(stream.end().unwrap().1, restart as u64 + 1);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_restarts_without_data_or_peers_starts_a_new_log() {
+    let mut logs = Vec::new();
+    for _ in 0..2 {
+        let node = Served::alone().await;
+        assert_eq!(node.connect().ask("XADD s 1 n 1"), "\"1-0\"");
+        let view = node.store.by_bytes().view();
+        let stream = view.values(wall()).view::<RedisStream>(b"s");
+        logs.extend(stream.had_all().unwrap().of_nodes.into_keys());
+    }
+    assert_ne!(logs[0], logs[1]);
+}
+
+#[test]
+fn a_single_node_keeps_one_log_over_1000_restarts() {
+    let mut stored = Causal::<RedisStream>::new(ReplicaId::new(7, 1));
+    for restart in 1..=1000 {
+        let mut process = Causal::<RedisStream>::new(ReplicaId::new(7, restart + 1));
+        process.merge(&stored).unwrap();
+        process
+            .update(|stream| {
+                let log = stream.claim_log().unwrap();
+                stream.add_to(log, Default::default(), Vec::new()).unwrap();
+            })
+            .unwrap();
+        stored = process;
+    }
+    assert_eq!(stored.view().writers().len(), 1);
+    assert_eq!(stored.view().had_all().unwrap().of_nodes.len(), 1);
 }

@@ -66,6 +66,7 @@ struct Notes {
     /// The first key that was refused.
     refused: OnceCell<UpdateError>,
     paths: Paths,
+    is_syncing: bool,
 }
 
 /// An edit that was given out last.
@@ -129,6 +130,11 @@ impl Transaction<'_> {
     /// Returns the causal context. It may lack the newest events of this transaction.
     pub fn context(&self) -> &crdt_core::Context {
         self.inner.context()
+    }
+
+    /// Returns true if a long sync is applied only in part; see [`Replica::syncing`].
+    pub fn is_syncing(&self) -> bool {
+        self.notes.is_syncing
     }
 
     /// All values, with what this transaction did so far.
@@ -526,6 +532,7 @@ impl Replica {
             new_deadlines: Vec::new(),
             refused: OnceCell::new(),
             paths: std::mem::take(&mut self.keys.paths),
+            is_syncing: self.syncing().0,
         };
         let value = self.write(now, clock, |inner| {
             if is_seen_together {

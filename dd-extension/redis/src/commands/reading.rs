@@ -208,7 +208,8 @@ impl Reading {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
             return Err(ErrorReply::NO_KEY);
         };
-        let horizon = w.read().horizon();
+        let mut horizon = w.read().horizon();
+        horizon.may_lack_logs = w.tx.is_syncing();
         let before = group.position()?;
         let entries = stream.entries().deliverable(&before, &horizon);
         let count = if member.acknowledges {

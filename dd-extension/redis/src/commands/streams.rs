@@ -293,10 +293,9 @@ pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     let (wall, is_alone) = (w.wall, w.is_alone);
     let mut stream = w.edit::<RedisStream>(name)?;
     let node = (!is_alone).then(|| stream.entries().incarnation_log());
-    // A single node has all entries of its previous processes, so one log is enough.
-    let log = node.unwrap_or_else(|| stream.entries().node());
     let id = next_id(last, &wanted, wall, node).filter(|id| *id > last);
     let id = id.ok_or(NOT_GREATER)?;
+    let log = node.map_or_else(|| stream.claim_log(), Ok)?;
     let fields = fields.iter().map(|field| Blob(field.to_vec()));
     stream.add_to(log, id, fields.collect())?;
     if trim(w, name, &options)? == 0 {
@@ -415,8 +414,14 @@ pub(crate) fn xsetid(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
         ));
     }
+    let is_alone = w.is_alone;
     let mut stream = w.edit::<RedisStream>(args[0])?;
-    stream.set_end(last, added)?;
+    if is_alone {
+        let log = stream.claim_log()?;
+        stream.set_end_in(log, last, added)?;
+    } else {
+        stream.set_end(last, added)?;
+    }
     if let Some(deleted) = deleted {
         stream.deleted().raise(&deleted.0);
     }

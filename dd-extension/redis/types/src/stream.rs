@@ -4,6 +4,7 @@
 //! log. During a sync, new entries of a log can overtake older ones, so readers only advance over
 //! the gapless prefix of the causal context: see [`LogsView::deliverable`] and [`Position`].
 
+mod authors;
 mod position;
 mod retirement;
 
@@ -445,6 +446,34 @@ impl RedisStreamEdit<'_> {
         self.add_to(log, id, fields)
     }
 
+    /// Returns the log that a node without peers writes to, and records it as the log's writer.
+    ///
+    /// The node continues one of its earlier logs, so that restarts add no bookkeeping. If it has
+    /// none, it may have lost its data and have peers that it does not know yet, so it starts a log
+    /// that no earlier process can have used.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if an entry is malformed.
+    pub fn claim_log(&mut self) -> Result<u64, PayloadError> {
+        let replica = self.entries().0.replica();
+        let node = replica.node();
+        // Earlier versions keyed the log by the node alone.
+        if self.view().end_of(node)?.1 > 0 {
+            return Ok(node);
+        }
+        let earlier = self
+            .view()
+            .writers()
+            .iter()
+            .find_map(|(log, writer)| (writer.get()?.0 == node).then_some(log));
+        let log = earlier.unwrap_or_else(|| self.entries().incarnation_log());
+        self.writers()
+            .entry(&log)
+            .ensure(&(node, replica.incarnation()));
+        Ok(log)
+    }
+
     /// Appends an entry to `log`, which no other process may write to concurrently.
     ///
     /// # Errors
@@ -492,6 +521,20 @@ impl RedisStreamEdit<'_> {
     /// [`PayloadError`] if something is no entry.
     pub fn set_end(&mut self, id: Id, added: Option<u64>) -> Result<(), PayloadError> {
         let node = self.entries().node();
+        self.set_end_in(node, id, added)
+    }
+
+    /// Like [`set_end`](Self::set_end), but records the end in the log with the key `node`.
+    ///
+    /// # Errors
+    ///
+    /// [`PayloadError`] if an entry is malformed.
+    pub fn set_end_in(
+        &mut self,
+        node: u64,
+        id: Id,
+        added: Option<u64>,
+    ) -> Result<(), PayloadError> {
         let (_, own) = self.view().end_of(node)?;
         let (_, all) = self.view().end()?;
         let own = added.map_or(own, |added| added.saturating_sub(all - own));
@@ -633,7 +676,7 @@ impl StreamGroupView<'_> {
             let id = Id(id.get().unwrap_or_default());
             if mark_epoch == epoch {
                 current.push((log, id));
-            } else if of_nodes.get(&log).is_some_and(|passed| *passed <= id) {
+            } else if of_nodes.get(&log) == Some(&id) && self.is_copy_of_passed(mark_epoch, log) {
                 of_nodes.remove(&log);
             }
         }

@@ -21,6 +21,9 @@ pub struct Horizon<'a> {
     pub context: &'a Context,
     /// The origins whose entries are delivered in spite of a gap.
     pub released: BTreeSet<ReplicaId>,
+    /// Whether a group's progress may have arrived ahead of the logs that it refers to. A sync can
+    /// lack a whole origin, which leaves no gap in `context`.
+    pub may_lack_logs: bool,
 }
 
 impl Horizon<'_> {
@@ -142,7 +145,7 @@ impl Position {
         self.ahead
             .retain(|(log, _), last| *last > self.had.of(*log));
         // During a sync, a log may be unknown only because it has yet to arrive.
-        if horizon.context.iter().all(|(_, seen)| seen.gaps() == 0) {
+        if !horizon.may_lack_logs && horizon.context.iter().all(|(_, seen)| seen.gaps() == 0) {
             let last = self.last();
             let is_needed = |log: u64, id: Id| id == last || stream.has_log(log);
             self.had.of_nodes.retain(|log, id| is_needed(*log, *id));

@@ -1,0 +1,38 @@
+//! Tells who wrote a group's progress.
+//!
+//! Nodes that write no marks leave the old ones behind when they run `XGROUP SETID`. If they then
+//! consume the same entries again, their progress equals a stale mark, and only its author differs.
+
+use crdt_core::kernel::{Cursor, NodeRef};
+use crdt_core::{Crdt, MaxRegister, OrMap, ReplicaId, ShapeText};
+
+use super::{Epoch, StreamGroupView};
+
+/// Reads a `MaxRegister<u128>` as the replicas that wrote it last.
+struct Authors;
+
+impl Crdt for Authors {
+    type View<'a> = Vec<ReplicaId>;
+    type Edit<'a> = ();
+
+    fn shape(out: &mut ShapeText) {
+        MaxRegister::<u128>::shape(out);
+    }
+
+    fn view(node: Option<NodeRef<'_>>) -> Vec<ReplicaId> {
+        let entries = node.into_iter().flat_map(NodeRef::entries);
+        entries.map(|entry| entry.dot.replica).collect()
+    }
+
+    fn edit(_: Cursor<'_>) {}
+}
+
+impl StreamGroupView<'_> {
+    /// Returns true if one replica wrote both `passed` and the mark of `epoch` for `log`.
+    pub(super) fn is_copy_of_passed(&self, epoch: Epoch, log: u64) -> bool {
+        let passed = self.0.field::<OrMap<u64, Authors>>("passed");
+        let marks = self.0.field::<OrMap<(Epoch, u64), Authors>>("marks");
+        let both = passed.get(&log).zip(marks.get(&(epoch, log)));
+        both.is_some_and(|(passed, mark)| passed.iter().any(|author| mark.contains(author)))
+    }
+}
