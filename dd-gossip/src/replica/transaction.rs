@@ -68,6 +68,7 @@ struct Notes {
     /// The error for the first invalid key.
     refused: OnceCell<UpdateError>,
     paths: Paths,
+    is_syncing: bool,
 }
 
 /// The edit most recently handed to the caller.
@@ -132,6 +133,11 @@ impl Transaction<'_> {
     /// Returns the causal context. It may lack the newest events of this transaction.
     pub fn context(&self) -> &crdt_core::Context {
         self.inner.context()
+    }
+
+    /// Returns true if a long sync is applied only in part; see [`Replica::syncing`].
+    pub fn is_syncing(&self) -> bool {
+        self.notes.is_syncing
     }
 
     /// Returns all values, including this transaction's writes.
@@ -544,6 +550,7 @@ impl Replica {
             new_deadlines: Vec::new(),
             refused: OnceCell::new(),
             paths: std::mem::take(&mut self.keys.paths),
+            is_syncing: self.syncing().0,
         };
         let value = self.write(now, clock, |inner| {
             if is_seen_together {
