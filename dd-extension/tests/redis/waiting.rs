@@ -257,15 +257,22 @@ async fn elements_of_other_nodes_serve_those_who_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_wait_for_so_many_lists_at_most() {
     let served = Served::alone().await;
-    let names: String = (0..MAX_WAITED).map(|n| format!(" {n}")).collect();
     let command = |names: &str| {
         let command = format!("BLPOP{names} 0");
         let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         crate::client::request(&words)
     };
-    let mut many = served.connect();
-    many.send(&command(&names));
-    until_waiting(served.address(), 1);
+    // One command with all names takes seconds in a debug build, which counts as a stall.
+    const CLIENTS: usize = 20;
+    let mut workers = Vec::new();
+    for index in 0..CLIENTS {
+        let numbers = (index..MAX_WAITED).step_by(CLIENTS);
+        let names: String = numbers.map(|n| format!(" {n}")).collect();
+        let mut worker = served.connect();
+        worker.send(&command(&names));
+        workers.push(worker);
+        until_waiting(served.address(), workers.len());
+    }
     let mut client = served.connect();
     client.send(&command(" q"));
     assert_eq!(
@@ -273,9 +280,9 @@ async fn clients_wait_for_so_many_lists_at_most() {
         "-ERR too many clients wait for lists: try again later"
     );
     client.ask("RPUSH 77 x");
-    assert_eq!(many.reply(), r#"*["77", "x"]"#);
+    assert_eq!(workers[77 % CLIENTS].reply(), r#"*["77", "x"]"#);
     client.send(&command(" q"));
-    until_waiting(served.address(), 1);
+    until_waiting(served.address(), CLIENTS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
