@@ -431,7 +431,7 @@ async fn who_joins_never_begins_a_cluster_of_its_own() {
     let error = Cluster::join(both).await.unwrap_err();
     assert!(matches!(error, JoinError::SeedsAndPeers), "{error}");
     let wrong = Cluster::join(quic("a").seed("nowhere")).await.unwrap_err();
-    assert!(wrong.to_string().starts_with("seed: "), "{wrong}");
+    assert!(wrong.to_string().starts_with("invalid seed: "), "{wrong}");
 }
 
 #[tokio::test]

@@ -13,7 +13,10 @@ fn leave_is_refused_until_forced_while_no_member_has_the_writes() {
     a.kill();
     assert!(b.ask("add hits 1").starts_with("ok"));
     let refusal = b.ask("leave");
-    assert!(refusal.starts_with("error no other member"), "{refusal}");
+    assert!(
+        refusal.starts_with("error this node has not left, because no other member"),
+        "{refusal}"
+    );
     assert!(refusal.contains("--force"), "{refusal}");
     assert!(b.ask("add hits 1").starts_with("ok"));
     assert_eq!(b.ask("leave --force"), "ok left");
