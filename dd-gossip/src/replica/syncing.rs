@@ -5,7 +5,7 @@ use crdt_core::Context;
 use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peer::due::Due;
-use crate::sync::unsettled::Unsettled;
+use crate::wire::unsettled::Unsettled;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Syncing {

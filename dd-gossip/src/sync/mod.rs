@@ -5,4 +5,3 @@ pub(crate) mod missing_events;
 pub(crate) mod receiver;
 pub(crate) mod reconciliation;
 pub(crate) mod sender;
-pub(crate) mod unsettled;

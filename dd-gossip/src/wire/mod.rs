@@ -6,3 +6,4 @@ pub(crate) mod message;
 pub(crate) mod moved;
 pub(crate) mod node_state;
 pub(crate) mod traffic;
+pub(crate) mod unsettled;

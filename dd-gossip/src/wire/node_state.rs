@@ -3,7 +3,7 @@
 use crdt_core::ReplicaId;
 use crdt_core::codec::{DecodeError, Reader, Writer};
 
-use crate::sync::unsettled::Unsettled;
+use crate::wire::unsettled::Unsettled;
 
 /// Feature bit: a list of unsettled origins follows.
 const UNSETTLED: u64 = 1 << 16;

@@ -19,8 +19,8 @@ use crate::replica::peer::due::DueFrames;
 use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
 use crate::sync::sender::OutgoingSync;
-use crate::sync::unsettled::Unsettled;
 use crate::time::Time;
+use crate::wire::unsettled::Unsettled;
 use crate::{NodeId, Region};
 
 /// The peer supports the run cuts used by counter inheritance. This and the following constants are
