@@ -31,7 +31,7 @@ impl Shared {
         tokio::select! {
             biased;
             never = self.watch_for_outages() => match never {},
-            never = self.watch_gaps() => match never {},
+            never = self.stalled.watch(&self.store) => match never {},
             () = self.serve_until_stopped() => {}
         }
     }

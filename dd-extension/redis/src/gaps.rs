@@ -8,10 +8,9 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use crdt_core::{Context, ReplicaId};
+use dd_store::Store;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
-
-use crate::shared::Shared;
 
 /// Time without a new event from an origin after which its entries are released.
 const RELEASE_AFTER: Duration = Duration::from_secs(20);
@@ -33,16 +32,14 @@ impl StalledOrigins {
         });
         unchanged.map(|(origin, _)| *origin).collect()
     }
-}
 
-impl Shared {
     /// Keeps the set of stalled origins up to date.
-    pub(super) async fn watch_gaps(&self) -> Infallible {
+    pub(super) async fn watch(&self, store: &Store) -> Infallible {
         // For each origin with a gap: its number of events, and since when it has had that many.
         let mut gaps: BTreeMap<ReplicaId, (u64, Instant)> = BTreeMap::new();
         loop {
             sleep(CHECK_INTERVAL).await;
-            let context = self.view().context().clone();
+            let context = store.by_bytes().view().context().clone();
             let open = context.iter().filter(|(_, seen)| seen.gaps() > 0);
             gaps = open
                 .map(|(origin, seen)| {
@@ -56,7 +53,7 @@ impl Shared {
             let stalled = gaps
                 .iter()
                 .filter(|(_, gap)| gap.1.elapsed() >= RELEASE_AFTER);
-            *self.stalled.0.lock() = stalled.map(|(origin, gap)| (*origin, gap.0)).collect();
+            *self.0.lock() = stalled.map(|(origin, gap)| (*origin, gap.0)).collect();
         }
     }
 }

@@ -66,6 +66,7 @@ mod effects;
 mod error_reply;
 mod gaps;
 mod glob;
+mod heartbeat;
 mod in_memory;
 mod keyspace;
 mod log_throttle;

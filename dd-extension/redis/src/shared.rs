@@ -17,6 +17,7 @@ use crate::cursors::{Cursors, Scans};
 use crate::effects::Effects;
 use crate::error_reply::ErrorReply;
 use crate::gaps::StalledOrigins;
+use crate::heartbeat::Heartbeat;
 use crate::keyspace::{Reader, Writer};
 use crate::log_throttle::LogThrottle;
 use crate::notifications::{self, EventKinds, Events, Notifier};
@@ -25,7 +26,6 @@ use crate::recent_positions::RecentPositions;
 use crate::relay::Relay;
 use crate::scripts::{Scripts, may_take_long};
 use crate::slow_log::SlowLog;
-use crate::stalls::Stalls;
 use crate::subscriber_counts;
 use crate::waiting::Waiting;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
@@ -51,7 +51,7 @@ pub(super) struct Shared {
     pub(super) clients: Clients,
     pub(super) max_clients: usize,
     pub(super) slow_log: SlowLog,
-    pub(super) stalls: Stalls,
+    pub(super) heartbeat: Heartbeat,
     pub(super) stalled: StalledOrigins,
     pub(super) recent_positions: Arc<RecentPositions>,
     /// Number of connected clients.
@@ -110,7 +110,7 @@ impl Shared {
             store,
             max_clients: config.clients,
             slow_log: SlowLog::default(),
-            stalls: Stalls::new(),
+            heartbeat: Heartbeat::new(),
             stalled: StalledOrigins::default(),
             recent_positions: Arc::default(),
             last_message: AtomicU64::new(0),

@@ -7,23 +7,16 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::unconstrained;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use crate::heartbeat::HEARTBEAT_MS;
 use crate::requests::Requests;
 use crate::shared::Shared;
 
-/// Interval of the heartbeat, in milliseconds.
-const HEARTBEAT_MS: u64 = 250;
-/// A gap between heartbeats of this many milliseconds is a stall.
-const STALL_MS: u64 = 3000;
-/// Milliseconds after a stall during which input is suspect. This covers connections that were
-/// still waiting to be accepted.
-const SUSPECT_MS: u64 = 2000;
 /// Maximum number of bytes read ahead to find the end of a connection. This exceeds the default
 /// socket buffers of Linux.
 const MAX_READ_AHEAD: usize = 16 * 1024 * 1024;
@@ -32,45 +25,13 @@ const MAX_READ_AHEAD: usize = 16 * 1024 * 1024;
 /// closed.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 
-/// The server's heartbeat. Times are milliseconds since `started`.
-pub(super) struct Stalls {
-    started: Instant,
-    last_beat: AtomicU64,
-    suspect_until: AtomicU64,
-}
-
-impl Stalls {
-    pub(super) fn new() -> Self {
-        Self {
-            started: Instant::now(),
-            last_beat: AtomicU64::new(0),
-            suspect_until: AtomicU64::new(0),
-        }
-    }
-
-    fn now(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
-    }
-}
-
 impl Shared {
     /// Disconnects blocked clients if the process has just stalled, and returns whether a stall
     /// ended recently. Any task may be the first to wake, so each checks before acting for a
     /// client.
     pub(super) fn check_stall(&self) -> bool {
-        let stalls = &self.stalls;
-        let now = stalls.now();
-        let gap = now.saturating_sub(stalls.last_beat.load(Ordering::Acquire));
-        if gap >= STALL_MS {
-            self.disconnect_blocked("this node was paused");
-            stalls
-                .suspect_until
-                .fetch_max(now.saturating_add(SUSPECT_MS), Ordering::Release);
-        }
-        if gap >= HEARTBEAT_MS {
-            stalls.last_beat.fetch_max(now, Ordering::Release);
-        }
-        now < stalls.suspect_until.load(Ordering::Acquire)
+        self.heartbeat
+            .beat(|| self.disconnect_blocked("this node was paused"))
     }
 
     /// Runs the heartbeat, and disconnects blocked clients when the majority becomes unreachable.

@@ -24,6 +24,7 @@ mod folder;
 #[doc(hidden)]
 pub mod host;
 mod json;
+mod leaving;
 mod lifecycle;
 #[cfg(feature = "listen")]
 mod listen;

@@ -292,19 +292,6 @@ impl Cluster {
         }
     }
 
-    /// Like [`leave`](Self::leave), but only if another member confirms that it has all the data in
-    /// `store`, this node's store. Stop writing first, because later writes are not checked.
-    ///
-    /// # Errors
-    ///
-    /// Fails if [`Store::handed_over`](crate::Store::handed_over) fails. The node then remains a
-    /// member.
-    pub async fn try_leave(&self, store: &crate::Store) -> Result<(), crate::BarrierError> {
-        store.handed_over().await?;
-        self.leave().await;
-        Ok(())
-    }
-
     /// Removes a permanently lost member, so that it no longer counts towards majorities.
     ///
     /// A member that is down is not otherwise removed, however long it is silent, because it may
