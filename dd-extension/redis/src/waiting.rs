@@ -315,7 +315,7 @@ impl QueuePlace {
             tokio::select! {
                 biased;
                 reply = &mut self.reply => {
-                    return reply.map(Some).map_err(|_| io::Error::other("the store was stopped"));
+                    return reply.map(Some).map_err(|_| io::Error::other("the server stopped serving blocked clients"));
                 }
                 () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
                     self.leave();
