@@ -35,15 +35,15 @@ async fn now() -> SystemTime {
     now
 }
 
-/// Overwrites a large value until the store file `number` has moved to the history.
-async fn retire(node: &Node, history: &Path, number: u32) {
+/// Overwrites a large value, which makes the store start new files, until `is_done`.
+async fn write_until(node: &Node, is_done: impl Fn() -> bool) {
     for _ in 0..200 {
-        if history.join(format!("{number:08}.dd")).exists() {
+        if is_done() {
             return;
         }
         write(node, &"x".repeat(512 * 1024)).await;
     }
-    panic!("the store never started a new file");
+    panic!("the history never reached the expected state");
 }
 
 /// Makes all commits look a month old, as they do to a clock that is a month ahead.
@@ -70,22 +70,22 @@ async fn history_is_pruned_by_running_time_and_not_by_a_clock_that_is_ahead() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free()]);
     let history = place.path().join("a/history");
     let start = |keep| start_with("a", all[0], &all, place.path(), keeping(keep));
+    let is_kept = |number: u32| history.join(format!("{number:08}.dd")).exists();
     let a = start(7 * DAY).await;
-    retire(&a, &history, 2).await;
+    write_until(&a, || is_kept(2)).await;
     a.dd.stop().await.unwrap();
     drop(a);
 
     backdate_commits(&history);
     let a = start(7 * DAY).await;
-    retire(&a, &history, 3).await;
+    write_until(&a, || is_kept(3)).await;
     a.dd.stop().await.unwrap();
     drop(a);
-    assert!(history.join("00000001.dd").exists());
+    assert!(is_kept(1));
 
     let a = start(Duration::from_millis(1)).await;
-    retire(&a, &history, 4).await;
+    write_until(&a, || !is_kept(1)).await;
     a.dd.stop().await.unwrap();
-    assert!(!history.join("00000001.dd").exists());
 }
 
 #[tokio::test]
