@@ -2,7 +2,7 @@
 //!
 //! Changing a hash function changes both the wire protocol and the file format. A replica considers
 //! itself corrupt if its fingerprint differs from those of two peers with the same context
-//! (`replica/scrub.rs`). Reading a file also treats a fingerprint mismatch as corruption
+//! (`replica/maintenance/scrub.rs`). Reading a file also treats a fingerprint mismatch as corruption
 //! (`disk/reader.rs`).
 
 use std::hash::Hasher;

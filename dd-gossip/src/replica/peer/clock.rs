@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crdt_core::holds;
 
-use crate::replica::cluster_clock::{agree, clamped};
+use crate::replica::expiry::cluster_clock::{agree, clamped};
 use crate::time::Time;
 
 /// Number of slower readings that must agree before they are accepted.

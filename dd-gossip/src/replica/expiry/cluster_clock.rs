@@ -1,0 +1,200 @@
+//! The cluster clock, by which deadlines pass: the median of the members' wall clocks.
+//!
+//! * It is *confirmed* once it has been compared with the clocks of a majority without a dispute,
+//!   here or on a peer that passed it on. It stays confirmed until it jumps.
+//! * It is *disputed* while the number of clocks is even and the two in the middle differ. The one
+//!   nearer to a confirmed clock is used, so a node that restarts adopts the time of the others.
+//!
+//! Any clock hides expired keys, because that can be undone. Only a confirmed, undisputed clock
+//! deletes them.
+
+use std::time::Duration;
+
+use crdt_core::holds;
+
+use crate::keyspace::lifetime::MembersClock;
+use crate::keyspace::values::Moment;
+use crate::replica::peer::clock::Reading;
+use crate::time::Time;
+
+/// Clocks that differ by fewer milliseconds agree: frames take time, and clocks drift.
+const TOLERANCE: u64 = 1_000;
+/// Skews are clamped to this many milliseconds, whatever a peer reports.
+const MAX_SKEW: i128 = 1 << 62;
+/// How long a new process waits for other clocks before it expires keys by its own.
+const ALONE: Duration = Duration::from_secs(10);
+/// How long after the first comparison the remaining members' clocks are expected to be known.
+const SETTLES: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ClusterClock {
+    /// The local wall clock minus the monotonic time, in milliseconds.
+    origin: Option<i128>,
+    /// The local wall clock as it was last set.
+    latest: u64,
+    offset: MembersClock,
+    /// When the clock was first compared with a majority, or adopted from a peer.
+    compared: Option<Time>,
+    is_confirmed: bool,
+    is_disputed: bool,
+    /// When keys begin to expire even without a comparison.
+    alone: Time,
+}
+
+/// The clocks that the cluster clock is chosen from.
+pub(crate) struct Poll {
+    /// The readings of the connected members.
+    pub(crate) readings: Vec<Reading>,
+    /// The number of members, including this node.
+    pub(crate) nodes: usize,
+    /// Whether this node is a read replica. A read replica has no vote, and follows the cluster
+    /// clock that its source reports.
+    pub(crate) is_reader: bool,
+}
+
+impl ClusterClock {
+    /// Starts the wait for other clocks.
+    pub(crate) fn start(&mut self, now: Time) {
+        self.alone = now + ALONE;
+    }
+
+    /// Returns the local wall clock, if it has been set.
+    pub(crate) fn wall(&self, now: Time) -> Option<u64> {
+        u64::try_from(self.origin? + now.since_start().as_millis() as i128).ok()
+    }
+
+    /// Returns the local wall clock as it was last set.
+    pub(crate) fn latest(&self) -> u64 {
+        self.latest
+    }
+
+    /// Returns the conversion between local time and cluster time.
+    pub(crate) fn offset(&self) -> MembersClock {
+        self.offset
+    }
+
+    /// Returns the moment at which values are read, given the local wall clock.
+    pub(crate) fn moment(&self, wall: u64) -> Moment {
+        Moment {
+            wall: self.offset.to_members(wall).max(1),
+            clock: self.offset,
+            hidden: 0,
+        }
+    }
+
+    /// Returns the offset to pass on to peers, if the clock is confirmed.
+    pub(crate) fn confirmed_offset(&self) -> Option<i64> {
+        self.is_confirmed.then_some(self.offset.ahead)
+    }
+
+    /// Returns the monotonic time at which the cluster clock reaches `deadline`.
+    pub(crate) fn time_of(&self, deadline: u64) -> Option<Time> {
+        let since = i128::from(self.offset.to_own(deadline)) - self.origin?;
+        let since = u64::try_from(since).unwrap_or(0);
+        Some(Time::from_start(Duration::from_millis(since)))
+    }
+
+    /// Returns when keys begin to expire even without a comparison.
+    pub(crate) fn alone_at(&self) -> Time {
+        self.alone
+    }
+
+    pub(crate) fn is_compared(&self) -> bool {
+        self.compared.is_some()
+    }
+
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.is_disputed
+    }
+
+    /// Returns whether the clock is confirmed and undisputed.
+    pub(crate) fn is_trusted(&self) -> bool {
+        self.is_confirmed && !self.is_disputed
+    }
+
+    /// Returns whether the local clock is right, and no correction is expected any more.
+    pub(crate) fn is_settled(&self, now: Time) -> bool {
+        let has_waited = self.compared.is_some_and(|at| now >= at + SETTLES);
+        has_waited && self.is_trusted() && self.offset.ahead == 0
+    }
+
+    /// Sets the local wall clock, and returns by how many milliseconds it stepped. A step must be
+    /// followed by [`update`](Self::update).
+    pub(crate) fn set_wall(&mut self, now: Time, wall: u64) -> i64 {
+        let origin = i128::from(wall) - now.since_start().as_millis() as i128;
+        self.latest = wall;
+        let former = self.origin.replace(origin);
+        former.map_or(0, |former| clamped(origin - former))
+    }
+
+    /// Recomputes the cluster clock. `step` is how far the local clock has just stepped.
+    pub(crate) fn update(&mut self, now: Time, poll: &Poll, step: i64) {
+        let step = if agree(step, 0) { 0 } else { step };
+        // The offset at which the cluster clock runs on without a jump.
+        let steady = self.offset.ahead.saturating_sub(step);
+        let chosen = if !poll.readings.is_empty() {
+            self.compare(now, poll, steady)
+        } else if self.is_compared() && poll.nodes > 1 {
+            // The peer that disagreed is gone, but that does not validate an unconfirmed clock.
+            self.is_disputed &= !self.is_confirmed;
+            steady
+        } else {
+            self.is_confirmed &= step == 0;
+            self.is_disputed = false;
+            self.offset.ahead
+        };
+        // Ignore small changes, or clients would see a different deadline on each read.
+        if agree(chosen, 0) {
+            self.offset.ahead = 0;
+        } else if !agree(chosen, self.offset.ahead) {
+            self.offset.ahead = chosen;
+        }
+    }
+
+    /// Returns the median offset, and records how well it is supported.
+    fn compare(&mut self, now: Time, poll: &Poll, steady: i64) -> i64 {
+        let skews = poll.readings.iter().map(|reading| reading.skew);
+        let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
+        let clocks: Vec<i64> = skews.chain(own).collect();
+        let is_majority = poll.is_reader || 2 * clocks.len() > poll.nodes;
+        let (slower, faster) = middle(clocks).unwrap_or((steady, steady));
+
+        // All nodes take the same anchor from the confirmed clocks, so they break a tie alike.
+        let confirmed = || poll.readings.iter().filter_map(|reading| reading.confirmed);
+        let anchors = confirmed().chain(self.is_confirmed.then_some(steady));
+        let anchor = middle(anchors.collect()).map(|(slower, _)| slower);
+        let anchor = anchor.or(self.is_compared().then_some(steady));
+        let prefers_faster = |anchor: i64| anchor.abs_diff(faster) < anchor.abs_diff(slower);
+        let chosen =
+            match anchor.is_some_and(prefers_faster) && holds!("clock-tie-prefers-previous-time") {
+                true => faster,
+                false => slower,
+            };
+
+        self.is_disputed = !agree(slower, faster);
+        self.is_confirmed = is_majority && !self.is_disputed
+            || self.is_confirmed && agree(chosen, steady)
+            || confirmed().any(|clock| agree(chosen, clock));
+        if is_majority || self.is_confirmed {
+            self.compared.get_or_insert(now);
+        }
+        chosen
+    }
+}
+
+/// Returns whether two offsets are equal within the tolerance.
+pub(crate) fn agree(a: i64, b: i64) -> bool {
+    a.abs_diff(b) < TOLERANCE
+}
+
+/// Limits a difference between clocks to `MAX_SKEW`.
+pub(crate) fn clamped(skew: i128) -> i64 {
+    skew.clamp(-MAX_SKEW, MAX_SKEW) as i64
+}
+
+/// Returns the lower and the upper median.
+fn middle(mut values: Vec<i64>) -> Option<(i64, i64)> {
+    values.sort_unstable();
+    let lower = values.len().checked_sub(1)? / 2;
+    Some((values[lower], values[values.len() / 2]))
+}

@@ -1,0 +1,136 @@
+//! The gate: a barrier that a replica must pass before it deletes keys on its own initiative.
+//!
+//! Merging never loses data, but a node that decides alone that a key has expired or is idle can:
+//! its clock may be wrong, it may have been paused, or other nodes may have written in the
+//! meantime. It therefore first requests the contexts of all nodes that [must
+//! answer](crate::replica::peer::Peer::must_answer). The responses are valid if:
+//!
+//! * The request is only a few seconds old. A process that was paused finds stale responses and
+//!   asks again.
+//! * No node has joined or left since the request.
+//! * The peers have every event that we had at the time of the request, and we have every event
+//!   that they reported.
+//!
+//! After that, no event older than the request can still arrive, so keys that have not changed
+//! since may be deleted. While a node is absent, only data that absent nodes have never seen may be
+//! deleted.
+
+use std::time::Duration;
+
+use crdt_core::{Context, holds};
+
+use crate::replica::Replica;
+use crate::replica::peer::Peer;
+use crate::replica::quorum::Refresh;
+use crate::time::Time;
+
+/// How long the responses to a request remain valid.
+const FRESH: Duration = Duration::from_secs(5);
+/// A connected member that has not identified itself for this long is assumed to run no store.
+const SILENT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Gate {
+    question: Option<GateQuestion>,
+    /// The value of `changes` at the time, and the events that absent nodes may have.
+    may_have: Option<(u64, Context)>,
+    /// Membership epoch: counts joins and departures.
+    pub(crate) changes: u64,
+}
+
+#[derive(Clone, Debug)]
+struct GateQuestion {
+    asked: Refresh,
+    at: Time,
+    /// When the first attempt was made. `noted` is our context at that time.
+    since: Time,
+    noted: Context,
+    changes: u64,
+}
+
+/// The outcome of a request that all required nodes have answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Verdict {
+    /// The verdict does not cover changes made after this time.
+    pub(crate) since: Time,
+    /// The events that absent nodes may have, or `None` if no node is absent.
+    pub(crate) may_have: Option<Context>,
+}
+
+impl Replica {
+    /// Records that a node joined, left or became responsive again. Ignores nodes that are not
+    /// required to answer, such as read replicas.
+    pub(crate) fn note_presence(&mut self, must_answer: bool) {
+        self.gate.changes += u64::from(must_answer);
+    }
+
+    /// Polls the gate: sends a request if needed, and returns a verdict once the responses are
+    /// valid.
+    ///
+    /// Call this until nothing is left to decide, then call [`end_asking`](Self::end_asking).
+    pub(crate) fn ask_others(&mut self, now: Time) -> Option<Verdict> {
+        let counts = |question: &GateQuestion| {
+            // Otherwise we could delete a key that was written while this process was paused, or by
+            // a node that was only briefly connected.
+            (now <= question.at + FRESH || !holds!("delete-clearance-expires"))
+                && (question.changes == self.gate.changes
+                    || !holds!("delete-clearance-needs-stable-membership"))
+        };
+        let Some(question) = self.gate.question.clone().filter(counts) else {
+            self.ask_about(now, now, self.context().clone());
+            return None;
+        };
+        let present = self.peers.values();
+        // Wait for every response, because any member may have extended a key's lifetime.
+        let answers = present
+            .filter(|peer| peer.must_answer() && !peer.is_absent())
+            .map(|peer| self.answer_of(question.asked, &peer.node))
+            .filter(|answer| answer.is_some() || holds!("clearing-waits-for-all-members"));
+        let answers: Vec<&Context> = answers.collect::<Option<_>>()?;
+        if !answers.iter().all(|has| question.noted.is_subset(has)) {
+            // Some of our events have not reached all peers yet.
+            self.ask_about(now, question.since, question.noted);
+            return None;
+        }
+        if !answers.iter().all(|has| self.has_seen(has)) {
+            return None;
+        }
+        let absent = self.peers.values();
+        let mut absent = absent.filter(|peer| peer.is_absent());
+        // An absent node that is still alive gets new events from other nodes, unless it runs no
+        // store.
+        let runs_none = |peer: &Peer| peer.connected && now >= peer.seen + SILENT;
+        if absent.clone().any(|peer| peer.alive && !runs_none(peer)) {
+            return None;
+        }
+        let is_anybody_absent = absent.next().is_some();
+        let may_have = is_anybody_absent.then(|| {
+            let known = self.gate.may_have.take();
+            let known = known.filter(|(changes, _)| *changes == question.changes);
+            known.map_or_else(|| self.context().clone(), |(_, known)| known)
+        });
+        self.gate.may_have = may_have.clone().map(|known| (question.changes, known));
+        Some(Verdict {
+            since: question.since,
+            may_have,
+        })
+    }
+
+    fn ask_about(&mut self, now: Time, since: Time, noted: Context) {
+        self.end_asking();
+        self.gate.question = Some(GateQuestion {
+            asked: self.ask_all(),
+            at: now,
+            since,
+            noted,
+            changes: self.gate.changes,
+        });
+    }
+
+    /// Cancels the open request, if any.
+    pub(crate) fn end_asking(&mut self) {
+        if let Some(question) = self.gate.question.take() {
+            self.end_refresh(question.asked);
+        }
+    }
+}

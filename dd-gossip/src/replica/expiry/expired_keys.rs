@@ -1,0 +1,249 @@
+//! Deletes expired data: values past their deadline, obsolete deadlines, and idle keys.
+//!
+//! Deletion waits a few seconds, and then until the other members confirm that no more events for
+//! the data can arrive. See [the delete barrier](crate::replica::expiry::delete_barrier). Any later event was written
+//! by a node that had also seen the expiry.
+//!
+//! An absent member may have extended a key's lifetime or incremented a counter in it. So while a
+//! member is absent, we only delete values of which no absent member has any events. Their
+//! deadlines are kept, so that values that arrive late expire too.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::time::Duration;
+
+use crdt_core::kernel::{NodeRef, ValueRef};
+use crdt_core::{Context, Dot, Name, holds};
+
+use crate::keyspace::key_names::DEADLINE;
+use crate::keyspace::lifetime::{NEVER, has_value, word_of};
+use crate::replica::Replica;
+use crate::replica::expiry::delete_barrier::Verdict;
+use crate::time::Time;
+
+/// Log filters refer to this name, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_gossip::replica::expired_keys";
+
+/// Maximum number of keys awaiting deletion. Beyond this, the oldest are deleted without waiting.
+/// At about 100 bytes for each key, and later for its tombstone, this amounts to 64 MiB. The limit
+/// applies only while the cluster clock is confirmed and undisputed.
+pub const MAX_WAITING: usize = 640 * 1024;
+
+/// How long a key must have had no visible value before we poll the other members. This is also the
+/// tolerated clock skew between members.
+const GRACE: Duration = Duration::from_secs(2);
+/// Maximum number of keys deleted per step. Clients are blocked during a step.
+const BATCH: usize = 64;
+
+/// Keys ordered by the time that determines when they may be deleted.
+type ByTime = BTreeSet<(Time, Name)>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ExpiredKeys {
+    /// Keys with data to delete, ordered by the time of their last change.
+    pub(crate) waiting: ByTime,
+    /// Scan positions in `waiting` and in the idle keys. Keys up to these positions were already
+    /// checked, and have to be kept until the membership changes.
+    looked: [Option<(Time, Name)>; 2],
+    changes: u64,
+}
+
+impl ExpiredKeys {
+    /// Revisits the expired keys that were kept, because the trust in the clock has changed.
+    pub(crate) fn look_at_expired_keys_again(&mut self) {
+        self.looked[0] = None;
+    }
+
+    /// Restarts the scan of idle keys, because they may now expire earlier.
+    pub(crate) fn look_at_idle_keys_again(&mut self) {
+        self.looked[1] = None;
+    }
+}
+
+impl Replica {
+    /// Returns the keys awaiting deletion and the keys with an idle timeout, skipping any that are
+    /// known to be undeletable for now.
+    fn undecided(&self) -> [impl Iterator<Item = &(Time, Name)>; 2] {
+        let expired = &self.expiry.expired_keys;
+        let is_same = expired.changes == self.gate.changes;
+        let from = |last: &Option<(Time, Name)>| {
+            let last = last.clone().filter(|_| is_same);
+            (
+                last.map_or(Bound::Unbounded, Bound::Excluded),
+                Bound::Unbounded,
+            )
+        };
+        let [waiting, idle] = &expired.looked;
+        [
+            expired.waiting.range(from(waiting)),
+            self.expiry.by_end.range(from(idle)),
+        ]
+    }
+
+    /// Returns the next time at which a deletion may be due.
+    pub(crate) fn poll_deletes(&self) -> Option<Time> {
+        let [mut waiting, mut idle] = self.undecided();
+        let waiting = waiting.next().map(|(since, _)| *since + self.grace());
+        let idle = idle.next().map(|(end, _)| *end + self.turn());
+        waiting.into_iter().chain(idle).min()
+    }
+
+    /// Returns how long a key must have had no visible value before this node polls the others.
+    /// Members with lower names poll earlier.
+    fn grace(&self) -> Duration {
+        GRACE + self.turn() * 5
+    }
+
+    /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
+    /// immediately.
+    pub(crate) fn delete_what_ended(&mut self, now: Time) -> bool {
+        if self.expiry.expired_keys.waiting.len() > MAX_WAITING && self.trusts_clock() {
+            return self.clear_before(now, now);
+        }
+        if self.poll_deletes().is_none_or(|due| now < due) {
+            self.end_asking();
+            return false;
+        }
+        let Some(verdict) = self.ask_others(now) else {
+            return false;
+        };
+        if self.expiry.expired_keys.changes != self.gate.changes {
+            self.expiry.expired_keys.looked = Default::default();
+            self.expiry.expired_keys.changes = self.gate.changes;
+        }
+        // Leave a margin, or we could delete a value that a member extended after responding.
+        let before = match holds!("clearance-must-follow-expiry") {
+            true => verdict.since.before(self.grace()),
+            false => now,
+        };
+        let more = match &verdict.may_have {
+            None if self.trusts_clock() => self.clear_before(now, before),
+            None => self.remove_ended_values(now, before, &Context::new()),
+            Some(known) => self.remove_ended_values(now, before, known),
+        };
+        let more = self.delete_idle(now, &verdict) || more;
+        if !more {
+            self.end_asking();
+        }
+        more
+    }
+
+    /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
+    fn clear_before(&mut self, now: Time, before: Time) -> bool {
+        let waiting = self.expiry.expired_keys.waiting.iter();
+        let due = waiting.take_while(|(since, _)| *since <= before);
+        let due: Vec<Name> = due.take(BATCH).map(|(_, key)| key.clone()).collect();
+        for key in &due {
+            self.clear(now, key);
+        }
+        due.len() == BATCH
+    }
+
+    /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
+    fn clear(&mut self, now: Time, key: &Name) {
+        let place = self.keys.store().root().children().get(key);
+        let word = place.and_then(|place| word_of(place.children()));
+        let shows = place.is_some_and(|place| has_value(place.children()));
+        let path = match word {
+            _ if self.is_owned_by_another(key) => None,
+            Some(NEVER..) if shows => Some(vec![key.clone(), Name::new(DEADLINE)]),
+            Some(at) if !shows || self.has_passed(now, key, at) => Some(vec![key.clone()]),
+            _ => None,
+        };
+        if let Some(path) = path
+            && let Err(error) = self.remove_at(now, &path)
+        {
+            tracing::warn!(target: LOG_TARGET, %error, "a key that is over stays");
+        }
+        // Reindex the key, so that any remaining data is checked again later.
+        self.note_word(now, key);
+    }
+
+    /// Removes expired values that have no events in `known`, the events that absent members may
+    /// have. Keeps their expiry records. Returns true if there may be more.
+    fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
+        let trusts_clock = self.trusts_clock();
+        let [waiting, _] = self.undecided();
+        let due = waiting.take_while(|(since, _)| *since <= before);
+        let due: Vec<(Time, Name)> = due.take(BATCH).cloned().collect();
+        for (_, key) in &due {
+            let place = self.keys.store().root().children().get(key);
+            let may_go = place.is_some_and(|place| {
+                let word = word_of(place.children());
+                let is_certain = |at| trusts_clock || self.is_own_undisputed_deadline(key, at);
+                let is_over =
+                    word.is_some_and(|at| self.has_passed(now, key, at) && is_certain(at));
+                // An absent member that has the value may have extended its lifetime.
+                let is_known =
+                    holds!("absent-member-keeps-its-expired-values") && has_any(place, known);
+                is_over && has_value(place.children()) && !is_known
+            });
+            if !may_go || self.is_owned_by_another(key) {
+                continue;
+            }
+            // Keep the deadline, or a counter incremented by an absent member would come back
+            // without a TTL.
+            let removed = match holds!("absent-member-keeps-deadlines") {
+                true => self.remove_key(now, key),
+                false => self.remove_at(now, std::slice::from_ref(key)),
+            };
+            if let Err(error) = removed {
+                tracing::warn!(target: LOG_TARGET, %error, "a value that has ended stays");
+            }
+        }
+        let more = due.len() == BATCH;
+        if let Some(last) = due.last() {
+            self.expiry.expired_keys.looked[0] = Some(last.clone());
+        }
+        more
+    }
+
+    /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
+    /// there may be more.
+    fn delete_idle(&mut self, now: Time, verdict: &Verdict) -> bool {
+        let turn = self.turn();
+        let is_due = |(end, key): &&(Time, Name)| {
+            let changed = self.expiry.changed.get(key);
+            let is_same = changed.is_none_or(|(at, _)| *at <= verdict.since);
+            now >= *end + turn && is_same
+        };
+        let [_, idle] = self.undecided();
+        let due: Vec<(Time, Name)> = idle.take_while(is_due).take(BATCH).cloned().collect();
+        for (_, key) in &due {
+            let place = self.keys.store().root().children().get(key);
+            let is_known = verdict.may_have.as_ref().zip(place);
+            let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
+            // An absent node that has the key may still be writing to it.
+            if is_known && holds!("absent-node-keeps-its-idle-keys")
+                || self.is_owned_by_another(key)
+            {
+                continue;
+            }
+            if let Err(error) = self.remove_key(now, key) {
+                tracing::warn!(target: LOG_TARGET, %error, "a key that nobody writes stays");
+            }
+        }
+        if let Some(last) = due.last() {
+            self.expiry.expired_keys.looked[1] = Some(last.clone());
+        }
+        due.len() == BATCH
+    }
+}
+
+/// Returns true if `known` has any event of the values under `key`, including the start of a
+/// counter's run.
+fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
+    let shapes = key.children().iter();
+    let mut values = shapes.filter(|(shape, _)| *shape != DEADLINE);
+    values.any(|(_, value)| {
+        let mut found = false;
+        value.visit(&mut Vec::new(), &mut |_, entry| {
+            let dot = entry.dot;
+            found |= known.contains(dot);
+            if let ValueRef::Run(run) = entry.value {
+                found |= known.contains(Dot::new(dot.replica, run.start));
+            }
+        });
+        found
+    })
+}

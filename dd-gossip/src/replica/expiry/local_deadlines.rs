@@ -1,0 +1,55 @@
+//! Tracks the deadlines that this process wrote while the local clock or the cluster clock may have
+//! been wrong.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crdt_core::Name;
+
+/// Deadlines by key, as originally written. Shared with transactions to avoid a copy.
+pub(crate) type ByKey = Arc<BTreeMap<Name, u64>>;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct OwnDeadlines {
+    by_key: ByKey,
+    /// The deadlines whose keys have not been hidden yet, in expiry order.
+    by_time: BTreeSet<(u64, Name)>,
+}
+
+impl OwnDeadlines {
+    pub(crate) fn by_key(&self) -> &ByKey {
+        &self.by_key
+    }
+
+    /// Returns the earliest pending deadline.
+    pub(crate) fn next(&self) -> Option<u64> {
+        self.by_time.first().map(|(at, _)| *at)
+    }
+
+    /// Pops the earliest deadline if it has passed at `wall`, and returns its key.
+    pub(crate) fn take_passed(&mut self, wall: u64) -> Option<Name> {
+        self.next().filter(|at| *at <= wall)?;
+        self.by_time.pop_first().map(|(_, key)| key)
+    }
+
+    pub(crate) fn set(&mut self, key: Name, at: u64) {
+        let former = Arc::make_mut(&mut self.by_key).insert(key.clone(), at);
+        if let Some(former) = former {
+            self.by_time.remove(&(former, key.clone()));
+        }
+        self.by_time.insert((at, key));
+    }
+
+    /// Forgets the deadline of `key` if it differs from `said`, the one now in the store.
+    pub(crate) fn compare(&mut self, key: &Name, said: Option<u64>) {
+        if self.by_key.get(key).copied() == said {
+            return;
+        }
+        // Don't copy the map if a transaction shares it: the transaction compares again when it
+        // ends.
+        let by_key = Arc::get_mut(&mut self.by_key);
+        if let Some(former) = by_key.and_then(|by_key| by_key.remove(key)) {
+            self.by_time.remove(&(former, key.clone()));
+        }
+    }
+}

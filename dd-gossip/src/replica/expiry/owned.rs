@@ -1,0 +1,407 @@
+//! Owned keys: ephemeral keys that exist only while their node is a member. They are useful for
+//! presence, sessions and service registries.
+//!
+//! Owned keys are registered by key prefix (a *family*), and a node's keys are named
+//! `<prefix><node>/<rest>`. The prefixes are kept in the store, so every node knows them, even if
+//! its application does not use them.
+//!
+//! There are two rules:
+//!
+//! * A process deletes its keys when it stops or leaves. If a node dies, the live member with the
+//!   lowest name deletes them. If that member fails to, the next one does.
+//! * An owned key holds exactly the values that the owner's current process wrote. A returning
+//!   owner deletes the values of its previous processes, and restores those that the other side of
+//!   a partition deleted because it considered the owner dead. A node that deliberately deletes
+//!   another node's key leaves a [marker](crate::keyspace::lifetime::TAKEN).
+//!
+//! Both rules use ordinary events, so the state remains a function of the context.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crdt_core::kernel::{Entry, Node, NodeRef, Transaction, Value};
+use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
+
+use crate::keyspace::key_names::{DEADLINE, FAMILIES};
+use crate::keyspace::lifetime::{TAKEN, word_of};
+use crate::membership::Member;
+use crate::replica::Replica;
+use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_family};
+use crate::time::Time;
+use crate::{MAX_NAME, NodeId};
+
+/// Log filters refer to this name, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_gossip::replica::owned";
+
+/// Maximum number of owned key prefixes in a store. Prefixes are never removed.
+pub const MAX_FAMILIES: usize = 256;
+
+/// How long each live member waits for its predecessor to delete a dead node's keys. Also sets the
+/// pace of checks for writes that arrive late.
+pub(crate) const TURN: Duration = Duration::from_secs(1);
+/// Maximum number of owned keys deleted in one batch.
+const BATCH: usize = 1024;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Owned {
+    /// The registered key prefixes.
+    families: BTreeSet<Name>,
+    /// The values that this process wrote under its own keys.
+    mine: BTreeMap<Name, Node>,
+    /// Dead nodes whose keys are to be deleted.
+    dead: BTreeMap<NodeId, Dead>,
+    look_at: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Dead {
+    since: Time,
+    /// Whether the node was removed from the cluster. We track it until its keys are gone.
+    is_removed: bool,
+}
+
+impl Owned {
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.look_at
+    }
+}
+
+/// Returns `<family><node>/`, the prefix of the keys that `node` owns.
+fn keys_of(family: &[u8], node: &NodeId) -> Vec<u8> {
+    [family, node.as_str().as_bytes(), b"/"].concat()
+}
+
+impl Replica {
+    /// Registers `prefix` as a prefix of owned keys on all nodes. Cheap if it is already
+    /// registered.
+    ///
+    /// A node's keys start with `<prefix><node>/`. Only that node writes them, and they are deleted
+    /// everywhere when it leaves or goes down.
+    ///
+    /// # Errors
+    ///
+    /// * [`UpdateError::Family`] if `prefix` is empty or too long.
+    /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store.
+    /// * [`UpdateError::TooManyFamilies`] if the maximum number of prefixes is reached.
+    pub fn own(&mut self, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
+        if self.owned.families.contains(prefix) {
+            return Ok(());
+        }
+        check_family(prefix, self.owned.families.len(), MAX_FAMILIES)?;
+        let insert = |families: &mut GSetEdit<'_, Vec<u8>>| {
+            families.insert(&prefix.to_vec());
+            Ok::<_, UpdateError>(())
+        };
+        self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, FAMILIES, insert)
+    }
+
+    /// Deletes a batch of this process's owned keys, and returns whether any remain.
+    ///
+    /// Call this before stopping or leaving, so that the keys disappear without waiting for failure
+    /// detection.
+    pub fn delete_owned(&mut self, now: Time) -> bool {
+        let mine = &mut self.owned.mine;
+        let next = mine.keys().nth(BATCH).cloned();
+        let rest = next.map_or_else(BTreeMap::new, |next| mine.split_off(&next));
+        let some = std::mem::replace(mine, rest);
+        if some.is_empty() {
+            return false;
+        }
+        self.write_own(now, |tx| {
+            for key in some.keys() {
+                tx.at(std::slice::from_ref(key)).remove();
+            }
+        });
+        !self.owned.mine.is_empty()
+    }
+
+    /// Deletes all observed values of every type under `keys`, like [`delete`](Self::delete), and
+    /// returns how many of the keys existed.
+    ///
+    /// Keys owned by another member are deleted too, and their owner does not restore them.
+    ///
+    /// # Errors
+    ///
+    /// Returns an [`UpdateError`] if the update is rejected. Nothing is deleted in that case.
+    pub fn delete_keys(
+        &mut self,
+        now: Time,
+        wall: u64,
+        keys: &[Name],
+    ) -> Result<usize, UpdateError> {
+        let owned = keys.iter().filter(|key| self.is_owned_by_another(key));
+        let owned: BTreeSet<&Name> = owned.collect();
+        self.update_keys(now, wall, |tx| {
+            let mut deleted = 0;
+            for key in keys {
+                let was_there = if owned.contains(key) {
+                    tx.take(key)
+                } else {
+                    tx.delete(key)
+                };
+                deleted += usize::from(was_there);
+            }
+            Ok(deleted)
+        })
+    }
+
+    /// Updates the set of dead nodes after a membership change.
+    pub(crate) fn note_members(&mut self, now: Time, members: &[Member]) {
+        let own = &self.config.node;
+        // Never delete the keys of a live node.
+        let is_dead = |member: &&Member| {
+            !member.state.is_alive() || !holds!("only-orphaned-keys-are-deleted")
+        };
+        let dead = members.iter().filter(is_dead);
+        let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
+        let has_families = !self.owned.families.is_empty();
+        self.owned.dead.retain(|node, known| {
+            known.is_removed = !members.iter().any(|member| member.node == *node);
+            dead.contains(node) || (known.is_removed && has_families)
+        });
+        for node in dead.into_iter().filter(|node| *node != own) {
+            let new = Dead {
+                since: now,
+                is_removed: false,
+            };
+            self.owned.dead.entry(node.clone()).or_insert(new);
+        }
+        self.look_for_orphans_later(now);
+    }
+
+    /// Returns how long this node defers a deletion that any member could make, so that connected
+    /// members with lower names go first.
+    pub(crate) fn turn(&self) -> Duration {
+        let before = self.others().filter(|node| **node < self.config.node);
+        TURN * before.filter(|node| self.is_up(node)).count() as u32
+    }
+
+    pub(crate) fn is_up(&self, node: &NodeId) -> bool {
+        let peer = self.peers.get(node);
+        peer.is_some_and(|peer| peer.process.is_some())
+    }
+
+    fn look_for_orphans_later(&mut self, now: Time) {
+        let turn = self.turn();
+        let (owned, grace) = (&mut self.owned, self.config.timing.orphaned);
+        let first = owned.dead.values().map(|dead| dead.since + grace).min();
+        let first = first.filter(|_| !owned.families.is_empty());
+        let own_turn = first.map(|first| first.max(now) + turn);
+        owned.look_at = own_turn.map(|at| owned.look_at.unwrap_or(at).max(now).min(at));
+    }
+
+    /// Deletes a batch of the keys owned by dead nodes, if that is due.
+    pub(crate) fn delete_orphans(&mut self, now: Time) {
+        if self.owned.look_at.is_none_or(|at| now < at) {
+            return;
+        }
+        let grace = self.config.timing.orphaned;
+        let is_due = |dead: &Dead| now.since(dead.since) >= grace;
+        // Without this, a dead node's keys would never be deleted.
+        let goes =
+            |(_, dead): &(&NodeId, &Dead)| holds!("orphaned-keys-are-deleted") && is_due(dead);
+        let mut keys = Vec::new();
+        for (node, _) in self.owned.dead.iter().filter(goes) {
+            for family in &self.owned.families {
+                let begin = keys_of(family, node);
+                keys.extend(self.keys.keys(&begin, None, BATCH - keys.len()));
+            }
+        }
+        let more = keys.len() >= BATCH;
+        for key in &keys {
+            // The key exists, and the only limit that a removal can exceed is the number of counter
+            // shares, which a single key does not reach in practice. If it does, we retry later.
+            if let Err(error) = self.remove_key(now, key) {
+                tracing::warn!(target: LOG_TARGET, %error, "a key of a node that is gone stays");
+            }
+        }
+        let turn = self.turn();
+        let dead = &mut self.owned.dead;
+        // Forget a removed node once no more keys are found.
+        dead.retain(|_, dead| !keys.is_empty() || !dead.is_removed || !is_due(dead));
+        // Check again later, because a dead node's writes may still arrive through other peers.
+        let late = if more { now } else { now + (turn + TURN) * 5 };
+        let next = |dead: &Dead| {
+            if is_due(dead) {
+                late
+            } else {
+                dead.since + grace + turn
+            }
+        };
+        self.owned.look_at = dead.values().map(next).min();
+    }
+
+    /// After a local write, records the contents of our changed owned keys as their intended state.
+    pub(crate) fn note_own_writes(&mut self, now: Time) {
+        // Fast path: usually no watched key has changed.
+        if !self.keys.has_watched() {
+            return;
+        }
+        for key in self.keys.take_watched() {
+            if key.as_bytes() == FAMILIES {
+                self.read_families();
+                continue;
+            }
+            if self.note_for_expiry(now, &key) || !self.is_own(&key) {
+                continue;
+            }
+            match self.keys.store().root().get(std::slice::from_ref(&key)) {
+                Some(node) => self.owned.mine.insert(key, node.to_node()),
+                None => self.owned.mine.remove(&key),
+            };
+        }
+    }
+
+    /// Restores our owned keys to their intended state after applying remote events.
+    pub(crate) fn settle_owned(&mut self, now: Time) {
+        let mut marked = self.keys.take_watched();
+        if marked.iter().any(|key| key.as_bytes() == FAMILIES) {
+            self.read_families();
+            self.look_for_orphans_later(now);
+            for family in self.owned.families.clone() {
+                let begin = keys_of(&family, &self.config.node);
+                marked.extend(self.keys.keys(&begin, None, usize::MAX));
+            }
+            // Keys under a prefix that we only just learned of may have been deleted earlier.
+            marked.extend(self.owned.mine.keys().cloned());
+        }
+        for key in marked {
+            if !self.note_for_expiry(now, &key) && self.is_own(&key) {
+                self.put_right(now, &key);
+            }
+        }
+    }
+
+    /// At startup, deletes the values that a previous process left under our owned keys.
+    pub(crate) fn drop_what_a_former_process_owned(&mut self, now: Time) {
+        for family in self.owned.families.clone() {
+            let begin = keys_of(&family, &self.config.node);
+            for key in self.keys.keys(&begin, None, usize::MAX) {
+                self.put_right(now, &key);
+            }
+        }
+    }
+
+    /// Copies our owned keys into the new replica after a reset. Must run before any other write.
+    pub(crate) fn take_own_keys_over(&mut self, now: Time, former: &Owned) {
+        if former.mine.is_empty() {
+            return;
+        }
+        for family in &former.families {
+            if let Err(error) = self.own(now, family) {
+                tracing::warn!(target: LOG_TARGET, %error, "a family of owned keys can't be taken over");
+            }
+        }
+        self.owned.mine.clone_from(&former.mine);
+        // Otherwise the first write to an owned key would be mistaken for its entire intended
+        // state.
+        for key in former
+            .mine
+            .keys()
+            .filter(|_| holds!("reset-keeps-owned-keys"))
+        {
+            self.put_right(now, key);
+        }
+    }
+
+    fn put_right(&mut self, now: Time, key: &Name) {
+        if self.is_reader() {
+            return;
+        }
+        let stands = self.keys.store().root().get(std::slice::from_ref(key));
+        let word = stands.and_then(|stands| word_of(stands.children()));
+        let stands = stands.map(NodeRef::to_node);
+        let wanted = self.owned.mine.get(key);
+        let is_taken = word == Some(TAKEN) && stands.as_ref() != wanted;
+        if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
+            // Remove only the marker, so that our concurrent writes survive.
+            let word = [key.clone(), Name::new(DEADLINE)];
+            return self.write_own(now, |tx| _ = tx.at(&word).remove());
+        }
+        // Restore values that other nodes deleted, and remove those left by a previous process.
+        let counts = (stands.is_some() || holds!("owner-restores-its-keys"))
+            && (wanted.is_some() || holds!("owner-deletes-previous-process-keys"));
+        if counts && stands.as_ref() != wanted {
+            self.write_anew(now, key);
+        }
+    }
+
+    /// Replaces the contents of the owned `key` with the values that this process wrote there.
+    fn write_anew(&mut self, now: Time, key: &Name) {
+        let mut wanted: Vec<(Path, Value)> = Vec::new();
+        if let Some(node) = self.owned.mine.get(key) {
+            node.visit(&mut vec![key.clone()], &mut |path, entry| {
+                let Entry { value, .. } = entry.to_entry();
+                wanted.push((path.into(), value));
+            });
+        }
+        self.write_own(now, |tx| {
+            tx.at(std::slice::from_ref(key)).remove();
+            for (path, value) in wanted {
+                match value {
+                    Value::Run(run) => tx.at(&path).count(run.total - run.cut_total),
+                    value => tx.at(&path).add(value),
+                }
+            }
+        });
+    }
+
+    fn write_own(&mut self, now: Time, write: impl FnOnce(&mut Transaction<'_>)) {
+        let (replica, limits) = (self.config.replica, self.config.limits);
+        let written = self.keys.transact(replica, Timestamp::ZERO, limits, |tx| {
+            write(tx);
+            Ok::<_, UpdateError>(())
+        });
+        if let Err(error) = written {
+            tracing::warn!(target: LOG_TARGET, %error, "an own key can't be written anew");
+        }
+        self.note_own_writes(now);
+        self.schedule_pushes(now);
+    }
+
+    /// Returns whether this node owns `key`.
+    fn is_own(&self, key: &Name) -> bool {
+        let mut own = self.owned.families.iter();
+        own.any(|family| key.starts_with(&keys_of(family, &self.config.node)))
+    }
+
+    /// Returns whether another member owns `key`. Only the owner deletes such a key when it
+    /// expires.
+    pub fn is_owned_by_another(&self, key: &[u8]) -> bool {
+        let owner = |family: &Name| {
+            let rest = key.strip_prefix(family.as_bytes())?;
+            let name = rest.split(|byte| *byte == b'/').next()?;
+            std::str::from_utf8(name).ok()?.parse::<NodeId>().ok()
+        };
+        let mut owners = self.owned.families.iter().filter_map(owner);
+        owners.any(|owner| self.peers.get(&owner).is_some_and(|peer| peer.member))
+    }
+
+    fn read_families(&mut self) {
+        let all = self.view::<GSet<Vec<u8>>>(FAMILIES);
+        let usable = |family: &Vec<u8>| (1..=MAX_FAMILY).contains(&family.len());
+        let usable = all.iter().filter(usable).take(MAX_FAMILIES);
+        let families = usable.map(|family| Name::new(family.as_slice()));
+        self.owned.families = families.collect();
+        self.mark_keys();
+    }
+
+    /// Tells the key space which prefixes to watch for changes.
+    pub(crate) fn mark_keys(&mut self) {
+        let own = self.owned.families.iter();
+        let own = own.map(|family| Name::new(keys_of(family, &self.config.node).as_slice()));
+        let all = own.chain([Name::new(FAMILIES)]);
+        let all = all.chain(self.expiry.prefixes()).collect();
+        self.keys.watch_prefixes(all);
+    }
+
+    /// Loads the owned key prefixes from the store.
+    pub(crate) fn begin_owned(&mut self) {
+        self.read_families();
+    }
+}
+
+const _: () = assert!(
+    MAX_FAMILY + MAX_NAME + 1 < crate::MAX_KEY,
+    "a rest fits a key"
+);

@@ -1,0 +1,193 @@
+//! Tracks which events have been persisted. The disk is treated like a member: tombstones are not
+//! collected until it has them.
+
+use crdt_core::{Context, ReplicaId, holds};
+
+use crate::ClusterId;
+use crate::config::Config;
+use crate::disk::reader::Restored;
+use crate::disk::snapshot::{DiskSnapshot, Kept, Leaps};
+use crate::replica::Replica;
+use crate::replica::peer::due::Due;
+use crate::replica::topology::read_replicas::Role;
+use crate::time::Time;
+
+/// The events that have been persisted.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Disk {
+    /// Events in the established files, which limit tombstone collection. `None` without a disk.
+    kept: Option<Context>,
+    /// `kept`, plus the commits logged while a new snapshot file is being written.
+    written: Context,
+    /// Whether a write must be on a node's disk to count as confirmed by that node.
+    acknowledges: bool,
+}
+
+impl Disk {
+    pub(crate) fn kept(&self) -> Option<&Context> {
+        self.kept.as_ref()
+    }
+
+    pub(crate) fn acknowledges(&self) -> bool {
+        self.acknowledges
+    }
+
+    /// Returns `true` if this node counts as holding `events`: they are on disk, or memory is
+    /// sufficient.
+    pub(crate) fn confirms(&self, events: &Context) -> bool {
+        !self.acknowledges || events.is_subset(&self.written)
+    }
+
+    /// Returns the persisted events that originate from `replica`, or `None` if there are none or
+    /// it is sealed.
+    pub(crate) fn events_of(&self, replica: ReplicaId) -> Option<Context> {
+        let events = self.written.restrict([replica]);
+        (!events.is_empty() && !events.is_sealed(replica)).then_some(events)
+    }
+
+    /// Returns the state to use after a reset. The existing files belong to the previous replica,
+    /// so no event counts as persisted.
+    pub(crate) fn reset(&self) -> Self {
+        Self {
+            kept: self.kept.as_ref().map(|_| Context::new()),
+            written: Context::new(),
+            acknowledges: self.acknowledges,
+        }
+    }
+}
+
+impl Replica {
+    /// Takes a snapshot of the whole state for writing to disk. O(1).
+    pub fn disk_snapshot(&self) -> DiskSnapshot {
+        DiskSnapshot {
+            snapshot: self.keys.freeze(),
+            fingerprint: self.keys.fingerprint(),
+            leaps: Leaps {
+                nonce: self.config.nonce,
+                // No event in the file records the removals made by a reconciliation. Without this
+                // count, a restart would load the removed values again.
+                count: if holds!("reconciliation-forces-snapshot") {
+                    self.keys.rewrites()
+                } else {
+                    0
+                },
+            },
+            votes: false,
+            replaced: self.keys.followed().replaced_beyond(&self.disk.written),
+        }
+    }
+
+    /// Makes every later [snapshot](Self::disk_snapshot) list the writes that other nodes overwrote
+    /// before they reached the disk. They are reported to
+    /// [`Files::note_replaced`](crate::Files::note_replaced).
+    pub fn note_replaced(&mut self) {
+        self.keys.followed_mut().note_replaced();
+    }
+
+    /// Returns the ID of this replica's cluster.
+    pub fn cluster(&self) -> &ClusterId {
+        &self.config.cluster
+    }
+
+    /// Records that `kept` has been persisted.
+    ///
+    /// The replica only starts waiting for the disk after the first call. Make that call before any
+    /// write, passing the result of [`DiskLog::kept`](crate::DiskLog::kept).
+    pub fn handle_kept(&mut self, now: Time, kept: &Kept) {
+        if self.is_of_former(kept) {
+            return;
+        }
+        self.disk.kept = Some(kept.context().clone());
+        self.schedule_forgetting(now);
+        self.handle_written(kept);
+    }
+
+    /// Records that `kept` has been persisted while a new snapshot file is being written. This
+    /// confirms writes, but tombstones are still retained for the snapshot file.
+    pub fn handle_written(&mut self, kept: &Kept) {
+        if self.is_of_former(kept) {
+            return;
+        }
+        self.disk.written = kept.context().clone();
+        self.keys.followed_mut().forget_replaced(&self.disk.written);
+        if self.disk.acknowledges {
+            self.tell_kept();
+            self.ask_holders_again();
+        }
+    }
+
+    /// Returns `true` if `kept` comes from a disk write that started before a reset, and so
+    /// describes the previous replica.
+    fn is_of_former(&self, kept: &Kept) -> bool {
+        let replica = kept.leaps.map(|leaps| leaps.nonce);
+        replica.is_some_and(|nonce| nonce != self.config.nonce)
+    }
+
+    /// Counts a write as confirmed by a node only once it is on that node's disk. All members must
+    /// enable this, because copies that peers hold only in memory are no longer counted.
+    pub fn acknowledge_from_disk(&mut self) {
+        self.disk.acknowledges = true;
+    }
+
+    /// Returns `true` if writes are [confirmed from disk](Self::acknowledge_from_disk) and some
+    /// events have not reached the local disk yet.
+    pub fn awaits_disk(&self) -> bool {
+        !self.disk.confirms(self.keys.context())
+    }
+
+    /// Queues a report of the persisted events for every peer.
+    fn tell_kept(&mut self) {
+        for process in self.peers.processes_mut() {
+            process.due.add(Due::Kept);
+        }
+    }
+
+    /// Returns the number of events not yet persisted, or `None` if there is no disk.
+    pub fn events_not_on_disk(&self) -> Option<u64> {
+        let disk = self.disk.kept()?;
+        Some(self.keys.context().difference(disk).len())
+    }
+
+    /// Creates a new incarnation from the state `restored` from this node's disk.
+    ///
+    /// The nonce in `config` must never have been used. The incarnation is raised above all earlier
+    /// incarnations of the node, regardless of the clock.
+    pub fn resume(mut config: Config, restored: Restored, now: Time) -> Self {
+        let context = restored.keys.context();
+        let own = config.replica.node();
+        let seen = context.iter().map(|(origin, _)| origin);
+        let sealed = context.seals().iter().map(|(last, _)| last);
+        let former = seen.chain(sealed).filter(|former| former.node() == own);
+        // If the clock was set back, new events could otherwise reuse the dots of old ones.
+        if let Some(last) = former.map(ReplicaId::incarnation).max()
+            && last >= config.replica.incarnation()
+            && holds!("resumed-incarnation-is-later")
+        {
+            // Advance by one millisecond and keep the random low bits.
+            let tail = config.replica.incarnation() & 0xffff;
+            let later = ((last >> 16).saturating_add(1) << 16) | tail;
+            config.replica = ReplicaId::new(own, later);
+        }
+        // The restored state includes the writes that this node acknowledged earlier.
+        config.bootstrap |= restored.votes;
+        let mut replica = Self::over(config, restored.keys, Role::Member, now);
+        replica.start.has_resumed = true;
+        replica.resume_syncing();
+        replica.quorum.is_in_doubt = restored.is_in_doubt;
+        replica
+    }
+
+    /// Returns `true` if every event we have seen from a node's incarnations up to `last` is
+    /// persisted, or if there is no disk.
+    pub(crate) fn is_on_disk(&self, last: ReplicaId) -> bool {
+        let digest = |context: &Context| context.digest_up_to(last);
+        let disk = self.disk.kept();
+        // Otherwise a power failure could leave us with fewer events than were sealed, which forces
+        // a reset.
+        let has_all = |disk| {
+            digest(disk) == digest(self.keys.context())
+                || !holds!("seal-reports-only-persisted-events")
+        };
+        disk.is_none_or(has_all)
+    }
+}

@@ -1,0 +1,84 @@
+//! Write errors, and validation of user-supplied keys and key prefixes.
+
+use std::time::Duration;
+
+use crdt_core::kernel::EditError;
+
+use crate::config::MAX_KEY;
+use crate::keyspace::key_names::is_reserved;
+
+/// Maximum length in bytes of a prefix for owned keys or idle timeouts. The minimum is one byte.
+pub const MAX_FAMILY: usize = 255;
+/// Minimum idle timeout: one second, which is how often expiry is checked.
+pub const MIN_IDLE: Duration = Duration::from_secs(1);
+
+/// The reason why an update or a key was rejected. Nothing was written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UpdateError {
+    /// The key is empty or longer than 1024 bytes ([`MAX_KEY`]). Contains its length.
+    #[error("a key of {0} bytes; keys have 1 to {MAX_KEY}")]
+    Key(usize),
+    /// The key starts with a zero byte. Such keys are reserved for the store.
+    #[error("a key that begins with a zero byte: those are the store's own")]
+    Reserved,
+    /// The prefix for owned keys or an idle timeout is empty or longer than 255 bytes
+    /// ([`MAX_FAMILY`]). Contains its length.
+    #[error(
+        "a family of keys with a prefix of {0} bytes; prefixes of families that are owned or that end have 1 to {MAX_FAMILY}"
+    )]
+    Family(usize),
+    /// The limit on prefixes of this kind is reached: [`MAX_FAMILIES`](crate::MAX_FAMILIES) for
+    /// owned keys, [`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES) for idle timeouts. Contains the
+    /// current count.
+    #[error(
+        "there are {0} families of keys of this kind already, and no more can be added: give the keys a prefix that one of them has"
+    )]
+    TooManyFamilies(usize),
+    /// The idle timeout is below one second ([`MIN_IDLE`]), so writes would expire immediately.
+    #[error(
+        "a family of keys that ends {0:?} after nobody wrote it; take {MIN_IDLE:?} or more, or `None` for no end"
+    )]
+    Idle(Duration),
+    /// This node is a read replica.
+    #[error(
+        "this node is a reader, which holds what others write: write to a member of the cluster"
+    )]
+    ReadOnly,
+    /// A value limit was exceeded.
+    #[error(transparent)]
+    Edit(#[from] EditError),
+}
+
+/// Validates a user-supplied key, as every write does.
+///
+/// Reads such as [`Replica::view`](crate::Replica::view) accept any key. Under an invalid key they
+/// find nothing, except for the store's internal data.
+///
+/// # Errors
+///
+/// Returns [`UpdateError::Key`] if `key` is empty or too long, and [`UpdateError::Reserved`] if it
+/// starts with a zero byte.
+#[inline]
+pub fn check_key(key: &[u8]) -> Result<(), UpdateError> {
+    if !(1..=MAX_KEY).contains(&key.len()) {
+        Err(UpdateError::Key(key.len()))
+    } else if is_reserved(key) {
+        Err(UpdateError::Reserved)
+    } else {
+        Ok(())
+    }
+}
+
+/// Validates a new key prefix, given that `there` prefixes exist and `most` are allowed.
+pub(crate) fn check_family(prefix: &[u8], there: usize, most: usize) -> Result<(), UpdateError> {
+    if !(1..=MAX_FAMILY).contains(&prefix.len()) {
+        Err(UpdateError::Family(prefix.len()))
+    } else if is_reserved(prefix) {
+        Err(UpdateError::Reserved)
+    } else if there >= most {
+        Err(UpdateError::TooManyFamilies(there))
+    } else {
+        Ok(())
+    }
+}

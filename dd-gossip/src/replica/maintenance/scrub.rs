@@ -1,0 +1,439 @@
+//! Detects corruption of the in-memory state.
+//!
+//! Each replica maintains a fingerprint, the sum of the hashes of all live events. Replicas with
+//! equal contexts must have equal fingerprints. Memory faults and bugs are detected in two ways:
+//!
+//! * *Scrubbing* incrementally recomputes the fingerprint from a snapshot, and checks that the
+//!   context contains every live event.
+//! * *Comparison* happens on every digest. If a peer has the same context but a different
+//!   fingerprint, one of the two is damaged, and we consult the other peers. A member considers
+//!   itself damaged if no peer agrees with it and two agree with each other. For a read replica, a
+//!   single mismatch with its source is enough.
+//!
+//! A damaged replica emits [`Event::Damaged`] once, and its driver must [reset](Replica::reset) it.
+//! If two members disagree and there is no third, the mismatch is [reported](Event::Diverged) but
+//! neither is reset, because the damaged one could win.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crdt_core::codec::Writer;
+use crdt_core::kernel::EntryRef;
+use crdt_core::{Context, Name, Path, ReplicaId, holds};
+
+use crate::NodeId;
+use crate::config::Config;
+use crate::keyspace::fingerprint::Hashes;
+use crate::keyspace::snapshot::Snapshot;
+use crate::replica::peer::due::Due;
+use crate::replica::{Event, Replica};
+use crate::time::Time;
+
+/// Log filters refer to this name, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_gossip::replica::scrub";
+
+/// Number of live events hashed per step. A step blocks readers for a few tenths of a millisecond.
+const STEP: usize = 256;
+/// Delay between two scrub steps.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// The reason why a replica considers itself damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Damage {
+    /// The stored fingerprint does not match the live events.
+    Sum,
+    /// A live event is missing from the context.
+    Index,
+    /// Two peers with the same context agree on a fingerprint that differs from ours. On a read
+    /// replica, a mismatch with the source is enough.
+    Others,
+    /// The cluster removed this node, presumed its process dead and
+    /// [sealed](crate::Status::origins) its incarnation, so peers reject its writes.
+    ///
+    /// Also reported if the cluster sealed another incarnation from which this replica has seen
+    /// different events. A removal among those events can't be distinguished from a
+    /// garbage-collected one.
+    Sealed,
+    /// Peers have seen more events from this replica than it has created. The process's memory was
+    /// rolled back, for example by restoring a virtual machine snapshot. Writes made since then
+    /// reuse dots that peers hold for other writes, and are lost.
+    SetBack,
+    /// This read replica has had events that its source lacks for a minute, or has seen a removal
+    /// that the cluster lost. The last member that had those events is gone.
+    Ahead,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Scrub {
+    due: Time,
+    pass: Option<ScrubPass>,
+    /// For each peer, the last context hash that matched ours and its fingerprint at that point.
+    opinions: BTreeMap<NodeId, (u128, u64)>,
+    damaged: bool,
+    /// The latest incarnation of this node that a peer has sealed.
+    sealed: Option<ReplicaId>,
+    /// The peer whose seal conflicted with the events we have seen.
+    sealed_by: Option<NodeId>,
+    /// After a reset caused by a seal: the only peer to resync from, and when that restriction
+    /// expires.
+    pub(crate) teacher: Option<(NodeId, Time)>,
+    /// Whether we detected that this process was rolled back.
+    set_back: bool,
+    /// Whether replication has stopped in both directions, pending a reset.
+    over: bool,
+    /// Our events that some peer was known to have when it disconnected.
+    shared: Context,
+}
+
+/// A scrub pass over all live events.
+#[derive(Clone, Debug)]
+struct ScrubPass {
+    snapshot: Snapshot,
+    kept: u128,
+    sum: u128,
+    /// The last path hashed, after which the next step resumes.
+    done: Option<Path>,
+}
+
+impl Scrub {
+    pub(crate) fn new(due: Time) -> Self {
+        Self {
+            due,
+            ..Self::default()
+        }
+    }
+
+    /// Forgets the fingerprint reported by the peer's previous process.
+    pub(crate) fn forget_opinion(&mut self, node: &NodeId) {
+        self.opinions.remove(node);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        (!self.damaged).then_some(self.due)
+    }
+}
+
+impl ScrubPass {
+    /// Hashes the next batch of events. Returns `Some` when the pass completes or finds damage.
+    fn step(&mut self, hashes: &Hashes) -> Option<Result<(), Damage>> {
+        let store = &self.snapshot.store;
+        let (sum, mut unseen, mut room) = (&mut self.sum, false, Writer::new());
+        let mut check = |path: &[Name], entry: EntryRef<'_>| {
+            *sum = sum.wrapping_add(hashes.entry(path, entry, &mut room));
+            unseen |= !store.context().contains(entry.dot);
+        };
+        let root = store.root().as_ref();
+        self.done = root.visit_some(self.done.as_deref(), STEP, &mut check);
+        if unseen {
+            return Some(Err(Damage::Index));
+        }
+        if self.done.is_some() {
+            return None;
+        }
+        let sound = self.sum == self.kept;
+        Some(if sound { Ok(()) } else { Err(Damage::Sum) })
+    }
+}
+
+impl Replica {
+    /// Returns `true` if this replica has detected damage. See [`Event::Damaged`].
+    pub fn is_damaged(&self) -> bool {
+        self.scrub.damaged
+    }
+
+    /// Returns the number of local events that no peer is known to have, and that would be lost if
+    /// this replica stopped now.
+    ///
+    /// If the replica is awaiting a reset, events held by peers that have since disconnected count
+    /// as shared too. Copies on read replicas never count, because members don't sync from them.
+    pub fn unshared(&self) -> u64 {
+        let mut own = self.keys.context().restrict([self.config.replica]);
+        if self.scrub.set_back || self.scrub.over {
+            own = own.difference(&self.scrub.shared);
+        }
+        let processes = self.peers.processes();
+        for process in processes.filter(|process| !process.is_reader()) {
+            own = own.difference(&process.known.whole());
+        }
+        own.len()
+    }
+
+    /// Returns an empty replica to replace this one. `replica` and `nonce` must never have been
+    /// used.
+    ///
+    /// The caller must reconnect the peers, from which the new replica catches up, and supply the
+    /// clock and members again. If `replica` is not a later incarnation, for example because the
+    /// clock was set back, its incarnation is raised.
+    pub fn reset(&self, replica: ReplicaId, nonce: u64, now: Time) -> Self {
+        let former = self.scrub.sealed.max(Some(self.config.replica));
+        let later = former.map_or(0, |former| former.incarnation().saturating_add(1));
+        let replica = ReplicaId::new(replica.node(), replica.incarnation().max(later));
+        let config = Config {
+            replica,
+            nonce,
+            seed: nonce,
+            peers: self.others().cloned().collect(),
+            bootstrap: false,
+            ..self.config.clone()
+        };
+        let mut reborn = if self.is_reader() {
+            Self::reader(config, None, now)
+        } else {
+            Self::new(config, now)
+        };
+        // Resync from the peer that reported the seal. Other peers may need a reset too, and would
+        // give us our old state back.
+        let until = now + self.config.timing.retry;
+        let teacher = self
+            .scrub
+            .sealed_by
+            .clone()
+            .filter(|_| holds!("reset-syncs-from-reporting-peer"));
+        reborn.scrub.teacher = teacher.map(|node| (node, until));
+        reborn.accepted = self.accepted;
+        reborn.syncing.started = self.syncing.started;
+        // The process is still running, so it keeps its owned keys.
+        reborn.take_own_keys_over(now, &self.owned);
+        reborn.keys.take_stale_views_over(self.keys.stale_views());
+        if self.keys.followed().notes_replaced() {
+            reborn.note_replaced();
+        }
+        reborn.quorum = self.quorum.reset();
+        reborn.disk = self.disk.reset();
+        reborn.recover(now);
+        reborn
+    }
+
+    /// Runs the next scrub step if it is due.
+    pub(crate) fn scrub(&mut self, now: Time) {
+        if now < self.scrub.due || self.scrub.damaged {
+            return;
+        }
+        let (snapshot, kept) = (self.keys.freeze(), self.keys.fingerprint());
+        let hashes = self.keys.hashes();
+        let new = || ScrubPass {
+            snapshot,
+            kept,
+            sum: 0,
+            done: None,
+        };
+        let scrub = self.scrub.pass.get_or_insert_with(new);
+        match scrub.step(&hashes) {
+            None => self.scrub.due = now + PAUSE,
+            Some(outcome) => {
+                self.scrub.pass = None;
+                self.scrub.due = now + self.rng.spread(self.config.timing.scrub);
+                self.counts.scrubs += 1;
+                if let Err(damage) = outcome {
+                    self.be_damaged(damage);
+                }
+            }
+        }
+    }
+
+    /// Compares our fingerprint with `theirs`, reported by a peer with the same context.
+    pub(crate) fn compare_sums(&mut self, node: &NodeId, theirs: u64) {
+        let (hash, own) = (self.keys.context_hash(), self.keys.fingerprint() as u64);
+        let opinion = (hash, theirs);
+        let known = self.scrub.opinions.insert(node.clone(), opinion);
+        if theirs == own {
+            return;
+        }
+        self.emit(Event::Diverged(node.clone()));
+        if known != Some(opinion) {
+            // Send every peer a digest, which prompts it to send us its fingerprint.
+            for process in self.peers.processes_mut() {
+                process.due.add(Due::Digest);
+            }
+        }
+        let agree = |sum: u64| {
+            let opinions = self.scrub.opinions.iter();
+            let agree = opinions.filter(|(node, of)| **of == (hash, sum) && self.is_up(node));
+            agree.count()
+        };
+        // A read replica that differs from its source always considers itself damaged.
+        if agree(own) == 0 && agree(theirs) >= 2 || self.is_reader() {
+            self.be_damaged(Damage::Others);
+        }
+    }
+
+    /// Compares our seals with those in `node`'s `context`. Returns `true` if we must not accept
+    /// its data, because one of us has to be reset.
+    ///
+    /// If both sides of a partition sealed each other's processes, only one side is reset.
+    /// Otherwise there might be no replica left to catch up from.
+    ///
+    /// A read replica is reconciled instead, which is cheaper than a full transfer. If it has
+    /// removed a value that its source still has, their fingerprints differ afterwards.
+    pub(crate) fn is_sealed_by(&mut self, node: &NodeId, context: &Context) -> bool {
+        if self.is_reader() {
+            return self.scrub.over;
+        }
+        let own = self.config.replica;
+        let sealed = context.seals().digest_of(own).map(|(last, _)| last);
+        self.scrub.sealed = self.scrub.sealed.max(sealed);
+        let here = self.keys.context();
+        // Otherwise a removal that the seal does not cover would permanently hide values from this
+        // replica.
+        if sealed.is_some()
+            || holds!("contradicting-seal-resets-replica") && here.contradicts(context)
+        {
+            let process = self.peers.process(node);
+            let its_is = process.is_some_and(|process| here.is_sealed(process.replica));
+            let stays = holds!("mutual-seal-resets-one-side") && here.prevails_over(context);
+            if (its_is || context.contradicts(here)) && stays {
+                return true;
+            }
+            self.scrub.sealed_by = Some(node.clone());
+            self.stop_replicating(Damage::Sealed);
+        }
+        self.scrub.over
+    }
+
+    /// Records which of our events `node` has, before the disconnect discards that knowledge.
+    pub(crate) fn note_known_own(&mut self, node: &NodeId) {
+        let process = self.peers.process(node);
+        if let Some(process) = process.filter(|process| !process.is_reader()) {
+            let own = process.known.whole().restrict([self.config.replica]);
+            self.scrub.shared.union(&own);
+        }
+    }
+
+    /// Handles a rollback: a peer has seen events with our ID that we never created.
+    pub(crate) fn note_set_back(&mut self) {
+        self.scrub.set_back = true;
+        // Peers that have not seen those events yet would mistake our newer writes for them.
+        self.stop_replicating(Damage::SetBack);
+    }
+
+    /// Returns true if this replica has stopped replicating.
+    pub(crate) fn gives_nothing(&self) -> bool {
+        self.scrub.over
+    }
+
+    /// Stops replicating until the replica is reset. Reports `damage` even if other damage was
+    /// reported while we were still replicating.
+    pub(crate) fn stop_replicating(&mut self, damage: Damage) {
+        if !std::mem::replace(&mut self.scrub.over, true) {
+            self.scrub.damaged = false;
+        }
+        self.be_damaged(damage);
+    }
+
+    fn be_damaged(&mut self, damage: Damage) {
+        if !std::mem::replace(&mut self.scrub.damaged, true) {
+            let node = &self.config.node;
+            if damage == Damage::Sealed {
+                tracing::error!(target: LOG_TARGET, %node, "others took this node for gone: its replica has to begin anew");
+            } else {
+                tracing::error!(target: LOG_TARGET, %node, ?damage, "this replica is damaged");
+            }
+            self.emit(Event::Damaged(damage));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::UpdateError;
+    use crdt_core::{OrSet, OrSetEdit};
+
+    fn replica(keys: usize) -> Replica {
+        let config = Config {
+            shared: crate::MIN_SHARED,
+            part: crate::MAX_PART,
+            ..Config::new(
+                "shop".parse().unwrap(),
+                "a".parse().unwrap(),
+                ReplicaId::new(1, 1),
+                1,
+            )
+        };
+        let mut replica = Replica::new(config, Time::ZERO);
+        for key in 0..keys {
+            let name = format!("key {key:05}");
+            replica
+                .update::<OrSet<u64>, _, UpdateError>(Time::ZERO, 1, name.as_bytes(), |set| {
+                    set.insert(&7);
+                    Ok(())
+                })
+                .unwrap();
+        }
+        replica
+    }
+
+    /// Drives `replica` through its next scrub pass. Returns the number of steps and any damage
+    /// found.
+    fn scrubbed(replica: &mut Replica) -> (usize, Option<Damage>) {
+        let mut now = replica.scrub.due;
+        let end = now + Duration::from_secs(60);
+        let (before, mut steps) = (replica.counts().scrubs, 0);
+        while replica.counts().scrubs == before && now < end {
+            replica.handle_timeout(now);
+            now = replica.poll_timeout();
+            steps += 1;
+        }
+        let mut events = std::iter::from_fn(|| replica.poll_event());
+        let damage = events.find_map(|event| match event {
+            Event::Damaged(damage) => Some(damage),
+            _ => None,
+        });
+        (steps, damage)
+    }
+
+    #[test]
+    fn a_sound_replica_is_scrubbed_in_steps_while_it_is_written() {
+        let mut replica = replica(3 * STEP);
+        let (steps, damage) = scrubbed(&mut replica);
+        assert!((4..200).contains(&steps), "{steps}");
+        assert_eq!(damage, None);
+        assert!(!replica.is_damaged());
+        assert_eq!(scrubbed(&mut replica).1, None);
+    }
+
+    #[test]
+    fn a_large_value_is_scrubbed_in_steps_too() {
+        let mut replica = replica(1);
+        let insert = |replica: &mut Replica, element: u64| {
+            let insert = |set: &mut OrSetEdit<'_, u64>| Ok(set.insert(&element));
+            let result =
+                replica.update::<OrSet<u64>, _, UpdateError>(Time::ZERO, 1, b"large", insert);
+            assert!(result.unwrap());
+        };
+        (0..5 * STEP as u64).for_each(|element| insert(&mut replica, element));
+        let (steps, damage) = scrubbed(&mut replica);
+        assert!((6..200).contains(&steps), "{steps}");
+        assert_eq!(damage, None);
+    }
+
+    #[test]
+    fn a_wrong_sum_is_found() {
+        let mut replica = replica(10);
+        replica.keys.plant_wrong_sum();
+        assert_eq!(scrubbed(&mut replica).1, Some(Damage::Sum));
+        assert!(replica.is_damaged());
+        let mut after = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
+        assert_eq!(scrubbed(&mut after).1, None);
+    }
+
+    #[test]
+    fn a_barrier_of_a_replica_that_was_made_anew_is_none_of_the_new_one() {
+        let mut replica = replica(1);
+        let former = replica.begin_confirm(2).unwrap();
+        let mut after = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
+        let new = after.begin_confirm(1).unwrap();
+        assert_ne!(former, new);
+        assert!(after.confirmed_by(former).is_empty());
+        assert_eq!(after.confirmed_by(new).len(), 1);
+    }
+
+    #[test]
+    fn a_live_event_that_is_not_in_the_context_is_found() {
+        let mut replica = replica(2 * STEP);
+        let dot = crdt_core::Dot::new(ReplicaId::new(1, 1), STEP as u64 + 5);
+        replica.keys.plant_unseen(dot);
+        assert_eq!(scrubbed(&mut replica).1, Some(Damage::Index));
+    }
+}

@@ -1,0 +1,275 @@
+//! Sealing: compacts the context entries of dead incarnations.
+//!
+//! Every start of a node is a new incarnation with its own [`ReplicaId`], and every incarnation
+//! that writes adds an entry to all causal contexts. Without sealing, contexts would grow with
+//! every restart. A *seal* replaces a node's old entries with a single one, which means: "every
+//! event from this node, up to and including this incarnation, counts as seen".
+//!
+//! # Protocol
+//!
+//! A seal is only safe if all members have seen exactly the same events from the incarnations
+//! that it covers. The member with the lowest name acts as coordinator:
+//!
+//! 1. It picks the dead incarnations and computes a digest of the events it has seen from them.
+//! 2. It asks every connected peer, except read replicas, for the same digest. A peer abstains if
+//!    it is still connected to one of those incarnations.
+//! 3. It asks again for the candidates on which all digests matched. One round is not enough,
+//!    because the first peer to respond may receive more events before the last one responds.
+//! 4. If the digests match again, there was a moment at which all peers had the same events, so
+//!    none of them can receive new ones. The coordinator seals, and the other replicas adopt the
+//!    seal during anti-entropy.
+//!
+//! `dd_testkit::model::sealing` is a model of this protocol.
+//!
+//! # Absent members
+//!
+//! Nothing is sealed while a member is down, or while a removed member
+//! [may still return](crate::Member::may_return). A partitioned node therefore keeps its writes,
+//! unless it is removed and then stays away for too long.
+//!
+//! # Replicas that were not asked
+//!
+//! A replica that the coordinator did not know as a member may disagree with a seal:
+//!
+//! * If it has seen no events from the sealed incarnation, a reconciliation brings it up to date.
+//! * Otherwise it is [reset](Replica::reset), and peers accept no data from it until then. It may
+//!   hold removals that the seal does not cover, and the events they removed are indistinguishable
+//!   from garbage-collected ones. Digests only show that two sets differ, so a replica that has
+//!   seen *fewer* events is reset too. The reset loses any events that only this replica had.
+//!
+//! If both sides of a partition removed and sealed each other, only one side is reset. The side
+//! that holds the greatest seal unknown to the other keeps its state.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crdt_core::{ReplicaId, holds};
+
+use crate::NodeId;
+use crate::replica::Replica;
+use crate::replica::peer::due::Due;
+use crate::time::Time;
+use crate::wire::frame::{FrameError, MAX_SEALS};
+
+/// Log filters refer to this name, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_gossip::replica::sealing";
+
+#[derive(Clone, Debug, Default)]
+/// The coordinator's state. On other members only the timer runs.
+pub(crate) struct Sealing {
+    look_at: Time,
+    questions: u64,
+    question: Option<SealQuestion>,
+}
+
+/// One round of requests to all peers, and the responses so far.
+#[derive(Clone, Debug)]
+struct SealQuestion {
+    /// Matches responses to this round.
+    number: u64,
+    /// The incarnations to seal, each with our digest from the start of the first round. The digest
+    /// becomes `None` as soon as a peer abstains or reports a different one.
+    candidates: Vec<(ReplicaId, Option<u64>)>,
+    /// Peers that have not responded yet.
+    awaited: BTreeSet<NodeId>,
+    /// The gate's count of joins and departures when the round started.
+    changes: u64,
+    second: bool,
+}
+
+impl Sealing {
+    pub(crate) fn new(look_at: Time) -> Self {
+        Self {
+            look_at,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Time {
+        self.look_at
+    }
+}
+
+impl Replica {
+    /// Starts a new sealing attempt if one is due, abandoning any unfinished round.
+    pub(crate) fn look_for_seals(&mut self, now: Time) {
+        if now < self.sealing.look_at {
+            return;
+        }
+        self.sealing.look_at = now + self.rng.spread(self.config.timing.seal);
+        self.sealing.question = None;
+        let asks = self.others().all(|node| self.config.node < *node);
+        // An absent member may have seen more events. Sealing without it would force it to reset.
+        if !asks || self.is_anybody_away() && holds!("absent-member-blocks-seal") {
+            return;
+        }
+        let candidates = self.candidates();
+        if !candidates.is_empty() {
+            self.ask_for_seals(now, candidates, false);
+        }
+    }
+
+    /// Returns the newest dead incarnation of each node with our digest of its events, for up to
+    /// [`MAX_SEALS`] nodes.
+    ///
+    /// An incarnation is dead if a later one of the same node is running, or if the node is neither
+    /// connected nor a member.
+    fn candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
+        let running = self.running();
+        let members: Vec<u64> = self.others().map(NodeId::hashed).collect();
+        let mut last: BTreeMap<u64, ReplicaId> = BTreeMap::new();
+        for (origin, _) in self.keys.context().iter() {
+            let gone = match running.get(&origin.node()) {
+                Some(newest) => origin < *newest,
+                None => !members.contains(&origin.node()),
+            };
+            if gone {
+                last.insert(origin.node(), origin);
+            }
+        }
+        let digest = |last: ReplicaId| (last, Some(self.keys.context().digest_up_to(last)));
+        // If the disk is missing any of these events, a restart would load a state that contradicts
+        // the seal and has to be reset.
+        let last = last.into_values().filter(|last| self.is_on_disk(*last));
+        last.take(MAX_SEALS).map(digest).collect()
+    }
+
+    /// Maps this node and each connected node to its oldest running incarnation.
+    fn running(&self) -> BTreeMap<u64, ReplicaId> {
+        let processes = self.peers.processes();
+        let all = processes.map(|process| process.replica);
+        let mut running = BTreeMap::new();
+        for replica in all.chain([self.config.replica]) {
+            let first = running.entry(replica.node()).or_insert(replica);
+            *first = replica.min(*first);
+        }
+        running
+    }
+
+    /// Queues a seal request for every connected peer, including non-members but not read replicas.
+    fn ask_for_seals(
+        &mut self,
+        now: Time,
+        candidates: Vec<(ReplicaId, Option<u64>)>,
+        second: bool,
+    ) {
+        self.sealing.questions += 1;
+        let number = self.sealing.questions;
+        let mut awaited = BTreeSet::new();
+        for peer in self.peers.values_mut() {
+            if let Some(process) = peer.process.as_mut().filter(|of| !of.is_reader()) {
+                process.due.add(Due::SealAsk(number));
+                awaited.insert(peer.node.clone());
+            }
+        }
+        self.sealing.question = Some(SealQuestion {
+            number,
+            candidates,
+            awaited,
+            changes: self.gate.changes,
+            second,
+        });
+        self.weigh_seals(now);
+    }
+
+    /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
+    pub(crate) fn seals_asked(&self, number: u64) -> Option<Vec<ReplicaId>> {
+        let question = self.sealing.question.as_ref();
+        let question = question.filter(|question| question.number == number)?;
+        Some(question.candidates.iter().map(|(last, _)| *last).collect())
+    }
+
+    /// Queues the response to a seal request: one digest per incarnation, or `None` to abstain.
+    pub(crate) fn seal_asked(
+        &mut self,
+        node: &NodeId,
+        number: u64,
+        last: &[ReplicaId],
+    ) -> Result<(), FrameError> {
+        let running = self.running();
+        let context = self.keys.context();
+        // The coordinator may not know yet that a removed node can still return, or it may run an
+        // older version that does not check.
+        let waits = holds!("removed-node-blocks-seal-response") && self.may_anybody_return();
+        let digest = |last: &ReplicaId| {
+            let newest = running.get(&last.node());
+            // Sealing a live process would mark its future events as seen, so they would never be
+            // replicated.
+            let runs = holds!("connected-process-is-not-sealed")
+                && newest.is_some_and(|newest| newest <= last);
+            if runs || waits || !self.is_on_disk(*last) {
+                return None;
+            }
+            let sealed = context.seals().digest_of(*last);
+            let sealed = sealed.filter(|(sealed, _)| sealed == last);
+            let digest = sealed.map(|(_, digest)| digest);
+            digest.or_else(|| (!context.is_sealed(*last)).then(|| context.digest_up_to(*last)))
+        };
+        let digests = last.iter().map(digest).collect();
+        let answer = Due::SealAnswer { number, digests };
+        self.process(node)?.due.add(answer);
+        Ok(())
+    }
+
+    /// Records a peer's digests and rules out every candidate on which the peer disagrees.
+    pub(crate) fn seal_answered(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        number: u64,
+        digests: Vec<Option<u64>>,
+    ) -> Result<(), FrameError> {
+        let question = self.sealing.question.as_mut();
+        let Some(question) = question.filter(|question| question.number == number) else {
+            return Ok(()); // A late response to an earlier round.
+        };
+        if digests.len() != question.candidates.len() {
+            return Err(FrameError::Untrue("an answer to another question"));
+        }
+        question.awaited.remove(node);
+        for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
+            // Sealing despite a mismatch would force this peer to reset.
+            if *digest != theirs && holds!("seal-needs-all-views") {
+                *digest = None;
+            }
+        }
+        self.weigh_seals(now);
+        Ok(())
+    }
+
+    /// Once all peers have responded, starts the second round or, after that one, seals.
+    fn weigh_seals(&mut self, now: Time) {
+        let is_answered = |question: &mut SealQuestion| question.awaited.is_empty();
+        let Some(question) = self.sealing.question.take_if(is_answered) else {
+            return;
+        };
+        // A node that connected during the round was not asked, and may have seen more events.
+        if question.changes != self.gate.changes && holds!("seal-needs-stable-membership") {
+            return;
+        }
+        let context = self.keys.context();
+        // If we received more events during the round, the peers have not confirmed them.
+        let is_same = |last, digest| {
+            context.digest_up_to(last) == digest || !holds!("seal-covers-requested-events")
+        };
+        let mut agreed = question.candidates;
+        agreed.retain(|(last, digest)| {
+            digest.is_some_and(|digest| is_same(*last, digest)) && !context.is_sealed(*last)
+        });
+        if agreed.is_empty() {
+            return;
+        }
+        // An early responder may have received more events before the last peer responded.
+        if holds!("seal-needs-two-rounds") && !question.second && self.others().next().is_some() {
+            return self.ask_for_seals(now, agreed, true);
+        }
+        tracing::debug!(target: LOG_TARGET, node = %self.config.node, sealed = agreed.len(), "sealed");
+        for (last, digest) in agreed {
+            self.keys.seal(last, digest.unwrap_or_default());
+        }
+        for process in self.peers.processes_mut() {
+            process.due.add(Due::Digest);
+        }
+        // Tombstones that were waiting for the sealed incarnations may be collectable now.
+        self.schedule_forgetting(now);
+    }
+}

@@ -1,0 +1,400 @@
+//! Garbage collection of the tombstones and atomic groups (transactions) that every member has.
+//!
+//! A pass visits all atomic groups in event order, then all tombstones in path order. It runs in
+//! short steps with pauses in between, so that readers and writers are never blocked for long.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crdt_core::kernel::{AtomicGroup, Tombstone};
+use crdt_core::{Context, Dot, Path, ReplicaId, holds};
+
+use crate::NodeId;
+use crate::config::Config;
+use crate::replica::Replica;
+use crate::replica::peer::Peer;
+use crate::replica::peer::due::Due;
+use crate::replica::peer::known::Known;
+use crate::replica::topology::regions::{FAR, Regions};
+use crate::time::Time;
+
+/// Delay before a pass starts, so that one pass handles many tombstones.
+const DELAY: Duration = Duration::from_millis(250);
+/// Work budget per step. A step blocks readers for a few tenths of a millisecond. See
+/// [`DotStore::forget_some`](crdt_core::kernel::DotStore::forget_some).
+const STEP: usize = 768;
+/// Number of atomic groups per step, which takes about as long as a tombstone step.
+const GROUPS: usize = 768;
+/// Number of atomic groups examined per new transaction while there are too many.
+const FEW_GROUPS: usize = 64;
+/// Delay between two steps.
+const PAUSE: Duration = Duration::from_millis(1);
+/// Delay between two steps when there are [`MANY`] tombstones. Short enough for collection to keep
+/// up, while still letting other work run.
+const SHORT_PAUSE: Duration = Duration::from_micros(50);
+const MANY: usize = 32 * 1024;
+/// Minimum retention of counter inheritance tombstones. Other tombstones have no minimum.
+///
+/// A process that restarts from a disk without such a tombstone may remove the inherited runs, and
+/// disks are rarely an hour behind. Collecting one also forces a new snapshot file, so it must be
+/// rare.
+const HEIRS_KEPT: Duration = Duration::from_secs(60 * 60);
+
+/// Maximum number of tombstones kept while waiting for peers. At about 100 bytes each, this is 64
+/// MiB.
+///
+/// Above the limit, the tombstones that exist at the start of a pass are collected without waiting,
+/// and a peer that is missing them catches up by reconciliation. Newer tombstones are kept, as are
+/// tombstones of counters whose owners have not responded.
+pub const MAX_TOMBSTONES: usize = 640 * 1024;
+
+/// Maximum number of transactions kept while waiting for peers. At about 100 bytes each, this is 2
+/// MiB, or about 300 MiB if each has the maximum number of paths.
+///
+/// Above the limit, transactions whose events this replica has in full are collected without
+/// waiting, in event order.
+pub const MAX_TRANSACTIONS: usize = 16 * 1024;
+
+/// The schedule and progress of garbage collection.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TombstoneGc {
+    at: Option<Time>,
+    /// Where the scan of atomic groups resumes, if one is in progress.
+    atomic_groups: Option<Dot>,
+    pass: Option<GcPass>,
+    /// Whether something changed during this pass, so that another is needed.
+    again: bool,
+    /// Tracks which events are older than [`HEIRS_KEPT`].
+    seen: Seen,
+    /// Tracks which events are older than [`FAR`].
+    lately: Seen,
+    /// Whether any counter tombstones are waiting for peers to report their contexts.
+    waits: bool,
+}
+
+/// Past copies of our context. Tombstones have no timestamp, so these determine their age.
+#[derive(Clone, Debug, Default)]
+struct Seen {
+    at: Time,
+    then: Context,
+    old: Context,
+}
+
+impl Seen {
+    /// Rotates the copies every `ago`, so that `old` only holds events at least that old.
+    fn note(&mut self, now: Time, context: &Context, ago: Duration) {
+        if now >= self.at + ago {
+            self.at = now;
+            self.old = std::mem::replace(&mut self.then, context.clone());
+        }
+    }
+}
+
+/// The resume position of a pass.
+#[derive(Clone, Debug)]
+struct GcPass {
+    /// Where the scan of overwrite tombstones resumes, or `None` once it is done. They are scanned
+    /// first because they are the most common kind.
+    overwrites: Option<Path>,
+    from: Path,
+    /// Our context at the start of the pass, if there were too many tombstones. Tombstones in it
+    /// are collected without waiting for peers.
+    crowded: Option<Context>,
+}
+
+impl TombstoneGc {
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.at
+    }
+}
+
+impl Replica {
+    /// Schedules a pass. Called when there is a new tombstone, or a peer has received more events.
+    pub(crate) fn schedule_forgetting(&mut self, now: Time) {
+        let store = self.keys.store();
+        if store.tombstone_count() + store.atomic_group_count() > 0 {
+            self.tombstone_gc.at.get_or_insert(now + DELAY);
+            self.tombstone_gc.again |=
+                self.tombstone_gc.pass.is_some() || self.tombstone_gc.atomic_groups.is_some();
+        }
+    }
+
+    pub(crate) fn forget_if_due(&mut self, now: Time) {
+        if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
+            return;
+        }
+        if self.tombstone_gc.pass.is_none() {
+            self.forget_transactions(now, GROUPS);
+            if self.tombstone_gc.atomic_groups.is_some() {
+                let many = self.has_many_transactions();
+                let pause = if many { SHORT_PAUSE } else { PAUSE };
+                self.tombstone_gc.at = Some(now + pause);
+                return;
+            }
+        }
+        self.forget_tombstones(now);
+    }
+
+    /// Called after each new transaction. If there are too many, collects a few immediately so that
+    /// collection keeps up.
+    pub(crate) fn make_room_for_transactions(&mut self, now: Time) {
+        if self.has_many_transactions() {
+            self.forget_transactions(now, FEW_GROUPS);
+        }
+    }
+
+    /// Continues the scan of atomic groups, collecting those that every peer has. Does not wait for
+    /// peers that have been away too long, nor for any peer while there are too many groups.
+    fn forget_transactions(&mut self, now: Time, most: usize) {
+        let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
+        self.tombstone_gc.lately.note(now, self.keys.context(), FAR);
+        let far = (&self.regions, &self.tombstone_gc.lately.old);
+        let awaited = Awaited::of(&self.config, &self.peers, far, now);
+        // No need to wait for the disk: a commit holds all events up to one point in time, with or
+        // without their groups.
+        let may_go = |group: &AtomicGroup| {
+            let is_everywhere = awaited.all_have(group);
+            let goes = is_everywhere || excess > 0 || !holds!("transaction-kept-until-replicated");
+            excess -= usize::from(goes && excess > 0);
+            goes
+        };
+        let from = self.tombstone_gc.atomic_groups.take();
+        let (gone, next) = self.keys.forget_atomic_groups(from, most, may_go);
+        self.tombstone_gc.atomic_groups = next;
+        self.counts.transactions_forgotten += gone as u64;
+    }
+
+    /// Starts or continues a pass, collecting the tombstones that every peer has.
+    fn forget_tombstones(&mut self, now: Time) {
+        let count = self.keys.store().tombstone_count();
+        let too_many = count > MAX_TOMBSTONES;
+        let pass = self.tombstone_gc.pass.take();
+        // Once there are too many tombstones, abandon a pass that waits for peers.
+        let pass = pass.filter(|pass| pass.crowded.is_some() || !too_many);
+        if pass.is_none() {
+            self.settle_peers();
+        }
+        let GcPass {
+            mut overwrites,
+            from,
+            crowded,
+        } = pass.unwrap_or_else(|| GcPass {
+            overwrites: Some(Path::default()),
+            from: Path::default(),
+            crowded: too_many.then(|| self.keys.context().clone()),
+        });
+        let context = self.keys.context();
+        self.tombstone_gc.seen.note(now, context, HEIRS_KEPT);
+        let old = &self.tombstone_gc.seen.old;
+        let far = (&self.regions, &self.tombstone_gc.lately.old);
+        let awaited = Awaited::of(&self.config, &self.peers, far, now);
+        let (disk, leapt) = (self.disk.kept(), Cell::new(false));
+        let is_reader = self.is_reader();
+        // Returns whether the tombstone of `event` may be collected.
+        let may_go = |event: Dot| {
+            let is_on_disk =
+                !holds!("tombstones-wait-for-disk") || disk.is_none_or(|disk| disk.contains(event));
+            // Tombstones newer than the pass are kept, because they are still in flight to the
+            // members.
+            let is_old = || crowded.as_ref().is_some_and(|old| old.contains(event));
+            let has_all = || {
+                awaited.lacking(event).next().is_none()
+                    || !holds!("tombstone-waits-for-all-members")
+            };
+            // A read replica only accepts data from a source that has seen all its events (see
+            // `read_replicas.rs`). Such a source never sends a value that the tombstone removed.
+            let goes = is_on_disk && (is_reader || has_all()) || !is_reader && is_old();
+            leapt.set(leapt.get() || goes && !is_on_disk);
+            goes
+        };
+        let mut gone = 0;
+        if let Some(at) = overwrites {
+            (gone, overwrites) = self.keys.forget_overwrites(&at, STEP, may_go);
+        }
+        let next = if gone > 0 && overwrites.is_some() {
+            Some(from)
+        } else {
+            let waits = &mut self.tombstone_gc.waits;
+            let stable = |here: &Context, _: &Path, tombstone: &Tombstone| {
+                let (event, is_heirs) = (tombstone.dot, tombstone.is_heirs());
+                let is_settled = is_reader
+                    || awaited.is_settled(here, tombstone)
+                    || !holds!("counter-tombstone-waits-for-all");
+                *waits |= !is_settled;
+                let is_new = !is_reader
+                    && is_heirs
+                    && !old.contains(event)
+                    && holds!("heir-tombstone-is-retained");
+                let goes = is_settled && !is_new && may_go(event);
+                // Force a new snapshot file. The current one still has the inheritance tombstone,
+                // through which later commits would cut the heir's run.
+                leapt.set(leapt.get() || goes && is_heirs && disk.is_some());
+                goes
+            };
+            let (more, rest) = self.keys.forget(&from, STEP, stable);
+            gone += more;
+            rest
+        };
+        if leapt.get() {
+            self.keys.note_rewrite();
+        }
+        self.counts.records_forgotten += gone as u64;
+        self.tombstone_gc.pass = next.map(|from| GcPass {
+            overwrites,
+            from,
+            crowded,
+        });
+        if self.tombstone_gc.pass.is_some() {
+            let pause = if count < MANY { PAUSE } else { SHORT_PAUSE };
+            self.tombstone_gc.at = Some(now + pause);
+        } else if std::mem::take(&mut self.tombstone_gc.again) {
+            self.schedule_forgetting(now);
+        }
+    }
+
+    /// Requests the contexts of remote members if tombstones are waiting for them, because remote
+    /// members rarely report them unprompted.
+    pub(crate) fn ask_far_contexts(&mut self) {
+        if !std::mem::take(&mut self.tombstone_gc.waits)
+            || !holds!("counter-tombstones-query-remote-regions")
+        {
+            return;
+        }
+        let far = self.peers.values_mut().filter(|peer| peer.is_far);
+        for process in far.filter_map(|peer| peer.process.as_mut()) {
+            process.due.add(Due::Digest);
+        }
+    }
+
+    /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
+    pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
+        let far = (&self.regions, &self.tombstone_gc.lately.old);
+        let awaited = Awaited::of(&self.config, &self.peers, far, now);
+        let mut why = TombstonesAwaited::default();
+        for (_, tombstone) in self.keys.store().tombstones() {
+            for node in awaited.lacking(tombstone.dot) {
+                *why.by_peer.entry(node.clone()).or_default() += 1;
+            }
+            why.of_counters += u64::from(!awaited.is_settled(self.keys.context(), &tombstone));
+        }
+        why
+    }
+
+    pub(crate) fn has_many_transactions(&self) -> bool {
+        self.keys.store().atomic_group_count() > MAX_TRANSACTIONS
+    }
+}
+
+/// The reasons why tombstones have not been collected yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TombstonesAwaited {
+    /// The number of tombstones that each peer is not known to have. Excludes peers that have been
+    /// away for longer than [`Timing::away`](crate::Timing::away).
+    pub by_peer: BTreeMap<NodeId, u64>,
+    /// The number of counter tombstones that are waiting for all peers to learn of them, or for an
+    /// absent node that may hold more increments.
+    pub of_counters: u64,
+}
+
+/// The events that peers are known to have, which determine what may be collected.
+struct Awaited<'a> {
+    own: ReplicaId,
+    known: Vec<(&'a NodeId, Option<&'a Known>)>,
+    /// Up-to-date members of remote regions. They are also assumed to have the events in `old`.
+    far: Vec<(&'a NodeId, &'a Known)>,
+    old: &'a Context,
+    /// Each peer process with its [settled](crate::replica::peer::Process::settled) events.
+    settled: Vec<(ReplicaId, &'a Context)>,
+    is_anybody_away: bool,
+}
+
+impl<'a> Awaited<'a> {
+    /// Gathers the peers to wait for. `old` holds the events received at least [`FAR`] ago.
+    fn of(
+        config: &Config,
+        peers: &'a BTreeMap<NodeId, Peer>,
+        (regions, old): (&Regions, &'a Context),
+        now: Time,
+    ) -> Self {
+        let (mut known, mut far, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+        for peer in peers.values() {
+            let process = match &peer.process {
+                Some(process) if process.is_reader() && holds!("tombstones-skip-read-replicas") => {
+                    continue;
+                }
+                Some(process) => Some(process),
+                None if now.since(peer.seen) < config.timing.away => None,
+                None => continue,
+            };
+            if let Some(process) = process.filter(|process| !process.is_reader()) {
+                settled.push((process.replica, &process.settled));
+            }
+            match process {
+                Some(process) if regions.is_current(now, peer) => {
+                    far.push((&peer.node, &process.known));
+                }
+                process => known.push((&peer.node, process.map(|process| &process.known))),
+            }
+        }
+        Self {
+            own: config.replica,
+            known,
+            far,
+            old,
+            settled,
+            is_anybody_away: peers.values().any(Peer::is_absent),
+        }
+    }
+
+    /// Returns whether every awaited peer has all events of `group`.
+    fn all_have(&self, group: &AtomicGroup) -> bool {
+        let has = |known: &Known| known.has_group(group);
+        self.known.iter().all(|(_, known)| known.is_some_and(has))
+            && (group.is_in(self.old) || self.far.iter().all(|(_, known)| has(known)))
+    }
+
+    /// Returns the peers that are not known to have `event`.
+    fn lacking(&self, event: Dot) -> impl Iterator<Item = &'a NodeId> {
+        let has = move |known: &Known| known.contains(event);
+        let lacking = self.known.iter().filter(move |(_, k)| !k.is_some_and(has));
+        let far = if self.old.contains(event) {
+            &[]
+        } else {
+            &self.far[..]
+        };
+        let far = far.iter().filter(move |(_, known)| !has(known));
+        lacking
+            .map(|(node, _)| *node)
+            .chain(far.map(|(node, _)| *node))
+    }
+
+    /// Returns whether nothing concurrent with a counter's `tombstone` can still arrive: no
+    /// increment concurrent with a removal, and no removal concurrent with an
+    /// [inheritance](crate::replica::maintenance::counter_inheritance).
+    ///
+    /// This holds once all peers know the tombstone and we have the events they had at that point.
+    /// An absent node prevents it if it may hold more increments from a dead process, or may remove
+    /// inherited runs.
+    fn is_settled(&self, here: &Context, tombstone: &Tombstone) -> bool {
+        let counted = || tombstone.cuts.keys().map(|key| key.replica);
+        if counted().all(|replica| replica == self.own) {
+            return true;
+        }
+        let mut processes = self.settled.iter();
+        let is_heard = processes.all(|(_, settled)| settled.contains(tombstone.dot));
+        let runs = |replica| {
+            replica == self.own || self.settled.iter().any(|(running, _)| *running == replica)
+        };
+        // A process that nobody waits for may still return with a later total, until it is sealed.
+        if !counted().all(|replica| runs(replica) || here.is_sealed(replica)) {
+            return false;
+        }
+        let is_known = !tombstone.is_heirs() && counted().all(runs);
+        is_heard
+            && (is_known
+                || !self.is_anybody_away
+                || !holds!("heir-tombstone-waits-for-absent-members"))
+    }
+}

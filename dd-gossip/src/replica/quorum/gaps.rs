@@ -1,0 +1,58 @@
+//! Records possible losses of confirmed writes.
+//!
+//! A *gap* occurs when so many nodes have lost the writes they acknowledged that the cluster can't
+//! tell which writes were confirmed. Only stores that use [budgets](crate::budgets) track gaps.
+
+use std::sync::LazyLock;
+
+use crdt_core::{Crdt, MaxRegister, Shape, Timestamp, holds};
+
+use crate::keyspace::key_names::GAPS;
+use crate::replica::{Replica, UpdateError};
+use crate::time::Time;
+
+/// Log filters refer to this name, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_gossip::replica::gaps";
+
+/// The number of gaps and the cluster time of the latest one.
+type Gaps = MaxRegister<(u64, u64)>;
+
+impl Replica {
+    /// Returns the number of gaps and the cluster time of the latest one, or `None` if gaps are not
+    /// tracked.
+    pub(crate) fn gaps(&self) -> Option<(u64, u64)> {
+        // Cached, because this runs for every budget unit spent.
+        static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<Gaps>);
+        Gaps::view(self.value(GAPS, &SHAPE)).get()
+    }
+
+    /// Starts tracking gaps, unless they are tracked already.
+    pub(crate) fn follow_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
+        if self.gaps().is_some() {
+            return Ok(());
+        }
+        self.raise_gaps(now, (0, 0))
+    }
+
+    /// Records a gap, because this process gained its vote although too few other nodes had kept
+    /// their state. This must happen in the same step, so that no peer relies on the vote before
+    /// the gap is recorded.
+    pub(crate) fn note_gap(&mut self, now: Time) {
+        let Some((count, _)) = self.gaps().filter(|_| holds!("memory-gap-closes-period")) else {
+            return;
+        };
+        let at = self
+            .members_wall(now)
+            .or_else(|| self.cluster_clock.wall(now));
+        if let Err(error) = self.raise_gaps(now, (count.saturating_add(1), at.unwrap_or(0))) {
+            tracing::warn!(target: LOG_TARGET, %error, "a gap in the memory of the cluster is not noted: count the stocks of budgets");
+        }
+    }
+
+    fn raise_gaps(&mut self, now: Time, gaps: (u64, u64)) -> Result<(), UpdateError> {
+        self.write_at::<Gaps, _, _>(now, Timestamp::ZERO, GAPS, |known| {
+            known.raise(&gaps);
+            Ok(())
+        })
+    }
+}

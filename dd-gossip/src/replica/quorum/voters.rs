@@ -1,0 +1,94 @@
+//! Decides whether the nodes that hold a write form a majority that overlaps every read quorum.
+//!
+//! Counting members is not enough. Nodes that join on the minority side of a partition are members
+//! there, but the other side has never heard of them and still has a read quorum of its own.
+//!
+//! A node gets its vote from a majority of the voters, so the other side knows every holder that
+//! has voted. A read that misses the write can only hear from members that lack it. If those
+//! members do not outnumber the holders that have voted, they are not a majority in any view of the
+//! cluster. Unlike a "voters only" rule, this still lets a restarted member confirm a write
+//! together with a voter while a third member is down.
+
+use std::collections::BTreeSet;
+
+use crdt_core::holds;
+
+use crate::NodeId;
+use crate::replica::Replica;
+use crate::replica::quorum::Refresh;
+
+/// What we know about the votes of the other members.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Voters {
+    /// Members that have reported having a vote, in their current process or an earlier one.
+    known: BTreeSet<NodeId>,
+    /// The pending request for all members' votes, while a confirmation has too few voters.
+    poll: Option<Refresh>,
+    /// Whether membership is a fixed list, so that all nodes know all members.
+    is_fixed: bool,
+}
+
+impl Voters {
+    /// Returns the state for a replica that has been reset.
+    pub(crate) fn reset(&self) -> Self {
+        Self {
+            is_fixed: self.is_fixed,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_polling(&self) -> bool {
+        self.poll.is_some()
+    }
+}
+
+impl Replica {
+    /// Declares that all nodes have the same fixed list of members. Every member then counts
+    /// towards [`begin_confirm_at`](Self::begin_confirm_at), whether it has had a vote or not.
+    pub fn assume_fixed_members(&mut self) {
+        self.quorum.voters.is_fixed = true;
+    }
+
+    /// Records that `node` has reported having a vote.
+    pub(crate) fn note_voter(&mut self, node: &NodeId) {
+        let is_member = self.peers.get(node).is_some_and(|peer| peer.member);
+        if is_member && !self.quorum.voters.known.contains(node) {
+            self.quorum.voters.known.insert(node.clone());
+        }
+    }
+
+    /// Forgets the votes of nodes that are no longer members.
+    pub(crate) fn forget_former_voters(&mut self) {
+        let peers = &self.peers;
+        let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
+        self.quorum.voters.known.retain(is_member);
+        // Close any open poll, because it never asks a voter twice, even one that rejoins.
+        self.poll_voters(false);
+    }
+
+    /// Returns true if all members can be assumed to know that `node` is a member.
+    pub(crate) fn has_voted(&self, node: &NodeId) -> bool {
+        let voters = &self.quorum.voters;
+        voters.is_fixed || voters.known.contains(node) || *node == self.config.node && self.votes()
+    }
+
+    /// Returns true if the members outside of `holders` cannot form a read quorum, even if they
+    /// only know the holders that have voted.
+    pub(crate) fn has_enough_voters<'a>(
+        &self,
+        holders: impl Iterator<Item = &'a NodeId> + Clone,
+    ) -> bool {
+        let lacking = self.nodes().saturating_sub(holders.clone().count());
+        let voters = holders.filter(|node| self.has_voted(node)).count();
+        voters >= lacking || !holds!("new-nodes-do-not-form-majority")
+    }
+
+    /// Starts or stops asking the members whether they vote, which acknowledgements don't report.
+    pub(crate) fn poll_voters(&mut self, is_needed: bool) {
+        if is_needed && !self.quorum.voters.is_polling() {
+            self.quorum.voters.poll = Some(self.ask_all());
+        } else if let Some(poll) = self.quorum.voters.poll.take_if(|_| !is_needed) {
+            self.end_refresh(poll);
+        }
+    }
+}

@@ -1,0 +1,411 @@
+//! Applies the syncs, pushes and reconciliations received from peers.
+
+use crdt_core::{Context, Dot, holds};
+
+use crate::NodeId;
+use crate::replica::peer::Peer;
+use crate::replica::peer::due::Due;
+use crate::replica::peers::Mark;
+use crate::replica::{Damage, Replica};
+use crate::sync::receiver::{End, Held, IncomingSync, Step};
+use crate::time::Time;
+use crate::wire::frame::{Data, FrameError, SyncKind};
+
+/// Maximum number of peers checked at a time for missing events that we received. Checking every
+/// peer uses ten times the bandwidth in a full mesh of 40 nodes.
+const MAX_RELAYED: usize = 4;
+
+/// A peer that is missing more events than this has to request them instead of getting a push.
+pub(crate) const FEW_EVENTS: u64 = 256;
+
+/// Maximum number of consecutive attempts to receive a sync in one step. An interrupted attempt is
+/// discarded, so a link that keeps breaking would otherwise never deliver anything.
+const MAX_ATOMIC_ATTEMPTS: u8 = 3;
+
+impl Replica {
+    pub(crate) fn data(&mut self, now: Time, node: &NodeId, data: &Data) -> Result<(), FrameError> {
+        let (limits, hashes) = (self.accepted, self.keys.hashes());
+        let bytes = self
+            .process(node)?
+            .catch_up
+            .incoming
+            .bytes_completed_by(data);
+        let _shown = self.keys.show_for(bytes);
+        let here = self.keys.context().clone();
+        let process = self.process(node)?;
+        let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
+        let step = incoming.handle(now, data, from, &limits, &hashes)?;
+        drop(here);
+        if data.kind == SyncKind::Ordinary
+            && data.number == 0
+            && let Some(peer) = self.peers.get_mut(node)
+        {
+            peer.sync_attempts = peer.sync_attempts.saturating_add(1);
+        }
+        match step {
+            Step::Wait => {}
+            Step::Ask => {
+                self.counts.sessions_broken += 1;
+                self.ask_anew(now, node)?;
+            }
+            Step::Begin(floor) => {
+                self.check_floor(&floor)?;
+                self.keys.take_over(&Context::new(), &floor);
+            }
+            Step::Apply(unit) => {
+                // A tombstone covers every event of a sealed incarnation, even ones it never
+                // created.
+                let mut removals = unit.tombstones.iter().map(|(_, tombstone)| &tombstone.seen);
+                let sealed = removals.find(|seen| seen.is_sealed(self.config.replica));
+                if sealed.is_some_and(|seen| self.is_sealed_by(node, seen)) {
+                    return Ok(());
+                }
+                let events = self.check_unit(&unit)?;
+                let process = self.process(node)?;
+                process.catch_up.asked = process.catch_up.asked.map(|_| now);
+                process.catch_up.brought += events.len() as u64;
+                process.known.extend_sorted(&events);
+                process.catch_up.incoming.defer(unit, events);
+            }
+            Step::Ranges {
+                sync,
+                context,
+                ranges,
+            } => {
+                if self.is_sealed_by(node, &context) {
+                    return Ok(());
+                }
+                self.check_context(&context)?;
+                let view = self.keys.freeze();
+                // The comparison may scan many events, so let readers use a stale view.
+                let _shown = self.keys.show();
+                let process = self.process(node)?;
+                let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
+                if let Some((number, bits)) = answer {
+                    process.due.add(Due::Differs { sync, number, bits });
+                }
+                self.counts.ranges_compared += ranges.len() as u64;
+            }
+            Step::End(end) => self.take_over(now, node, end)?,
+            Step::Held => {
+                self.peers.mark(Mark::Held, node, true);
+                let process = self.process(node)?;
+                process.push.heard = Some(now);
+                let held = process.catch_up.incoming.newest_held();
+                let context = held.map(|held| held.context.clone()).unwrap_or_default();
+                if self.is_sealed_by(node, &context) {
+                    self.abandon_incoming(node);
+                    return Ok(());
+                }
+                self.check_newest_push(node)?;
+                if !context.seals().is_empty() {
+                    self.keys.adopt_seals(&context);
+                }
+            }
+        }
+        if !self.awaits_end_of_sync(node) {
+            self.apply_deferred(now, node)?;
+        }
+        self.apply_due_pushes(now)
+    }
+
+    /// Returns true if the units of the open sync from `node` should stay queued.
+    fn awaits_end_of_sync(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| {
+            let process = peer.process.as_ref();
+            peer.sync_attempts <= MAX_ATOMIC_ATTEMPTS
+                && process.is_some_and(|process| process.catch_up.incoming.may_be_short())
+        })
+    }
+
+    /// Applies the queued units of a sync from `node` in one step.
+    fn apply_deferred(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
+        let units = self.process(node)?.catch_up.incoming.take_deferred();
+        // One large unit would otherwise show readers the state between two units.
+        let _shown = (units.len() > 1).then(|| self.keys.show());
+        for (unit, events) in &units {
+            self.syncing.unsettled.add(events, self.keys.context());
+            self.count_events(events);
+            self.keys.apply(unit, events);
+        }
+        if units.iter().any(|(_, events)| !events.is_empty()) {
+            self.note_news(now, node);
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if a peer's `context` contradicts one of our seals. That peer will be reset,
+    /// and we must not accept its data.
+    fn contradicts(&self, context: &Context) -> bool {
+        context.contradicts(self.keys.context())
+    }
+
+    /// Finishes an incoming sync or reconciliation by adopting the peer's context.
+    fn take_over(&mut self, now: Time, node: &NodeId, end: End) -> Result<(), FrameError> {
+        let (context, floor) = (&end.context, &end.floor);
+        if self.is_sealed_by(node, context) {
+            self.abandon_incoming(node);
+            return Ok(());
+        }
+        self.check_end(context, floor)?;
+        if let Some(process) = self.peers.process(node) {
+            let theirs = &process.catch_up.incoming.unsettled;
+            self.syncing.unsettled.inherit(theirs, self.keys.context());
+        }
+        self.apply_deferred(now, node)?;
+        if let Some(comparison) = end.comparison {
+            let events = self.check_comparison(&comparison, context)?;
+            // A read replica adopts its source's state regardless of its own.
+            if self.contradicts(context) && !self.is_reader() {
+                return self.ask_anew(now, node);
+            }
+            // A read replica may have seen a removal that the cluster has lost. It then lacks the
+            // removed values, which the source still has.
+            if self.is_reader()
+                && self.keys.context().contradicts(context)
+                && !self.keys.freeze().live().has_all(comparison.kept())
+                && holds!("lost-delete-resets-read-replica")
+            {
+                self.stop_replicating(Damage::Ahead);
+                return Ok(());
+            }
+            self.count_events(&events);
+            self.keys.commit(&comparison, context, floor);
+            self.counts.comparisons_received += 1;
+            self.process(node)?.catch_up.brought += events.len() as u64;
+        } else {
+            if !self.keys.may_take_over_seals(context) || self.contradicts(context) {
+                // The events we have seen from a dead incarnation may have changed since the sync
+                // started.
+                return self.ask_anew(now, node);
+            }
+            self.keys.take_over(context, floor);
+            self.counts.exchanges_received += 1;
+        }
+        self.settle_events(node, context);
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.sync_attempts = 0;
+        }
+        let process = self.process(node)?;
+        process.states(context);
+        process.due.add(Due::Ack(end.sync));
+        process.catch_up.asked = None;
+        process.catch_up.deferred = false;
+        self.compare_with_source(now, node);
+        self.note_caught_up(node);
+        self.ask_deferred();
+        self.begin_pushes(now, node, context);
+        self.note_news(now, node);
+        Ok(())
+    }
+
+    /// Enables pushes to a peer that has never requested a sync, if its `context` lacks only a few
+    /// of our events. Waiting for equal contexts would not work, because they rarely match when
+    /// many nodes write.
+    fn begin_pushes(&mut self, now: Time, node: &NodeId, context: &Context) {
+        let here = self.keys.context().clone();
+        let Ok(process) = self.process(node) else {
+            return;
+        };
+        let outgoing = &mut process.outgoing;
+        let is_first = outgoing.base.is_none() && outgoing.syncs == 0;
+        if is_first && here.difference(context).len() <= FEW_EVENTS {
+            outgoing.base = Some(context.clone());
+            self.schedule_pushes(now);
+        }
+    }
+
+    /// Applies buffered pushes whose dependencies are met, until none is left that can be applied.
+    fn apply_due_pushes(&mut self, now: Time) -> Result<(), FrameError> {
+        let nodes: Vec<NodeId> = self.peers.marked(Mark::Held).iter().cloned().collect();
+        let mut progress = true;
+        while std::mem::take(&mut progress) {
+            for node in &nodes {
+                while let Some(held) = self.due_push(node) {
+                    if self.contradicts(&held.context) {
+                        self.ask_anew(now, node)?;
+                        break;
+                    }
+                    self.apply_pushes(now, &[(node.clone(), held)])?;
+                    progress = true;
+                }
+            }
+            if !progress && nodes.len() > 1 {
+                let pushes = self.take_entangled_pushes(&nodes);
+                progress = !pushes.is_empty();
+                if progress {
+                    self.apply_pushes(now, &pushes)?;
+                }
+            }
+        }
+        for node in &nodes {
+            let process = self.peers.process(node);
+            if process.is_none_or(|process| process.catch_up.incoming.newest_held().is_none()) {
+                self.peers.mark(Mark::Held, node, false);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a batch of pushes whose dependencies are met when they are applied together.
+    fn apply_pushes(&mut self, now: Time, pushes: &[(NodeId, Held)]) -> Result<(), FrameError> {
+        let _shown = match pushes {
+            [(_, only)] if only.units.len() == 1 => self.keys.show_for(only.bytes),
+            // With several units, any one may be slow, and publishing a view at that point would
+            // expose a partly applied push.
+            _ => Some(self.keys.show()),
+        };
+        // A push's context may cover events of the other pushes, so apply all events first.
+        for (node, held) in pushes {
+            self.syncing
+                .unsettled
+                .inherit(&held.unsettled, self.keys.context());
+            for unit in &held.units {
+                let events = unit.events();
+                self.note_brought(node, &events);
+                self.count_events(&events);
+                self.keys.apply(unit, &events);
+            }
+        }
+        for (node, held) in pushes {
+            self.keys.take_over(&held.context, &held.floor);
+            self.syncing
+                .unsettled
+                .settle(&held.context, &held.unsettled);
+            self.counts.flushes_received += 1;
+            let process = self.process(node)?;
+            process.states(&held.context);
+            process.due.add(Due::Ack(held.sync));
+            self.begin_pushes(now, node, &held.context);
+            self.note_news(now, node);
+        }
+        Ok(())
+    }
+
+    /// Removes and returns the buffered pushes that depend only on each other. Such cycles arise
+    /// when two nodes write and their frames reach a third late: each push depends on part of a
+    /// push from the other node.
+    fn take_entangled_pushes(&mut self, nodes: &[NodeId]) -> Vec<(NodeId, Held)> {
+        let incoming = |node: &NodeId| {
+            let process = self.peers.process(node);
+            process.map(|process| &process.catch_up.incoming)
+        };
+        let held = |node| Some((node, incoming(node)?.held().count()));
+        let all = nodes.iter().filter_map(held);
+        let mut pushes: Vec<(&NodeId, usize)> = all.filter(|(_, held)| *held > 0).collect();
+        loop {
+            if pushes.len() < 2 || !holds!("dependent-pushes-apply-together") {
+                return Vec::new();
+            }
+            let mut here = self.keys.context().clone();
+            for held in pushes.iter().filter_map(|(node, most)| {
+                let held = incoming(node)?.held();
+                Some(held.take(*most))
+            }) {
+                held.for_each(|held| here.union(&held.brings()));
+            }
+            let is_due = |held: &&Held| held.needs_only(&here) && !self.contradicts(&held.context);
+            let due = pushes.iter().map(|(node, most)| {
+                let held = incoming(node).into_iter().flat_map(IncomingSync::held);
+                (*node, held.take(*most).take_while(is_due).count())
+            });
+            let due: Vec<(&NodeId, usize)> = due.filter(|(_, held)| *held > 0).collect();
+            if due == pushes {
+                break;
+            }
+            pushes = due;
+        }
+        let pushes = pushes.into_iter();
+        let pushes: Vec<(NodeId, usize)> = pushes.map(|(node, n)| (node.clone(), n)).collect();
+        let mut taken = Vec::new();
+        for (node, held) in pushes {
+            if let Ok(process) = self.process(&node) {
+                let held = (0..held).filter_map(|_| process.catch_up.incoming.take_due());
+                taken.extend(held.map(|held| (node.clone(), held)));
+            }
+        }
+        taken
+    }
+
+    fn count_events(&mut self, events: &[Dot]) {
+        let context = self.keys.context();
+        let known = events.iter().filter(|dot| context.contains(**dot));
+        self.counts.events_known += known.count() as u64;
+        self.counts.events_received += events.len() as u64;
+    }
+
+    /// Counts the sync in progress from `node`, if any, as aborted.
+    pub(crate) fn count_cut(&mut self, node: &NodeId) {
+        let process = self.peers.process(node);
+        self.counts
+            .cut(process.and_then(|process| process.catch_up.incoming.under_way()));
+    }
+
+    /// Discards the buffered pushes and incomplete syncs of a peer whose frame was rejected.
+    /// Otherwise frames from other peers could still cause them to be applied.
+    pub(crate) fn abandon_incoming(&mut self, node: &NodeId) {
+        self.count_cut(node);
+        if let Ok(process) = self.process(node) {
+            process.catch_up.incoming.give_up();
+        }
+    }
+
+    fn check_newest_push(&self, node: &NodeId) -> Result<(), FrameError> {
+        let process = self.peers.process(node);
+        let Some(held) = process.and_then(|process| process.catch_up.incoming.newest_held()) else {
+            return Ok(());
+        };
+        self.check_end(&held.context, &held.floor)?;
+        for unit in &held.units {
+            self.check_unit(unit)?;
+        }
+        Ok(())
+    }
+
+    fn due_push(&mut self, node: &NodeId) -> Option<Held> {
+        let incoming = &self.peers.process(node)?.catch_up.incoming;
+        if !incoming.is_due(self.keys.context()) {
+            return None;
+        }
+        self.process(node).ok()?.catch_up.incoming.take_due()
+    }
+
+    /// Abandons the transfer in progress from `node` and requests all missing events again. The
+    /// request is deferred if we may not send it yet.
+    pub(crate) fn ask_anew(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
+        self.count_cut(node);
+        let ask = self.may_ask(now, node);
+        let process = self.process(node)?;
+        process.catch_up.incoming.give_up();
+        process.due.add(Due::Context { asks: ask });
+        process.catch_up.deferred = !ask;
+        Ok(())
+    }
+
+    /// Propagates newly received events. This includes scheduling digests to a few random peers
+    /// that may be missing them, which then do the same.
+    fn note_news(&mut self, now: Time, from: &NodeId) {
+        self.feed(now);
+        self.bring_on(now, from);
+        let at = now + self.config.timing.relay;
+        let relayed = self.peers.marked(Mark::Relayed);
+        let asked = relayed.len() - usize::from(relayed.contains(from));
+        let more = MAX_RELAYED.saturating_sub(asked);
+        if more > 0 {
+            let is_asked = |node: &NodeId| node == from || relayed.contains(node);
+            let runs = |peer: &&Peer| peer.process.as_ref().is_some_and(|of| !of.is_reader());
+            let others = self.peers.values().filter(runs);
+            let others = others.filter(|peer| !peer.is_far && !is_asked(&peer.node));
+            let mut others: Vec<NodeId> = others.map(|peer| peer.node.clone()).collect();
+            for _ in 0..more.min(others.len()) {
+                let node = others.swap_remove(self.rng.below(others.len()));
+                if let Ok(process) = self.process(&node) {
+                    process.push.relay_at = Some(at);
+                }
+                self.peers.mark(Mark::Relayed, &node, true);
+            }
+        }
+        self.note_different(now);
+        self.schedule_forgetting(now);
+    }
+}

@@ -1,0 +1,298 @@
+//! Builds outgoing frames on demand. Control frames take priority over data.
+
+use bytes::Bytes;
+use crdt_core::Context;
+
+use crate::NodeId;
+use crate::config::{MAX_CHUNK, MAX_PART, MIN_CHUNK};
+use crate::replica::Replica;
+use crate::replica::peer::Process;
+use crate::replica::peer::comparison::{ConfirmQuestion, ContextQuestion};
+use crate::replica::peer::due::Due;
+use crate::sync::sender::Sizes;
+use crate::time::Time;
+use crate::wire::context_chunks;
+use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
+use crate::wire::node_state::NodeState;
+
+/// Number of origins or peers above which we advertise our features, which allow shorter pushes and
+/// responses.
+const FEW: usize = 8;
+
+impl Replica {
+    /// Builds the next frame for `node`, or returns `None` if there is nothing to send.
+    pub fn poll_transmit(&mut self, now: Time, node: &NodeId) -> Option<Bytes> {
+        let Some(frame) = self.next_frame(now, node) else {
+            self.settle_peer(node);
+            return None;
+        };
+        let bytes = frame.encode();
+        self.counts.frames_sent += 1;
+        self.counts.bytes_sent += bytes.len() as u64;
+        self.counts.sent.of(&frame).count(bytes.len());
+        Some(bytes)
+    }
+
+    /// Returns the peers for which [`poll_transmit`](Self::poll_transmit) may have a frame, ordered
+    /// by name. Other peers have none until the next input or the
+    /// [`poll_timeout`](Self::poll_timeout) deadline.
+    pub fn ready_peers(&self) -> impl Iterator<Item = &NodeId> {
+        let ready = self.peers.touched().filter(|peer| peer.connected);
+        ready.map(|peer| &peer.node)
+    }
+
+    fn next_frame(&mut self, now: Time, node: &NodeId) -> Option<Frame> {
+        let peer = self.peers.get_mut(node).filter(|peer| peer.connected)?;
+        if std::mem::take(&mut peer.hello_due) {
+            peer.hello_sent = Some(now);
+            let heard = peer.process.is_some();
+            let (nonce, replica) = (self.config.nonce, self.config.replica);
+            return Some(Frame::Hello {
+                nonce,
+                replica,
+                heard,
+            });
+        }
+        let bind = peer.process.as_ref()?.bind_out;
+        let body = self
+            .next_due_frame(now, node)
+            .or_else(|| self.next_data_frame(now, node).map(Body::Data))?;
+        Some(Frame::Bound { bind, body })
+    }
+
+    fn next_due_frame(&mut self, now: Time, node: &NodeId) -> Option<Body> {
+        if self.is_stranger(node) {
+            return self.next_for_stranger(node);
+        }
+        loop {
+            self.announce_settled(node);
+            let due = self.take_due(node)?;
+            if let Some(frame) = self.due_frame(now, node, due) {
+                return Some(frame);
+            }
+        }
+    }
+
+    /// Dequeues the first control frame that may be sent to `node` now.
+    fn take_due(&mut self, node: &NodeId) -> Option<Due> {
+        let context = self.keys.context();
+        let many = context.origins().max(self.peers.len()) > FEW;
+        let has_many = self.is_reader() || self.has_region() || many;
+        let process = self.peers.get_mut(node)?.process.as_mut()?;
+        let first = process.due.first();
+        let tells = has_many || first.is_some() && !context.seals().is_empty();
+        let is_ack = matches!(first, Some(Due::Ack(_)));
+        if tells && !is_ack && !std::mem::replace(&mut process.knows_features, true) {
+            return Some(Due::Features);
+        }
+        let (open, is_far) = (process.comparison.confirm, process.is_far);
+        process.due.take_first(|due| match due {
+            Due::Query => self.quorum.waits_for(node),
+            // Keep only one request outstanding to a peer in another region. If writes outpace
+            // responses, each request would otherwise supersede the previous one. A peer in our
+            // region already has the events in question.
+            Due::Confirm { number, .. } => !is_far || open.is_none_or(|of| of.number == *number),
+            _ => true,
+        })
+    }
+
+    /// Builds the control frame for `due`, or returns `None` if there is nothing to send.
+    fn due_frame(&mut self, now: Time, node: &NodeId, due: Due) -> Option<Body> {
+        let votes = self.votes();
+        Some(match due {
+            Due::Ack(sync) => Body::Ack(sync),
+            Due::Features => {
+                let unsettled = self.peers.process(node)?.outgoing.unsettled.clone();
+                let clock = self.take_clock_state(node);
+                Body::Features(self.features_for(node), NodeState { unsettled, clock })
+            }
+            Due::Clock => match self.stated_wall(now, node) {
+                0 => return None,
+                wall => Body::Clock(wall),
+            },
+            Due::Kept => {
+                // A peer only needs to know about its own events.
+                let replica = self.process(node).ok()?.replica;
+                let context = self.disk.events_of(replica)?;
+                Body::Kept(context)
+            }
+            Due::Same(hash) => Body::Same(hash),
+            Due::Context { asks } => self.next_part_of_context(now, node, asks)?,
+            Due::Has(number) => Body::Answer {
+                number,
+                votes,
+                answer: Answer::Has,
+            },
+            Due::Answer { number, hash } => self.answer(node, number, hash)?,
+            Due::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
+            Due::SealAnswer { number, digests } => Body::SealAnswer { number, digests },
+            Due::SealAsk(number) => Body::SealAsk {
+                number,
+                last: self.seals_asked(number)?,
+            },
+            Due::Confirm { number, newest } => {
+                self.process(node).ok()?.comparison.confirm = Some(ConfirmQuestion {
+                    number,
+                    newest,
+                    at: now,
+                });
+                Body::Confirm { number, newest }
+            }
+            Due::Query => self.query(now, node)?,
+            Due::Digest => {
+                let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
+                self.process(node).ok()?.comparison.digest = Some((hash, context));
+                Body::Digest {
+                    hash,
+                    fingerprint: self.keys.fingerprint() as u64,
+                    wall: self.stated_wall(now, node),
+                }
+            }
+        })
+    }
+
+    /// Builds the response to context query `number`. `asked` is the hash of the requester's
+    /// context.
+    fn answer(&mut self, node: &NodeId, number: u64, asked: u128) -> Option<Body> {
+        let (votes, hashes) = (self.votes(), self.keys.hashes());
+        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
+        let process = self.process(node).ok()?;
+        let short = process.reply((number, asked), (&context, hash), &hashes);
+        let answer = short.unwrap_or_else(|| {
+            if asked == hash {
+                Answer::Equal
+            } else if context.truncated(MAX_CONTEXT) == context {
+                Answer::Context(context)
+            } else {
+                Answer::TooLong
+            }
+        });
+        Some(Body::Answer {
+            number,
+            votes,
+            answer,
+        })
+    }
+
+    /// Builds a query for the peer's context. Repeats the previous query if it is unanswered.
+    fn query(&mut self, now: Time, node: &NodeId) -> Option<Body> {
+        let covers = self.quorum.last();
+        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
+        let comparison = &mut self.process(node).ok()?.comparison;
+        let former = comparison.question.take();
+        let question = match former.filter(|asked| !asked.answered) {
+            Some(asked) => ContextQuestion { at: now, ..asked },
+            None => {
+                comparison.questions += 1;
+                ContextQuestion {
+                    number: comparison.questions,
+                    covers,
+                    context,
+                    hash,
+                    at: now,
+                    answered: false,
+                }
+            }
+        };
+        let (number, hash) = (question.number, question.hash);
+        comparison.question = Some(question);
+        Some(Body::Query { number, hash })
+    }
+
+    /// Builds the next part of our context report. If `asks` is set, the last part also requests
+    /// the events we are missing.
+    fn next_part_of_context(&mut self, now: Time, node: &NodeId, asks: bool) -> Option<Body> {
+        let own = self.config.replica;
+        let context = self.keys.context().clone();
+        let process = self.process(node).ok()?;
+        let comparison = &mut process.comparison;
+        if comparison.untold.is_empty() {
+            comparison.untold = context_chunks::parts(&context, &comparison.told);
+        }
+        let mut part = comparison.untold.pop_front().unwrap_or_default();
+        // Always include our own entry: the peer relies on knowing every event we have created so
+        // far.
+        part.set(own, context.get(own).cloned().unwrap_or_default());
+        comparison.told.union(&part);
+        let is_last = comparison.untold.is_empty();
+        if is_last && asks {
+            process.catch_up.asked = Some(now);
+            process.catch_up.deferred = false;
+        }
+        process.due.add_if(!is_last, Due::Context { asks });
+        Some(Body::Want {
+            ask: match is_last && asks {
+                true => Ask::Everything,
+                false => Ask::Nothing,
+            },
+            context: part,
+        })
+    }
+
+    pub(crate) fn sizes(&self) -> Sizes {
+        Sizes {
+            chunk: self.config.chunk.clamp(MIN_CHUNK, MAX_CHUNK),
+            part: self.config.part.clamp(1, MAX_PART),
+        }
+    }
+
+    /// Returns `true` if this replica sends events to `node`.
+    pub(crate) fn sends_to(&self, node: &NodeId) -> bool {
+        let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
+        !self.gives_nothing() && (!self.is_reader() || is_fed())
+    }
+
+    fn next_data_frame(&mut self, now: Time, node: &NodeId) -> Option<Data> {
+        if !self.sends_to(node) {
+            return None;
+        }
+        let sizes = self.sizes();
+        let process = self.process(node).ok()?;
+        if process.outgoing.sync.is_none() {
+            let sync = self.new_push(now, node, None)?;
+            self.process(node).ok()?.outgoing.sync = Some(sync);
+        }
+        self.rebase_sync(now, node);
+        // Encoding a large value may be slow. No writes happen meanwhile, so readers can use a
+        // view.
+        let is_made = self.process(node).ok()?.outgoing.sync.as_ref()?.is_made();
+        let _shown = (!is_made).then(|| self.keys.show());
+        let process = self.process(node).ok()?;
+        let sync = process.outgoing.sync.as_mut()?;
+        let data = sync.next_frame(now, sizes)?;
+        if data.ends == Ends::Sync {
+            let (id, kind, context) = (sync.id(), sync.kind(), sync.context().clone());
+            process.outgoing.base = Some(context.clone());
+            process.outgoing.last_end = Some(context.clone());
+            process.outgoing.floor = sync.floor().clone();
+            process.push.unacknowledged.push_back((id, context));
+            process.outgoing.sync = None;
+            match kind {
+                SyncKind::Ordinary => self.counts.exchanges_sent += 1,
+                SyncKind::Push => self.counts.flushes_sent += 1,
+                SyncKind::Reconciliation => self.counts.comparisons_sent += 1,
+            }
+            // Writes made during the sync go out with the next push.
+            self.schedule_push(now, node);
+            self.announce_settled(node);
+        }
+        Some(data)
+    }
+
+    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
+    /// finish.
+    fn rebase_sync(&mut self, now: Time, node: &NodeId) {
+        let interval = self.config.timing.flush;
+        let peer = self.peers.get_mut(node);
+        let Some(process) = peer.and_then(|peer| peer.process.as_mut()) else {
+            return;
+        };
+        let has = |news: &Context| process.known.has_all(news);
+        if let Some(sync) = &mut process.outgoing.sync
+            && sync.is_outdated(now, interval, self.keys.context(), has)
+        {
+            let renewed = sync.renew(self.keys.freeze());
+            self.counts.exchanges_renewed += u64::from(renewed);
+        }
+    }
+}

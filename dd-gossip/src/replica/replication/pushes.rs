@@ -1,0 +1,234 @@
+//! Schedules and builds the pushes that deliver new events to peers.
+
+use crate::NodeId;
+use crate::replica::Replica;
+use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, SUMS_SEALS, Takes};
+use crate::sync::sender::{Base, Brings, DuePush, LARGE_PUSH, MadePush, OutgoingSync, SharedPush};
+use crate::time::Time;
+
+/// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
+pub const MAX_PUSH_EVENTS: u64 = 4096;
+
+impl Replica {
+    /// Returns the push that is due for `node`, if it is a large one. O(1).
+    ///
+    /// Building it in [`poll_transmit`](Self::poll_transmit) would block writers. A caller that
+    /// keeps the replica behind a lock can instead [build](DuePush::make) the push without the lock
+    /// and pass it to [`begin_push`](Self::begin_push).
+    pub fn large_push(&self, now: Time, node: &NodeId) -> Option<DuePush> {
+        let process = self.peers.process(node)?;
+        let is_due = process.outgoing.sync.is_none() && process.push.may_go(now);
+        if !is_due || !self.sends_to(node) || process.is_fed() && !self.may_feed(now) {
+            return None;
+        }
+        let (brings, lacking) = self.news_for(now, node)?;
+        if !(LARGE_PUSH..=MAX_PUSH_EVENTS).contains(&lacking) {
+            return None;
+        }
+        let base = base_of(process)?;
+        let is_made = self.shared_push(process, &brings, &base).is_some();
+        (!is_made).then(|| self.due_push_of(base, brings))
+    }
+
+    /// Queues a push from [`large_push`](Self::large_push) as the next data for `node`.
+    ///
+    /// The replica may have been used in any way in between. An outdated `push` is dropped.
+    pub fn begin_push(&mut self, now: Time, node: &NodeId, push: MadePush) {
+        let process = self.peers.process(node);
+        if process.is_some_and(|process| process.outgoing.sync.is_none()) && self.sends_to(node) {
+            let sync = self.new_push(now, node, push.0);
+            let interval = self.config.timing.flush;
+            if let (Some(sync), Ok(process)) = (sync, self.process(node)) {
+                process.outgoing.sync = Some(sync);
+                // The push does not include events that were written while it was being built.
+                process.push_after(now, interval);
+            }
+        }
+    }
+
+    /// Returns a push of new events, if one is due and the peer can accept it. Members get our own
+    /// events, and read replicas get events from all origins.
+    pub(crate) fn new_push(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        made: Option<SharedPush>,
+    ) -> Option<OutgoingSync> {
+        let process = self.process(node).ok()?;
+        if process.push.due_at.take_if(|at| *at <= now).is_some() {
+            process.push.is_due = true;
+        }
+        if !process.push.may_go(now) {
+            return None;
+        }
+        if process.is_fed() && !self.may_feed(now) {
+            let later = now + self.config.timing.hold;
+            self.process(node).ok()?.push.due_at = Some(later);
+            return None;
+        }
+        // Computed this late because, when we also forward events, it compares whole contexts.
+        let news = self.news_for(now, node);
+        let process = self.process(node).ok()?;
+        process.push.is_due = false;
+        let (brings, lacking) = news.filter(|(_, lacking)| *lacking > 0)?;
+        process.push.last = Some(now);
+        process.outgoing.syncs += 1;
+        let id = process.outgoing.syncs;
+        let is_small = lacking <= MAX_PUSH_EVENTS || made.is_some();
+        let push = is_small.then(|| self.push_for(node, (brings, lacking), made));
+        push.flatten().map(|push| push.into_sync(id)).or_else(|| {
+            let (known, chunk) = (self.peers.process(node)?.known.whole(), self.sizes().chunk);
+            Some(OutgoingSync::ordinary(id, self.keys.freeze(), known, chunk))
+        })
+    }
+
+    /// Returns a push for a peer that is missing `lacking` events, or `None` if they can't be sent
+    /// as a push. Prefers `made`, then a push built for another peer, and otherwise builds one.
+    fn push_for(
+        &mut self,
+        node: &NodeId,
+        (brings, lacking): (Brings, u64),
+        made: Option<SharedPush>,
+    ) -> Option<SharedPush> {
+        let process = self.peers.process(node)?;
+        let (base, slot) = (base_of(process)?, slot_of(process));
+        let push = match made.filter(|made| made.fits(&brings, &base)) {
+            Some(made) => made,
+            None if lacking > MAX_PUSH_EVENTS => return None,
+            None => {
+                if let Some(shared) = self.shared_push(process, &brings, &base) {
+                    return Some(shared.clone());
+                }
+                let _shown = self.keys.show();
+                self.due_push_of(base, brings).make().0?
+            }
+        };
+        let has_others = self.peers.processes().nth(1).is_some();
+        self.shared_pushes[slot] = has_others.then(|| push.for_others()).flatten();
+        Some(push)
+    }
+
+    /// Returns the push built for another peer, if it can be reused for this one.
+    fn shared_push(&self, process: &Process, brings: &Brings, base: &Base) -> Option<&SharedPush> {
+        let shared = self.shared_pushes[slot_of(process)].as_ref();
+        shared.filter(|push| push.is_current(self.keys.context()) && push.fits(brings, base))
+    }
+
+    fn due_push_of(&self, base: Base, brings: Brings) -> DuePush {
+        DuePush {
+            snapshot: self.keys.freeze(),
+            base,
+            brings,
+            sizes: self.sizes(),
+            hashes: self.keys.hashes(),
+        }
+    }
+
+    /// Pushes local events immediately, without further batching. Peers that we don't push to are
+    /// asked to confirm that they have the events.
+    pub fn push_now(&mut self, now: Time) {
+        self.schedule_pushes(now);
+        self.ask_far_members();
+        for process in self.peers.processes_mut() {
+            if process.push.due_at.take().is_some() {
+                process.push.is_due = true;
+            }
+        }
+    }
+
+    /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
+    /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
+    pub(crate) fn hurry_pushes(&mut self) {
+        for process in self.peers.processes_mut() {
+            process.hurry_push();
+        }
+    }
+
+    /// Like [`hurry_pushes`](Self::hurry_pushes), for one peer that has acknowledged a push. Does
+    /// nothing unless a writer is waiting.
+    pub(crate) fn hurry_push(&mut self, node: &NodeId) {
+        if self.quorum.has_writers()
+            && let Ok(process) = self.process(node)
+        {
+            process.hurry_push();
+        }
+    }
+
+    /// Returns whether all local writes have been handed to the transport for `node`, or `node`
+    /// already has them.
+    ///
+    /// Also returns `true` for a disconnected peer, to which nothing can be sent, and for a read
+    /// replica, which is never waited for. For a peer in another region, it is enough that one
+    /// member outside our region has the writes.
+    pub fn has_sent_all(&self, node: &NodeId) -> bool {
+        let newest = self.keys.context().max(self.config.replica);
+        self.holds_own(node, |process| {
+            let base = process.outgoing.base.as_ref();
+            let sent = base.map_or(0, |base| base.max(self.config.replica));
+            let is_sent = process.is_pushed_to() && process.outgoing.sync.is_none();
+            process.known.max(self.config.replica) >= newest || is_sent && sent >= newest
+        })
+    }
+
+    /// Like [`has_sent_all`](Self::has_sent_all), but the peer must have confirmed receipt.
+    pub fn has_received_all(&self, node: &NodeId) -> bool {
+        let own = self.config.replica;
+        let newest = self.keys.context().max(own);
+        self.holds_own(node, |process| process.known.max(own) >= newest)
+    }
+
+    /// Returns whether `has` holds for `node`, or for a peer that forwards our writes to it.
+    fn holds_own(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
+        let peer = self.peers.get(node);
+        let Some((peer, process)) = peer.and_then(|peer| Some((peer, peer.process.as_ref()?)))
+        else {
+            return true;
+        };
+        let mut far = self.peers.values().filter(|other| other.is_far);
+        let far_has = |other: &Peer| other.process.as_ref().is_some_and(&has);
+        self.gives_nothing()
+            || process.is_reader()
+            || has(process)
+            || peer.is_far && far.any(far_has)
+    }
+
+    /// Schedules a push of our own events to every connected peer, and of all events to read
+    /// replicas. It is due immediately if the push interval has elapsed since the last push, and is
+    /// batched until then otherwise.
+    pub(crate) fn schedule_pushes(&mut self, now: Time) {
+        let (own, interval) = (self.config.replica, self.config.timing.flush);
+        let here = self.keys.context();
+        let newest = (own, here.max(own));
+        for process in self.peers.processes_mut() {
+            process.schedule_push(now, here, newest, interval);
+        }
+        self.schedule_forgetting(now);
+    }
+
+    /// Like [`schedule_pushes`](Self::schedule_pushes), for a single peer.
+    pub(crate) fn schedule_push(&mut self, now: Time, node: &NodeId) {
+        let (own, interval) = (self.config.replica, self.config.timing.flush);
+        let here = self.keys.context().clone();
+        let newest = (own, here.max(own));
+        if let Ok(process) = self.process(node) {
+            process.schedule_push(now, &here, newest, interval);
+        }
+        self.schedule_forgetting(now);
+    }
+}
+
+/// Returns the state that the next push to `process` builds on.
+fn base_of(process: &Process) -> Option<Base> {
+    let (outgoing, counts) = (&process.outgoing, process.features & COUNTS_FROM_LAST != 0);
+    Some(Base {
+        context: outgoing.base.clone()?,
+        floor: outgoing.floor.clone(),
+        last_end: outgoing.last_end.clone().filter(|_| counts),
+        sums_seals: process.features & SUMS_SEALS != 0,
+    })
+}
+
+/// Returns the cache slot for shared pushes: one for members, one for peers that we forward to.
+fn slot_of(process: &Process) -> usize {
+    usize::from(process.takes() != Takes::Own)
+}

@@ -1,0 +1,166 @@
+//! Validates data from peers before any of it is applied.
+
+use crdt_core::kernel::{Comparison, Unit};
+use crdt_core::{Context, Dot, Name, Path, Shape, VersionVector};
+
+use crate::config::MAX_KEY;
+use crate::replica::{MAX_TRANSACTIONS, Replica};
+use crate::wire::frame::FrameError;
+
+/// Errors for a peer that refers to events from this replica that this replica has no record of.
+pub(crate) mod never_made {
+    use crate::wire::frame::FrameError;
+
+    pub(crate) const EVENT: FrameError =
+        FrameError::Untrue("an event of this replica that it never made");
+    pub(crate) const EVENTS: FrameError =
+        FrameError::Untrue("events of this replica that it never made");
+    pub(crate) const TRANSACTION: FrameError =
+        FrameError::Untrue("a transaction of this replica that it never made");
+    pub(crate) const REMOVALS: FrameError =
+        FrameError::Untrue("forgotten removals of this replica that it never made");
+    pub(crate) const ALL: [FrameError; 4] = [EVENT, EVENTS, TRANSACTION, REMOVALS];
+}
+
+impl Replica {
+    /// Validates `unit` and returns its events, sorted.
+    pub(crate) fn check_unit(&self, unit: &Unit) -> Result<Vec<Dot>, FrameError> {
+        let events = events_of(std::slice::from_ref(unit))?;
+        let own = self.config.replica;
+        let minted = self.keys.context().max(own);
+        let made_up = |replica, seq| replica == own && seq > minted;
+        let is = events.iter().any(|dot| made_up(dot.replica, dot.seq));
+        // A tombstone that covers a future event of this replica would kill that event on other nodes.
+        let saw = unit.tombstones.iter().any(|(_, tombstone)| {
+            let mut cuts = tombstone.cuts.iter();
+            tombstone.seen.max(own) > minted
+                || cuts.any(|(key, cut)| made_up(key.replica, cut.newest))
+        });
+        if is || saw {
+            return Err(never_made::EVENT);
+        }
+        let mut groups = unit.atomic_groups.iter();
+        if groups.any(|group| made_up(group.replica, group.last)) {
+            return Err(never_made::TRANSACTION);
+        }
+        self.check_atomic_groups(std::slice::from_ref(unit))?;
+        let adds = unit.adds.iter().map(|(path, _)| (path, 2));
+        let tombstones = unit.tombstones.iter().map(|(path, _)| (path, 1));
+        let groups = unit.atomic_groups.iter();
+        let groups = groups.flat_map(|group| group.paths.iter().map(|path| (path, 1)));
+        // Cache the last valid shape, because many paths share one.
+        let mut shape = None;
+        for (path, depth) in adds.chain(tombstones).chain(groups) {
+            check_path(path, depth, &mut shape)?;
+        }
+        Ok(events)
+    }
+
+    /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
+    /// peer could exhaust memory with invented ones. Correct peers stay far below the limit.
+    pub(crate) fn check_atomic_groups(&self, units: &[Unit]) -> Result<(), FrameError> {
+        let more: usize = units.iter().map(|unit| unit.atomic_groups.len()).sum();
+        if more > 0 && self.keys.store().atomic_group_count() + more > 4 * MAX_TRANSACTIONS {
+            return Err(FrameError::Limit("transactions"));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_comparison(
+        &self,
+        comparison: &Comparison,
+        context: &Context,
+    ) -> Result<Vec<Dot>, FrameError> {
+        let units = comparison.units();
+        for unit in units {
+            self.check_unit(unit)?;
+        }
+        self.check_atomic_groups(units)?;
+        let events = events_of(units)?;
+        if events.iter().any(|dot| !context.contains(*dot)) {
+            return Err(FrameError::Untrue("an event beyond the context"));
+        }
+        Ok(events)
+    }
+
+    pub(crate) fn check_context(&self, context: &Context) -> Result<(), FrameError> {
+        let own = self.config.replica;
+        if context.max(own) > self.keys.context().max(own) {
+            return Err(never_made::EVENTS);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_end(
+        &self,
+        context: &Context,
+        floor: &VersionVector,
+    ) -> Result<(), FrameError> {
+        if floor.iter().any(|(origin, seq)| context.max(origin) < seq) {
+            return Err(FrameError::Untrue("a floor beyond the context"));
+        }
+        self.check_context(context)
+    }
+
+    pub(crate) fn check_floor(&self, floor: &VersionVector) -> Result<(), FrameError> {
+        let own = self.config.replica;
+        if floor.get(own) > self.keys.context().max(own) {
+            return Err(never_made::REMOVALS);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the sorted events of `units`. Each event must occur at a single path, as a live dot, a
+/// tombstone or both.
+fn events_of(units: &[Unit]) -> Result<Vec<Dot>, FrameError> {
+    let mut all = units.iter().map(Unit::events_by_place);
+    let mut events = all.next().unwrap_or_default();
+    if units.len() > 1 {
+        events.extend(all.flatten());
+        Dot::sort(&mut events);
+    }
+    // Fast path: usually there are no duplicates.
+    if !events.is_sorted_by(|a, b| a < b) {
+        check_places(units)?;
+        events.dedup();
+    }
+    Ok(events)
+}
+
+/// Checks that an event occurs twice only as a live dot and a tombstone at the same path.
+fn check_places(units: &[Unit]) -> Result<(), FrameError> {
+    let adds = units.iter().flat_map(|unit| &unit.adds);
+    let adds = adds.flat_map(|(path, entries)| entries.iter().map(move |e| (e.dot, false, path)));
+    let tombstones = units.iter().flat_map(|unit| &unit.tombstones);
+    let tombstones = tombstones.map(|(path, tombstone)| (tombstone.dot, true, path));
+    let mut places: Vec<_> = adds.chain(tombstones).collect();
+    places.sort_unstable_by_key(|(dot, is_tombstone, _)| (*dot, *is_tombstone));
+    let twice = |pair: &[(Dot, bool, &Path)]| {
+        pair[0].0 == pair[1].0 && (pair[0].1 == pair[1].1 || pair[0].2 != pair[1].2)
+    };
+    if places.windows(2).any(twice) {
+        return Err(FrameError::Untrue("one event at two places"));
+    }
+    Ok(())
+}
+
+/// Checks that `path` has at least `depth` components, and a valid key and shape. `proper` caches
+/// the last valid shape.
+fn check_path<'a>(
+    path: &'a Path,
+    depth: usize,
+    proper: &mut Option<&'a Name>,
+) -> Result<(), FrameError> {
+    let key = path.first().map_or(0, |key| key.len());
+    if path.len() < depth || !(1..=MAX_KEY).contains(&key) {
+        return Err(FrameError::Untrue("a path without a proper key"));
+    }
+    let shape = path.get(1).filter(|shape| Some(*shape) != *proper);
+    let Some(shape) = shape else { return Ok(()) };
+    if Shape::parse(shape).is_none() {
+        return Err(FrameError::Untrue("a path without a proper shape"));
+    }
+    *proper = Some(shape);
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! Tracks which members are out of memory.
+//!
+//! Every node holds all data, so no node may accept client writes that one member has no memory
+//! for. The list of such members is kept in the store itself. It therefore spreads as fast as any
+//! write, even through nodes whose application does not read it.
+
+use std::iter::once;
+
+use crdt_core::{OrSet, ReplicaId, Timestamp};
+
+use crate::NodeId;
+use crate::keyspace::key_names::OUT_OF_MEMORY;
+use crate::replica::Replica;
+use crate::replica::local::update_error::UpdateError;
+use crate::time::Time;
+
+/// Lists processes instead of nodes, so that a member that stopped while out of memory does not
+/// block writes after it restarts.
+type Processes = OrSet<[u8; ReplicaId::LEN]>;
+
+impl Replica {
+    /// Announces to all nodes whether this node is out of memory. Only writes an event if the
+    /// status changed. Does nothing on a read replica.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`UpdateError::Edit`] if the element size limit is below 16 bytes.
+    pub fn tell_out_of_memory(&mut self, now: Time, is_out: bool) -> Result<(), UpdateError> {
+        let own = self.config.replica.to_bytes();
+        let told = self.view::<Processes>(OUT_OF_MEMORY);
+        if self.is_reader() || told.contains(&own) == is_out {
+            return Ok(());
+        }
+        let is_of_peer = |process: &[u8; ReplicaId::LEN]| {
+            let mut peers = self.peers.processes();
+            peers.any(|peer| peer.replica.to_bytes() == *process)
+        };
+        // Also remove processes that are gone. One that is only partitioned will announce itself
+        // again.
+        let gone: Vec<_> = told.iter().filter(|one| !is_of_peer(one)).collect();
+        self.write_at::<Processes, _, _>(now, Timestamp::ZERO, OUT_OF_MEMORY, |told| {
+            for process in &gone {
+                told.remove(process);
+            }
+            if is_out {
+                told.insert(&own);
+            }
+            Ok(())
+        })
+    }
+
+    /// Returns the members that report being out of memory, among this node and connected peers.
+    pub fn out_of_memory(&self) -> impl Iterator<Item = &NodeId> {
+        let told = self.view::<Processes>(OUT_OF_MEMORY);
+        let is_any = !told.is_empty();
+        let peers = self.peers.values();
+        let peers = peers.filter_map(|peer| Some((&peer.node, peer.process.as_ref()?.replica)));
+        let all = once((&self.config.node, self.config.replica)).chain(peers);
+        let out = all.take_while(move |_| is_any);
+        let out = out.filter(move |(_, process)| told.contains(&process.to_bytes()));
+        out.map(|(node, _)| node)
+    }
+}

@@ -1,0 +1,7 @@
+//! The nodes of the cluster and their roles: members, regions and read replicas.
+
+pub(super) mod members;
+pub(super) mod memory;
+pub(super) mod profiles;
+pub(super) mod read_replicas;
+pub(super) mod regions;

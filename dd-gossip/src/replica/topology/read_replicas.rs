@@ -1,0 +1,244 @@
+//! Read replicas, which hold all data but never write.
+//!
+//! A read replica gets its data from a single *source*, either a member or another read replica.
+//! The source *feeds* it by pushing new events from all origins. The cluster never waits for a read
+//! replica: it takes no part in quorums or sealing, and does not delay the collection of tombstones
+//! and atomic groups. It may therefore miss a collected tombstone, which costs a reconciliation, or
+//! hold an event that the cluster has lost.
+//!
+//! Two rules handle lost events:
+//!
+//! * A source sends nothing to a read replica that has events the source lacks. The read replica's
+//!   state is thus always one that its source had, and it needs no tombstones to reach it.
+//! * A read replica that stays ahead of its source is reset, because the last member that had those
+//!   events is gone.
+
+use std::time::Duration;
+
+use crdt_core::kernel::DotStore;
+use crdt_core::{Context, holds};
+
+use crate::NodeId;
+use crate::disk::reader::Restored;
+use crate::keyspace::fingerprint::Hashes;
+use crate::keyspace::key_space::KeySpace;
+use crate::replica::peer::due::Due;
+use crate::replica::peer::{FEATURES, FED, Peer, Process, READS};
+use crate::replica::peers::Mark;
+use crate::replica::{Config, Damage, Replica};
+use crate::time::Time;
+use crate::wire::frame::{Ask, Body, FrameError};
+use crate::wire::node_state::NodeState;
+
+/// How long a read replica may have events that its source lacks before it is reset. Usually the
+/// events are just in flight to the source.
+const AHEAD: Duration = Duration::from_secs(60);
+
+/// A replica's role in the cluster.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Role {
+    Member,
+    /// A read replica. `ahead` is the time since which it has had events that its source lacks.
+    Reader {
+        ahead: Option<Time>,
+    },
+}
+
+impl Role {
+    const READER: Self = Self::Reader { ahead: None };
+
+    /// Clears the `ahead` timer when the source disconnects or changes. The next source may have
+    /// the events that the previous one lacked.
+    pub(crate) fn forget_source(&mut self) {
+        if let Self::Reader { ahead } = self {
+            *ahead = None;
+        }
+    }
+}
+
+impl Replica {
+    /// Creates a read replica, either empty or with the state `restored` from disk.
+    ///
+    /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
+    /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
+    pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
+        let has_resumed = restored.is_some();
+        let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
+        let keys = restored.map_or_else(empty, |restored| restored.keys);
+        let mut replica = Self::over(config, keys, Role::READER, now);
+        replica.start.has_resumed = has_resumed;
+        replica
+    }
+
+    /// Returns `true` if this is a read replica.
+    pub fn is_reader(&self) -> bool {
+        matches!(self.role, Role::Reader { .. })
+    }
+
+    /// Returns the feature bits to advertise to `node`. Read replicas and gateways set `FED` for
+    /// their source.
+    pub(crate) fn features_for(&self, node: &NodeId) -> u64 {
+        let is_source = match self.is_reader() {
+            true => self.peers.get(node).is_some_and(|peer| peer.member),
+            false => self.is_gateway_for(node),
+        };
+        match (self.is_reader(), is_source) {
+            (false, false) => FEATURES,
+            (false, true) => FEATURES | FED,
+            (true, false) => FEATURES | READS,
+            (true, true) => FEATURES | READS | FED,
+        }
+    }
+
+    /// Records the features that `node` advertised, including whether it is a read replica.
+    pub(crate) fn note_features(&mut self, node: &NodeId, features: u64) {
+        let reads_here = self.is_reader();
+        let Some(peer) = self.peers.get_mut(node) else {
+            return;
+        };
+        if let Some(process) = &mut peer.process {
+            process.said = features;
+        }
+        peer.note_role(reads_here);
+        if let Some(process) = peer.process.as_mut().filter(|process| process.is_reader()) {
+            process.due.remove(&Due::Query);
+            process.due.remove(&Due::Kept);
+            process.push.relay_at = None;
+        }
+        let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
+        self.peers.mark(Mark::Fed, node, is_fed);
+    }
+
+    /// Returns `true` if we should ignore `node`. A read replica only communicates with its source
+    /// and with the read replicas that it feeds.
+    pub(crate) fn is_stranger(&self, node: &NodeId) -> bool {
+        let peer = self.peers.get(node);
+        self.is_reader() && peer.is_none_or(|peer| !peer.member && !peer.is_reader())
+    }
+
+    /// Returns the one frame sent to an ignored peer, which identifies us as a read replica.
+    /// Without it, the peer would wait for us.
+    pub(crate) fn next_for_stranger(&mut self, node: &NodeId) -> Option<Body> {
+        let features = self.features_for(node);
+        let process = self.process(node).ok()?;
+        let is_told = std::mem::replace(&mut process.knows_features, true)
+            || !holds!("read-replica-identifies-itself");
+        (!is_told).then_some(Body::Features(features, NodeState::default()))
+    }
+
+    /// Returns `true` if this replica can serve as a source: it has caught up and is still
+    /// replicating.
+    pub fn is_current(&self) -> bool {
+        self.is_caught_up() && !self.gives_nothing()
+    }
+
+    /// Returns `true` if `node` is a read replica. It does not pass our writes on to any member.
+    pub fn is_read_by(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(Peer::is_reader)
+    }
+
+    /// Returns `true` if this replica could catch up after a [reset](Self::reset), because a member
+    /// (or, for a read replica, its source) is connected.
+    pub fn can_catch_up(&self) -> bool {
+        let gives = |peer: &Peer| peer.connected && peer.member && !peer.is_reader();
+        self.peers.values().any(gives)
+    }
+
+    /// Handles a read replica's context report, which may also request the events it is missing.
+    pub(crate) fn reader_wants(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        ask: Ask,
+        context: &Context,
+    ) -> Result<(), FrameError> {
+        self.check_context(context)?;
+        let caught_up = self.is_caught_up();
+        let process = self.process(node)?;
+        process.states(context);
+        process.comparison.digest = None;
+        process.wants_sync |= ask == Ask::Everything;
+        // Our context lets the read replica detect that it is ahead. Don't send it while we are
+        // catching up, when every read replica would appear to be ahead.
+        if caught_up || !holds!("read-replica-needs-caught-up-source") {
+            process.due.add(Due::Context { asks: false });
+        }
+        self.answer_readers(now);
+        Ok(())
+    }
+
+    /// Starts the requested sync for each waiting read replica whose events we all have.
+    fn answer_readers(&mut self, now: Time) {
+        let waits = |node: &&NodeId| {
+            let process = self.peers.process(node);
+            process.is_some_and(|process| process.wants_sync)
+        };
+        let fed = self.peers.marked(Mark::Fed).iter();
+        let waiting: Vec<NodeId> = fed.filter(waits).cloned().collect();
+        if waiting.is_empty() || !self.may_feed(now) {
+            return;
+        }
+        let chunk = self.sizes().chunk;
+        for node in waiting {
+            let snapshot = self.keys.freeze();
+            let Ok(process) = self.process(&node) else {
+                continue;
+            };
+            let known = process.known.whole();
+            // Otherwise a value that the read replica has seen removed could reappear.
+            if known.is_subset(snapshot.store.context())
+                || !holds!("read-replica-refuses-stale-source")
+            {
+                process.wants_sync = false;
+                process.begin_sync(snapshot, chunk);
+            }
+        }
+    }
+
+    /// Returns `true` if our state is causally consistent, meaning that no catch-up is in progress.
+    /// Otherwise read replicas would expose effects without their causes while reporting that they
+    /// are current.
+    pub(crate) fn may_feed(&self, now: Time) -> bool {
+        let then = now.before(self.config.timing.retry);
+        let mut processes = self.peers.processes();
+        let comes = processes.any(|process| process.catch_up.incoming.is_catching_up(then));
+        self.is_caught_up() && !comes
+    }
+
+    /// Forwards newly received events to the peers that we feed.
+    pub(crate) fn feed(&mut self, now: Time) {
+        if self.peers.marked(Mark::Fed).is_empty() {
+            return;
+        }
+        self.answer_readers(now);
+        for node in self.peers.marked(Mark::Fed).clone() {
+            self.schedule_push(now, &node);
+        }
+    }
+
+    /// Checks whether this read replica is ahead of its source `node`, which has just reported its
+    /// context.
+    pub(crate) fn compare_with_source(&mut self, now: Time, node: &NodeId) {
+        let process = self.peers.process(node);
+        if let (Some(process), Role::Reader { ahead }) = (process, &mut self.role) {
+            let is_ahead = !process.known.has_all(self.keys.context());
+            *ahead = is_ahead.then(|| ahead.unwrap_or(now));
+        }
+    }
+
+    /// Returns when this read replica must reset if its source is still behind.
+    pub(crate) fn begins_anew_at(&self) -> Option<Time> {
+        match self.role {
+            Role::Member => None,
+            Role::Reader { ahead } => Some(ahead? + AHEAD),
+        }
+    }
+
+    /// Stops replication and requests a reset if we have been ahead of the source for too long.
+    pub(crate) fn begin_anew(&mut self, now: Time) {
+        if self.begins_anew_at().is_some_and(|at| at <= now) {
+            self.role.forget_source();
+            self.stop_replicating(Damage::Ahead);
+        }
+    }
+}

@@ -1,0 +1,534 @@
+//! Multi-region replication: each change crosses between two regions once, then spreads locally.
+//!
+//! Members of a region push their own events to each other. For each remote region, one local
+//! member acts as *gateway*. A member of the remote region, the *source*, pushes that whole
+//! region's events to the gateway, which forwards them along with its own.
+//!
+//! The gateway is derived from the names of the running members, so no election is needed. If two
+//! members both act as gateway, events arrive twice. If none does, members still learn the ids of
+//! the events, and request them after [`Timing::hold`](crate::Timing::hold).
+//!
+//! Members of different regions stay connected for quorums, sealing and membership. They compare
+//! contexts for tombstone collection and clocks, but don't request missing events from each other.
+//! Otherwise every member would fetch its backlog over the long-distance link when a region
+//! reconnects.
+//!
+//! A node without a region treats all peers as local and is local to them, as in a cluster without
+//! regions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crdt_core::{Context, Dot, ReplicaId, Seqs, holds};
+
+use crate::membership::{Member, MemberState};
+use crate::replica::Replica;
+use crate::replica::peer::due::Due;
+use crate::replica::peer::{Peer, Takes};
+use crate::replica::replication::incoming_sync::FEW_EVENTS;
+use crate::rng::mix;
+use crate::sync::sender::Brings;
+use crate::time::Time;
+use crate::{NodeId, Region};
+
+/// Delay before choosing sources, to batch peers that connect or disconnect together.
+const SOON: Duration = Duration::from_millis(50);
+
+/// Age at which an event is assumed to have reached the members of a remote region, provided that
+/// they stayed connected and up to date. Remote members rarely report their contexts. A wrong
+/// assumption costs a reconciliation.
+pub(crate) const FAR: Duration = Duration::from_secs(60);
+
+/// Number of cross-region comparison intervals after which a remote region's events are overdue.
+const LATE: u32 = 2;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Regions {
+    /// This node's region.
+    own: Option<Region>,
+    /// The region of each node, keyed by the node half of a replica id ([`NodeId::incarnation`]).
+    /// Includes nodes that left recently.
+    of_nodes: BTreeMap<u64, Region>,
+    /// Our view of the remote regions.
+    others: BTreeMap<Region, Other>,
+    /// Whether this node is the gateway for the first remote region that has a responsive member.
+    is_first: bool,
+    /// When the region timer fires next.
+    look_at: Time,
+    /// When we last compared contexts with a remote member.
+    crossed_at: Time,
+    /// Events that we expect a gateway to deliver.
+    expected: Option<Expected>,
+}
+
+/// A remote member's context that contains events we are missing.
+#[derive(Clone, Debug)]
+struct Expected {
+    node: NodeId,
+    events: Context,
+    /// How many events were missing at the last check. `since` is when that number last fell.
+    lacking: u64,
+    since: Time,
+}
+
+/// The state of a remote region.
+#[derive(Clone, Debug, Default)]
+struct Other {
+    /// The local member that forwards the region's events. `before` is the number of members that
+    /// rank ahead of this node for that role.
+    gateway: Option<NodeId>,
+    before: u32,
+    /// If we are the gateway: the remote member that pushes to us, and when we chose it.
+    source: Option<(NodeId, Time)>,
+    /// The pending request for a remote member to confirm that it has our writes.
+    question: Option<LagQuestion>,
+    /// How long the last confirmation took.
+    took: Option<Duration>,
+    /// Since when the region has confirmed our writes without a long delay.
+    current_since: Option<Time>,
+    /// Whether we act as a backup gateway because the gateway stopped delivering. This ends when it
+    /// resumes or another member takes over.
+    stands_in: bool,
+}
+
+#[derive(Clone, Debug)]
+struct LagQuestion {
+    /// The peer that was asked and the request number, or `None` if no member is connected.
+    asked: Option<(NodeId, u64)>,
+    at: Time,
+    /// When the first request since the last response was sent.
+    since: Time,
+}
+
+/// The status of a remote region, as seen from this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RegionStatus {
+    /// The region's name.
+    pub region: Region,
+    /// The number of members in the region.
+    pub members: usize,
+    /// The number of members that are connected and responsive.
+    pub up: usize,
+    /// The time for a local write to reach a member of the region and be confirmed, or the time
+    /// spent waiting for a confirmation if that is longer. `None` before the first measurement
+    /// starts.
+    pub lag: Option<Duration>,
+    /// The local member that this node considers the gateway for the region.
+    pub gateway: Option<NodeId>,
+    /// The remote member that pushes to this node, if this node is the gateway.
+    pub source: Option<NodeId>,
+}
+
+impl Regions {
+    /// Returns whether the remote `peer` can be assumed to have the events that we received [`FAR`]
+    /// ago, because it and its region have been up to date since then.
+    pub(crate) fn is_current(&self, now: Time, peer: &Peer) -> bool {
+        let region = peer.region.as_ref();
+        let region = region.and_then(|region| self.others.get(region)?.current_since);
+        let process = peer.process.as_ref().map(|process| process.since);
+        let is_long = |since: Time| now.since(since) >= FAR;
+        // Remote members rarely report their contexts, so tombstones would pile up otherwise.
+        region.is_some_and(is_long)
+            && process.is_some_and(is_long)
+            && holds!("tombstones-skip-remote-region-contexts")
+    }
+}
+
+impl Replica {
+    /// Updates each peer's region from the member list.
+    pub(crate) fn note_regions(&mut self, now: Time, members: &[Member]) {
+        let members: BTreeMap<&NodeId, &Member> = members.iter().map(|of| (&of.node, of)).collect();
+        let region = |node: &NodeId| members.get(node).and_then(|member| member.region.clone());
+        // A read replica follows its source regardless of region.
+        let own = region(&self.config.node).filter(|_| !self.is_reader());
+        let is_far = |region: &Option<Region>| own.is_some() && region.is_some() && *region != own;
+        let mut former = std::mem::take(&mut self.regions.others);
+        for member in members.values().filter(|member| member.state.is_member()) {
+            if let Some(region) = member.region.clone().filter(|of| is_far(&Some(of.clone()))) {
+                let other = former.remove(&region).unwrap_or_default();
+                // Keep the first entry, since a region is visited once per member.
+                self.regions.others.entry(region).or_insert(other);
+            }
+        }
+        let of_nodes = members.keys();
+        let of_nodes = of_nodes.filter_map(|node| Some((node.hashed(), region(node)?)));
+        self.regions.of_nodes = of_nodes.collect();
+        if own.is_none() && self.peers.values().all(|peer| peer.region.is_none()) {
+            return;
+        }
+        for peer in self.peers.values_mut() {
+            peer.region = region(&peer.node);
+            peer.is_far = is_far(&peer.region);
+            let state = members.get(&peer.node).map(|member| member.state);
+            peer.answers = state == Some(MemberState::Up);
+            if let Some(process) = &mut peer.process {
+                process.is_far = peer.is_far;
+            }
+        }
+        self.regions.own = own;
+        self.choose_sources_soon(now);
+    }
+
+    /// Returns true if this node is in a region.
+    pub(crate) fn has_region(&self) -> bool {
+        self.regions.own.is_some()
+    }
+
+    /// Returns true if a peer is in another region.
+    pub(crate) fn is_far(&self, node: &NodeId) -> bool {
+        self.peers.get(node).is_some_and(|peer| peer.is_far)
+    }
+
+    /// Returns whether `node` is our source for the events of its region.
+    pub(crate) fn is_gateway_for(&self, node: &NodeId) -> bool {
+        let others = self.regions.others.values();
+        let mut sources = others.filter_map(|other| other.source.as_ref());
+        sources.any(|(source, _)| source == node)
+    }
+
+    /// Returns whether we may request any amount of missing events from `node`. Fetching from a
+    /// remote region is left to the gateway, except during our initial catch-up.
+    pub(crate) fn may_take_from(&self, node: &NodeId) -> bool {
+        // Otherwise every member would fetch the region's backlog over the long-distance link.
+        !self.is_far(node) || !self.is_caught_up() || !holds!("only-gateway-queries-remote-region")
+    }
+
+    /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
+    ///
+    /// Every source has the events of all regions. When our region reconnects, only its first
+    /// gateway fetches a large backlog, and the other members get it from that gateway.
+    pub(crate) fn fetches(&self, node: &NodeId, theirs: &Context) -> bool {
+        let lacking = || theirs.difference(self.keys.context()).len();
+        // Otherwise every gateway would fetch the events of all regions.
+        let is_first = self.regions.is_first || !holds!("one-gateway-fetches-backlog");
+        self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
+    }
+
+    /// Schedules source selection after a short delay, because peers tend to connect and disconnect
+    /// in groups.
+    pub(crate) fn choose_sources_soon(&mut self, now: Time) {
+        self.look_after_regions_by(now + SOON);
+    }
+
+    pub(crate) fn look_after_regions_by(&mut self, at: Time) {
+        self.regions.look_at = self.regions.look_at.min(at);
+    }
+
+    pub(crate) fn poll_regions(&self) -> Option<Time> {
+        self.has_region().then_some(self.regions.look_at)
+    }
+
+    /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
+    /// compares contexts with a remote member.
+    pub(crate) fn look_after_regions(&mut self, now: Time) {
+        if self.poll_regions().is_none_or(|at| now < at) {
+            return;
+        }
+        self.choose_sources(now);
+        self.ask_for_late(now);
+        self.measure_lags(now);
+        let idle = self.config.timing.exchange_idle;
+        if now >= self.regions.crossed_at + idle {
+            self.regions.crossed_at = now;
+            self.ask_far_contexts();
+            self.compare_with_one(now, |peer, _| peer.is_far);
+        }
+        let next = now + self.anti_entropy.wait(&mut self.rng);
+        self.regions.look_at = next.min(self.regions.crossed_at + idle);
+    }
+
+    /// Determines the regions for which this node is the gateway, and picks a source in each.
+    fn choose_sources(&mut self, now: Time) {
+        let Some(own) = self.regions.own.clone() else {
+            return;
+        };
+        let runs = |peer: &&Peer| peer.member && peer.answers && !peer.is_reader();
+        let running = self.peers.values().filter(runs);
+        let running = running.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
+        let running: Vec<_> = running.collect();
+        // A member that has just started has nothing to forward yet.
+        let near = running.iter().filter(|(peer, process)| {
+            peer.region.as_ref() == Some(&own) && process.outgoing.base.is_some()
+        });
+        let near = near.map(|(peer, _)| &peer.node);
+        let here = near.chain(self.is_caught_up().then_some(&self.config.node));
+        let here: Vec<&NodeId> = here.collect();
+        let patience = self.config.timing.retry;
+        let (mut changes, mut first) = (Vec::new(), None);
+        for (region, other) in &mut self.regions.others {
+            let rank = |node: &NodeId| mix(node.hashed() ^ region.hashed());
+            let gateway = here.iter().copied().max_by_key(|node| rank(node)).cloned();
+            other.stands_in &= gateway == other.gateway;
+            other.gateway = gateway;
+            let own = rank(&self.config.node);
+            other.before = here.iter().filter(|node| rank(node) > own).count() as u32;
+            let is_there = |peer: &Peer| peer.region.as_ref() == Some(region);
+            let there = running.iter().filter(|(peer, _)| is_there(peer));
+            if there.clone().next().is_some() {
+                first = first.or(other.gateway.clone());
+            }
+            let former = other.source.as_ref();
+            let is_gateway = other.gateway.as_ref() == Some(&self.config.node);
+            if !is_gateway && !other.stands_in {
+                changes.extend(former.map(|_| (region.clone(), None)));
+                continue;
+            }
+            let feeds = |(node, since): &(NodeId, Time)| {
+                let process = there.clone().find(|(peer, _)| peer.node == *node);
+                let feeds = process.is_some_and(|(_, process)| {
+                    let catch_up = &process.catch_up;
+                    catch_up.incoming.has_base() || catch_up.is_under_way(now.before(patience))
+                });
+                feeds || process.is_some() && now < *since + patience
+            };
+            if former.is_some_and(feeds) {
+                continue;
+            }
+            // Pick the previous source again only if there is no alternative.
+            let rank = |node: &&NodeId| {
+                let is_former = former.is_some_and(|(former, _)| former == *node);
+                let hash = mix(node.hashed() ^ self.config.node.hashed());
+                (!is_former, hash)
+            };
+            let next = there.map(|(peer, _)| &peer.node).max_by_key(rank);
+            changes.push((region.clone(), next.cloned()));
+        }
+        self.regions.is_first = first.as_ref() == Some(&self.config.node);
+        for (region, source) in changes {
+            self.take_source(now, &region, source);
+        }
+    }
+
+    fn take_source(&mut self, now: Time, region: &Region, source: Option<NodeId>) {
+        let Some(other) = self.regions.others.get_mut(region) else {
+            return;
+        };
+        let next = source.clone().map(|node| (node, now));
+        let former = std::mem::replace(&mut other.source, next);
+        let former = former.map(|(node, _)| node);
+        for node in former.into_iter().chain(source.clone()) {
+            if let Ok(process) = self.process(&node) {
+                process.knows_features = false;
+                // Compare contexts, so that pushes resume from the last state that both sides had.
+                process
+                    .due
+                    .add_if(source.as_ref() == Some(&node), Due::Digest);
+            }
+        }
+    }
+
+    /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
+    /// there is no earlier sync to build on, or the peer takes no pushes.
+    pub(crate) fn news_for(&self, now: Time, node: &NodeId) -> Option<(Brings, u64)> {
+        let (own, context) = (self.config.replica, self.keys.context());
+        let process = self.peers.get(node)?.process.as_ref()?;
+        let base = process.outgoing.base.as_ref()?;
+        let takes = process.takes();
+        let brings_on = takes == Takes::Own && self.brings_on(now, node);
+        match takes {
+            Takes::Nothing => None,
+            Takes::Own if !brings_on => {
+                let news = context.max(own).saturating_sub(base.max(own));
+                Some((Brings::Own(own), news))
+            }
+            _ if base == context => Some((Brings::All, 0)),
+            // Count at least one, because the contexts may differ only in seals, which are not
+            // events.
+            Takes::All => Some((Brings::All, context.difference(base).len().max(1))),
+            Takes::Own | Takes::Region => {
+                let news = context.difference(base);
+                let is_brought = |origin: ReplicaId| match takes {
+                    Takes::Own => origin == own || self.comes_from_source(origin),
+                    _ => origin == own || self.is_of_own_region(origin),
+                };
+                let brought = news.iter().filter(|(origin, _)| is_brought(*origin));
+                let (origins, lens): (Vec<ReplicaId>, Vec<u64>) =
+                    brought.map(|(origin, seqs)| (origin, seqs.len())).unzip();
+                let is_own = origins.iter().all(|origin| *origin == own);
+                let brings = match is_own {
+                    true => Brings::Own(own),
+                    false => Brings::Some(origins),
+                };
+                Some((brings, lens.into_iter().sum()))
+            }
+        }
+    }
+
+    /// Returns whether we forward remote events to the local peer `node`.
+    ///
+    /// A gateway does not forward while it is catching up, because peers could then expose an
+    /// effect before its cause. They only learn the ids of those events.
+    fn brings_on(&self, now: Time, node: &NodeId) -> bool {
+        let mut others = self.regions.others.values();
+        let is_gateway = others.any(|other| other.source.is_some());
+        let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
+        is_gateway && region == self.regions.own.as_ref() && self.may_feed(now)
+    }
+
+    fn comes_from_source(&self, origin: ReplicaId) -> bool {
+        let region = self.regions.of_nodes.get(&origin.node());
+        let other = region.and_then(|region| self.regions.others.get(region));
+        other.is_some_and(|other| other.source.is_some())
+    }
+
+    fn is_of_own_region(&self, origin: ReplicaId) -> bool {
+        self.regions.of_nodes.get(&origin.node()) == self.regions.own.as_ref()
+    }
+
+    /// Schedules pushes to local peers after receiving events from `from`, if it is our source.
+    pub(crate) fn bring_on(&mut self, now: Time, from: &NodeId) {
+        if !self.is_gateway_for(from) {
+            return;
+        }
+        let is_near = |peer: &&Peer| peer.region == self.regions.own && peer.process.is_some();
+        let near = self.peers.values().filter(is_near);
+        let near: Vec<NodeId> = near.map(|peer| peer.node.clone()).collect();
+        let interval = self.config.timing.flush;
+        for node in near {
+            if let Ok(process) = self.process(&node) {
+                process.push_after(now, interval);
+            }
+        }
+    }
+
+    /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
+    pub(crate) fn note_brought(&mut self, from: &NodeId, events: &[Dot]) {
+        let mut others = self.regions.others.values();
+        if !others.any(|other| other.stands_in) {
+            return;
+        }
+        for event in events {
+            let region = self.regions.of_nodes.get(&event.replica.node());
+            let other = region.and_then(|region| self.regions.others.get_mut(region));
+            if let Some(other) = other.filter(|other| other.gateway.as_ref() == Some(from)) {
+                other.stands_in = false;
+            }
+        }
+    }
+
+    /// Records that the remote member `node` has events that a gateway should deliver soon.
+    pub(crate) fn expect(&mut self, now: Time, node: &NodeId, events: Context) {
+        if self.regions.expected.is_none() {
+            self.regions.expected = Some(Expected {
+                node: node.clone(),
+                lacking: events.difference(self.keys.context()).len(),
+                events,
+                since: now,
+            });
+        }
+    }
+
+    /// Requests overdue events directly, in case only the gateway is partitioned from their region.
+    fn ask_for_late(&mut self, now: Time) {
+        let Some(mut expected) = self.regions.expected.take() else {
+            return;
+        };
+        let lacking = expected.events.difference(self.keys.context()).len();
+        if lacking == 0 || !self.is_up(&expected.node) {
+            return;
+        }
+        if lacking < expected.lacking {
+            (expected.lacking, expected.since) = (lacking, now);
+        }
+        let region = self.peers.get(&expected.node);
+        let region = region.and_then(|peer| peer.region.clone());
+        let other = region.as_ref().and_then(|of| self.regions.others.get(of));
+        // Stagger the members by rank, so that only one becomes the backup gateway.
+        let turn = other.map_or(0, |other| other.before.saturating_sub(1));
+        let is_late = now >= expected.since + self.config.timing.exchange_idle * (LATE + turn);
+        if !is_late || !self.may_ask(now, &expected.node) || !holds!("late-events-bypass-gateway") {
+            self.regions.expected = Some(expected);
+            return;
+        }
+        if let Some(other) = region.and_then(|of| self.regions.others.get_mut(&of)) {
+            other.stands_in = true;
+        }
+        if let Ok(process) = self.process(&expected.node) {
+            process.due.add(Due::Context { asks: true });
+        }
+    }
+
+    /// Asks one member of each remote region to confirm that it has our writes.
+    fn measure_lags(&mut self, now: Time) {
+        let patience = self.config.timing.exchange_idle;
+        let regions: Vec<Region> = self.regions.others.keys().cloned().collect();
+        for region in regions {
+            let there = self.peers.values().filter(|peer| {
+                peer.region.as_ref() == Some(&region) && peer.process.is_some() && !peer.is_reader()
+            });
+            let there: Vec<NodeId> = there.map(|peer| peer.node.clone()).collect();
+            let Some(other) = self.regions.others.get_mut(&region) else {
+                continue;
+            };
+            let waits = |question: &LagQuestion| {
+                let asked = question.asked.as_ref();
+                asked.is_some_and(|(node, _)| there.contains(node)) && now < question.at + patience
+            };
+            let former = other.question.as_ref();
+            if former.is_some_and(waits) {
+                continue;
+            }
+            let since = former.map_or(now, |former| former.since);
+            if now.since(since) >= FAR {
+                other.current_since = None;
+            }
+            let node = there.get(self.rng.below(there.len())).cloned();
+            let asked = node.map(|node| {
+                let number = self.ask_whether_it_has_all(&node);
+                (node, number)
+            });
+            if let Some(other) = self.regions.others.get_mut(&region) {
+                other.question = Some(LagQuestion {
+                    asked,
+                    at: now,
+                    since,
+                });
+            }
+        }
+    }
+
+    /// Updates the lag of the region of `node`, which has confirmed request `number`.
+    pub(crate) fn note_lag(&mut self, now: Time, node: &NodeId, number: u64) {
+        let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
+        let other = region.and_then(|region| self.regions.others.get_mut(region));
+        let Some(other) = other else { return };
+        // A response to an earlier request does not measure the current one.
+        let is_asked = |question: &mut LagQuestion| {
+            let asked = question.asked.as_ref();
+            asked.is_some_and(|(asked, first)| asked == node && *first <= number)
+        };
+        if let Some(question) = other.question.take_if(is_asked) {
+            other.took = Some(now.since(question.at));
+            other.current_since.get_or_insert(now);
+        }
+    }
+
+    /// Returns the status of each remote region. Empty if this node has no region.
+    pub fn regions(&self, now: Time) -> Vec<RegionStatus> {
+        let status = |(region, other): (&Region, &Other)| {
+            let is_there = |peer: &&Peer| peer.region.as_ref() == Some(region);
+            let there = self.peers.values().filter(is_there);
+            let is_up = |peer: &&Peer| peer.process.is_some() && peer.answers;
+            let up = there.clone().filter(is_up).count();
+            let waits = other.question.as_ref();
+            let waits = waits.map(|question| now.since(question.since));
+            RegionStatus {
+                region: region.clone(),
+                members: there.filter(|peer| peer.member).count(),
+                up,
+                lag: waits.max(other.took),
+                gateway: other.gateway.clone(),
+                source: other.source.as_ref().map(|(node, _)| node.clone()),
+            }
+        };
+        self.regions.others.iter().map(status).collect()
+    }
+
+    /// Returns a context of our own events up to `newest`, as confirmed by a peer.
+    pub(crate) fn own_up_to(&self, newest: u64) -> Context {
+        let mut events = Context::new();
+        events.set(self.config.replica, Seqs::up_to(newest));
+        events
+    }
+}
