@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use xtask::cargo::root;
 
 /// The crates whose top-level modules must not have dependency cycles.
-const CRATES: [&str; 6] = [
+const CRATES: [&str; 7] = [
     "crdt-core",
     "dd-gossip",
     "dd-transport-quic",
     "dd-transport-quic/identity",
+    "dd-extension/node",
     "dd-extension/redis",
     "dd-extension/store",
 ];

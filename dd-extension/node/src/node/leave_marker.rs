@@ -7,6 +7,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
 
+/// The log target. Users name it in their filters, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_node::left";
 /// Name of the marker file in the data directory.
 const FILE: &str = "left";
 /// The message that explains why a node with the marker is idle.
@@ -17,7 +19,7 @@ pub(crate) const WAITS: &str = "this node left its cluster with `dd-node leave` 
 pub(crate) fn note(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITS}\n")) {
-        tracing::warn!(path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
+        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
     }
 }
 
@@ -31,7 +33,7 @@ pub(crate) fn forget(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(path = %path.display(), %error, "failed to remove the leave marker; delete this file, or the node will wait instead of joining on its next start");
+            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove the leave marker; delete this file, or the node will wait instead of joining on its next start");
         }
         _ => {}
     }

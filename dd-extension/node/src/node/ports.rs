@@ -14,9 +14,10 @@ use dd_store::Store;
 use dd_store::by_bytes::listen;
 use tokio::net::TcpListener;
 
-use crate::options::Args;
-use crate::output::say;
-use crate::{Failure, secrets};
+use crate::config::options::Args;
+use crate::config::secrets;
+use crate::error::Failure;
+use crate::process::output::say;
 
 /// Listeners that are bound but not serving yet.
 pub(crate) struct Ports {

@@ -8,7 +8,7 @@ use dd_store::{
     Authority, EnrolError, Identity, IdentityError, IdentityFolder, JoinToken, NodeId, TokenNames,
 };
 
-use crate::Failure;
+use crate::error::Failure;
 
 #[derive(clap::Args)]
 pub(crate) struct IdentityArgs {

@@ -7,7 +7,7 @@ use std::sync::mpsc::channel;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 
-use crate::output::complain;
+use super::output::complain;
 
 /// A process terminated by a signal exits with this value plus the signal number.
 const ENDED_BY: i32 = 128;

@@ -5,7 +5,7 @@ use std::path::Path;
 use dd_lines::read_text;
 use dd_status_page::MIN_TOKEN;
 
-use crate::Failure;
+use crate::error::Failure;
 
 /// Maximum number of secrets per file: the current one and, during rotation, its replacement.
 const MOST: usize = 2;

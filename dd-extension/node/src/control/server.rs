@@ -1,17 +1,12 @@
-//! The control socket: a Unix socket for admin commands, accessible only to the node's user and
-//! root.
-//!
-//! The client sends a [`Request`] as one line of JSON, and the node responds with a [`Reply`] in
-//! the same format.
+//! The node's side of the control socket: accepts connections and executes their requests.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use dd_store::by_bytes::{key_of_text, key_text};
 use dd_store::{Member, MemberState, NodeId, RestoreKeysError};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -19,15 +14,15 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use crate::Failure;
-use crate::backup;
-use crate::in_options;
-use crate::running::Running;
-use crate::value::describe;
-use crate::who::Writes;
+use super::backup;
+use super::protocol::{Reply, Request};
+use super::who::Writes;
+use crate::error::{Failure, in_options};
+use crate::node::running::Running;
+use crate::node::value::describe;
 
-/// File name of the socket in the data directory.
-pub(crate) const SOCKET: &str = "dd-node.sock";
+/// The log target. Users name it in their filters, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_node::control";
 /// Maximum number of keys per reply. The client requests the next page after the last key.
 const PAGE: usize = 1000;
 /// Maximum request size in bytes. A key can be a few hundred bytes long.
@@ -40,95 +35,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval between checks for whether another program deleted the socket.
 const LOOK: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Request {
-    Members,
-    Status,
-    /// The node's data is streamed after the reply. See [`backup`].
-    Backup,
-    Remove(String),
-    Leave,
-    ForceLeave,
-    Renew,
-    Get(String),
-    Who(String),
-    Keys {
-        prefix: String,
-        after: Option<String>,
-    },
-    RestoreKeys {
-        former: Former,
-        prefix: String,
-        /// Treat `prefix` as a complete key.
-        is_exact: bool,
-        only_look: bool,
-    },
-    MergeAside {
-        only_look: bool,
-    },
-    Revert {
-        node: String,
-        since: SystemTime,
-        only_look: bool,
-    },
-}
-
-impl Request {
-    /// Returns whether the reply contains stored data, which would be incomplete before catch-up.
-    fn needs_everything(&self) -> bool {
-        matches!(
-            self,
-            Self::Backup | Self::Get(_) | Self::Who(_) | Self::Keys { .. }
-        )
-    }
-
-    /// Returns the point in time that this request restores, if any.
-    pub(crate) fn former_time(&self) -> Option<SystemTime> {
-        match self {
-            Self::RestoreKeys {
-                former: Former::At(time),
-                ..
-            }
-            | Self::Revert { since: time, .. } => Some(*time),
-            _ => None,
-        }
-    }
-
-    /// Returns the dry-run version of an irreversible restore or revert, or `None` for other
-    /// requests.
-    pub(crate) fn dry_run(&self) -> Option<Self> {
-        let mut look = self.clone();
-        match &mut look {
-            Self::RestoreKeys { only_look, .. } | Self::Revert { only_look, .. } if !*only_look => {
-                *only_look = true;
-                Some(look)
-            }
-            _ => None,
-        }
-    }
-}
-
-/// The state to restore from.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum Former {
-    Backup(PathBuf),
-    At(SystemTime),
-}
-
-impl From<Former> for dd_store::Former {
-    fn from(former: Former) -> Self {
-        match former {
-            Former::Backup(path) => path.into(),
-            Former::At(at) => Self::At(at),
-        }
-    }
-}
-
-/// A JSON result or an error message.
-pub(crate) type Reply = Result<Value, String>;
 
 /// The control socket server. Serves requests until dropped.
 pub(crate) struct Control {
@@ -161,7 +67,7 @@ impl Control {
                     // If binding fails, retry later: the directory may be recreated shortly.
                     Err(_) => listener = listen(&socket).unwrap_or(listener),
                     Ok(Err(error)) => {
-                        tracing::warn!(%error, "a command could not be taken");
+                        tracing::warn!(target: LOG_TARGET, %error, "a command could not be taken");
                         sleep(PAUSE).await;
                     }
                 }
@@ -243,7 +149,9 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
     if let Some(node) = node.get().filter(|_| copies && reply.is_ok()) {
         match backup::send(&node.store, &mut write).await {
             Ok(end) => say(&mut write, &end).await,
-            Err(error) => tracing::debug!(%error, "a backup was not taken to its end"),
+            Err(error) => {
+                tracing::debug!(target: LOG_TARGET, %error, "a backup was not taken to its end")
+            }
         }
     }
     if let Some(node) = node.get().filter(|_| leaves && reply.is_ok()) {

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use dd_redis::{RedisConfig, TlsError};
 
-use crate::options::own_address;
-use crate::{Failure, secrets};
+use super::address::own_address;
+use super::secrets;
+use crate::error::Failure;
 
 /// Settings of the Redis-compatible server.
 #[derive(clap::Args)]

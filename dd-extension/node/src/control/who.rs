@@ -8,9 +8,10 @@ use crdt_core::{Name, Shape, Timestamp};
 use dd_lines::words::as_word;
 use serde::{Deserialize, Serialize};
 
-use crate::running::Running;
-use crate::value::trees;
-use crate::{Failure, dates};
+use crate::dates;
+use crate::error::Failure;
+use crate::node::running::Running;
+use crate::node::value::trees;
 
 /// Maximum number of writes listed in one response.
 const MAX_WRITES: usize = 1000;

@@ -16,9 +16,9 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::Failure;
-use crate::ask::converse;
-use crate::control::{Reply, Request};
+use super::client::converse;
+use super::protocol::{Reply, Request};
+use crate::error::Failure;
 
 /// The destination argument that selects standard output instead of a directory.
 pub(crate) const STDOUT: &str = "-";

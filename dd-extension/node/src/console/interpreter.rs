@@ -12,13 +12,12 @@ use dd_store::types::{Crdt, PnCounter, Shape};
 use dd_store::{Consistency, Key, Keys, Store, StoreError};
 use tokio::task::JoinHandle;
 
-use crate::Failure;
-use crate::in_options;
-use crate::output::say;
-use crate::running::Running;
-use crate::status::{members, status};
-use crate::value::{Counts, Fields, Tags, Text, Texts, describe};
-use crate::write::{write, write_together};
+use super::status::{members, status};
+use super::write::{write, write_together};
+use crate::error::{Failure, in_options};
+use crate::node::running::Running;
+use crate::node::value::{Counts, Fields, Tags, Text, Texts, describe};
+use crate::process::output::say;
 
 /// Maximum number of keys that the `keys` command prints.
 const LISTED: usize = 10_000;

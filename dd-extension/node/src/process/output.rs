@@ -9,6 +9,8 @@ use crdt_core::printable;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+/// The log target. Users name it in their filters, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_node::output";
 /// Maximum number of queued output lines. Kept small because lines can be long.
 const WAITING: usize = 4;
 /// Timeout for flushing the queued lines at exit.
@@ -33,7 +35,7 @@ pub(crate) fn start() -> io::Result<()> {
                 Said::Line(line) => {
                     let written = writeln!(stdout().lock(), "{}", printable(&line));
                     if let (Err(error), false) = (&written, is_gone) {
-                        tracing::warn!(%error, "failed to write to standard output; the node keeps running");
+                        tracing::warn!(target: LOG_TARGET, %error, "failed to write to standard output; the node keeps running");
                     }
                     is_gone |= written.is_err();
                 }

@@ -1,39 +1,16 @@
-//! Command-line options of `dd-node`.
+//! The command-line options that configure a node.
 
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use clap::Parser;
 use clap::builder::ArgPredicate;
 use dd_store::Region;
 
-#[cfg(unix)]
-use crate::ask::Ask;
-use crate::certs::Certs;
-use crate::data::{Restore, Verify};
-use crate::identity::IdentityArgs;
-use crate::redis::RedisArgs;
-
-/// Text appended to `--help`.
-const MORE: &str = "\
-Options can also be set with environment variables (DD_NODE_ plus the option name in upper case, \
-such as DD_NODE_TOKEN_FILE) or in a --config file (such as `token-file = \"token\"`). Arguments \
-override variables, and variables override the file. To give several values, separate them with \
-commas in a variable, or use a list in the file.
-
-The node stops on SIGTERM, SIGINT, the `quit` command, or the end of standard input, after \
-handing its writes over to other nodes. If standard input is /dev/null or closed at startup, as \
-in a container, the node runs until it receives a signal. Use --serve or --until-input-ends to \
-choose either behaviour for any input.
-
-SIGHUP stops the node if standard input is a terminal. Otherwise it reloads certificates, \
-passwords and tokens, like `dd-node renew`.
-
-Logs go to standard error. Set the RUST_LOG environment variable to filter them, such as \
-RUST_LOG=info or RUST_LOG=warn,dd_transport_quic=debug. By default, only warnings and errors are \
-logged.";
+use super::address::own_address;
+use super::identity::IdentityArgs;
+use super::redis::RedisArgs;
 
 /// Where a node must have stored a write before acknowledging it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -42,12 +19,9 @@ pub(crate) enum Acknowledge {
     Disk,
 }
 
-/// Runs a node of a replicated store. Reads commands from standard input; type `help` to list them.
-#[derive(Parser)]
-#[command(name = "dd-node", version, after_help = MORE, args_conflicts_with_subcommands = true)]
+/// The options of a running node.
+#[derive(clap::Args)]
 pub(crate) struct Args {
-    #[command(subcommand)]
-    pub(crate) instead: Option<Instead>,
     /// UDP address to listen on for cluster traffic; port 0 picks a free port
     #[arg(long, default_value = "127.0.0.1:0", value_parser = own_address)]
     pub(crate) listen: SocketAddr,
@@ -161,73 +135,9 @@ pub(crate) struct Args {
     pub(crate) config: Option<PathBuf>,
 }
 
-/// Subcommands, which run instead of a node.
-#[derive(clap::Subcommand)]
-pub(crate) enum Instead {
-    Certs(Certs),
-    Verify(Verify),
-    Restore(Restore),
-    #[cfg(unix)]
-    #[command(flatten)]
-    Ask(Ask),
-}
-
 fn parse_peer(text: &str) -> Result<(String, String), String> {
     let (name, address) = text
         .split_once('=')
         .ok_or("expected NAME=HOST:PORT, such as b=127.0.0.1:7401")?;
     Ok((name.to_owned(), address.to_owned()))
-}
-
-/// Parses a local socket address, resolving the host name if there is one.
-pub(crate) fn own_address(text: &str) -> Result<SocketAddr, String> {
-    const LOOKS: &str = "expected a host and port, such as 127.0.0.1:7400, localhost:7400 or [::1]:7400; use \
-         0.0.0.0:7400 to listen on all interfaces";
-    if let Ok(address) = text.parse() {
-        return Ok(address);
-    }
-    let port = text
-        .rsplit_once(':')
-        .map(|(host, port)| (host, port.parse::<u16>()));
-    let Some((host, Ok(_))) = port else {
-        return Err(format!("invalid socket address: {LOOKS}"));
-    };
-    if host.is_empty() || host.contains(':') {
-        return Err(format!("invalid socket address: {LOOKS}"));
-    }
-    let addresses = text.to_socket_addrs();
-    let addresses =
-        addresses.map_err(|error| format!("failed to resolve {host}: {error}; {LOOKS}"))?;
-    // Prefer IPv4, which other nodes dial by default.
-    let addresses: Vec<_> = addresses.collect();
-    let first = addresses.iter().find(|address| address.is_ipv4());
-    let first = first.or(addresses.first()).copied();
-    first.ok_or_else(|| format!("{host} does not resolve to any address; {LOOKS}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_stands_for_an_address() {
-        for text in ["localhost:7400", "127.0.0.1:7400"] {
-            assert_eq!(own_address(text).unwrap().to_string(), "127.0.0.1:7400");
-        }
-        assert!(own_address("[::1]:7400").unwrap().is_ipv6());
-        for text in [
-            "7400",
-            ":7400",
-            "localhost",
-            "::1:7400",
-            "",
-            "localhost:http",
-        ] {
-            let error = own_address(text).unwrap_err();
-            assert!(
-                error.contains("localhost:7400 or [::1]:7400"),
-                "{text}: {error}"
-            );
-        }
-    }
 }

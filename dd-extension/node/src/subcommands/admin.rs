@@ -2,11 +2,10 @@
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
-use std::io::{self, BufRead, BufReader, IsTerminal, Write, stdin, stdout};
-use std::os::unix::net::UnixStream;
+use std::io::{self, IsTerminal, Write, stdin, stdout};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
 use crdt_core::printable;
@@ -14,17 +13,15 @@ use dd_lines::words::as_word;
 use dd_store::by_bytes::key_of_text;
 use serde_json::{Value, json};
 
-use crate::backup;
-use crate::control::{self, Reply, Request, SOCKET};
+use super::report::{check, report, text};
+use crate::config::sources::read_file;
+use crate::control::backup;
+use crate::control::client::{NO_ANSWER, NoAnswer, ask};
+use crate::control::protocol::{self, Request, SOCKET};
+use crate::control::who::Writes;
 use crate::dates::{in_both_zones, past_time};
-use crate::report::{check, report};
-use crate::settings::read_file;
-use crate::who::Writes;
-use crate::{Failure, NO_ANSWER};
+use crate::error::Failure;
 
-/// Timeout for status and member requests. A node that takes longer has hung or is too busy to
-/// serve.
-const PATIENCE: Duration = Duration::from_secs(5);
 /// Path of the configuration file that the packages install.
 const CONFIG: &str = "/etc/dd-node/dd-node.toml";
 /// Maximum number of skipped keys to list after a revert. `--json` lists all of them.
@@ -167,29 +164,6 @@ pub(crate) struct Node {
     json: bool,
 }
 
-/// Why the node could not be reached.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum NoAnswer {
-    #[error(
-        "only root and the user of the node may ask it ({path}: permission denied): type `sudo` before the command"
-    )]
-    NotAllowed { path: String },
-    #[error(
-        "no node answers at {path}: {error}. A node answers there while it runs with this --data or --control"
-    )]
-    Silent { path: String, error: io::Error },
-}
-
-impl NoAnswer {
-    fn at(path: &Path, error: io::Error) -> Self {
-        let path = path.display().to_string();
-        match error.kind() {
-            io::ErrorKind::PermissionDenied => Self::NotAllowed { path },
-            _ => Self::Silent { path, error },
-        }
-    }
-}
-
 impl Ask {
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         let (node, request) = match self {
@@ -211,8 +185,8 @@ impl Ask {
             } => {
                 let request = Request::RestoreKeys {
                     former: match (&former.from, former.at) {
-                        (Some(from), _) => control::Former::Backup(std::path::absolute(from)?),
-                        (None, Some(at)) => control::Former::At(at),
+                        (Some(from), _) => protocol::Former::Backup(std::path::absolute(from)?),
+                        (None, Some(at)) => protocol::Former::At(at),
                         (None, None) => return Err("give --from or --at".into()),
                     },
                     prefix: prefix.clone(),
@@ -286,7 +260,7 @@ impl Ask {
             Request::RestoreKeys {
                 only_look, former, ..
             } => {
-                if let (true, control::Former::Backup(backup)) = (only_look, former) {
+                if let (true, protocol::Former::Backup(backup)) = (only_look, former) {
                     doubt(&socket, backup)?;
                 }
                 restored(&said, *only_look)
@@ -420,32 +394,6 @@ fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
     }
 }
 
-/// Sends `request` to the node at `socket` and returns its reply.
-fn ask(socket: &Path, request: &Request) -> Result<Value, Failure> {
-    Ok(converse(socket, request)?.0)
-}
-
-/// Like `ask`, but also returns the connection, for data that follows the reply.
-pub(crate) fn converse(
-    socket: &Path,
-    request: &Request,
-) -> Result<(Value, BufReader<UnixStream>), Failure> {
-    let lost = |error| NoAnswer::at(socket, error);
-    let mut stream = UnixStream::connect(socket).map_err(lost)?;
-    if matches!(request, Request::Status | Request::Members) {
-        stream.set_read_timeout(Some(PATIENCE)).map_err(lost)?;
-    }
-    let mut line = serde_json::to_string(request)?;
-    line.push('\n');
-    stream.write_all(line.as_bytes()).map_err(lost)?;
-    let (mut stream, mut said) = (BufReader::new(stream), String::new());
-    stream.read_line(&mut said).map_err(lost)?;
-    if said.is_empty() {
-        return Err("the node did not answer: only its user and root may ask it".into());
-    }
-    Ok((serde_json::from_str::<Reply>(&said)??, stream))
-}
-
 fn as_json(said: &Value) -> String {
     printable(&said.to_string()).into_owned() + "\n"
 }
@@ -496,14 +444,6 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
         writeln!(out, "]")?;
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Formats a JSON value as human-readable text.
-pub(crate) fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => printable(text).into_owned(),
-        value => value.to_string(),
-    }
 }
 
 /// Formats a table with one row per member or read replica. The last column holds a member's
@@ -575,16 +515,4 @@ fn facts(said: &Value) -> String {
     let facts = said.as_object().into_iter().flatten();
     let lines = facts.map(|(name, value)| format!("{}: {}\n", name.replace('_', " "), text(value)));
     lines.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_missing_sudo_is_named() {
-        let said = |kind: io::ErrorKind| NoAnswer::at(Path::new("a.sock"), kind.into()).to_string();
-        assert!(said(io::ErrorKind::PermissionDenied).contains("type `sudo`"));
-        assert!(said(io::ErrorKind::NotFound).starts_with("no node answers at a.sock"));
-    }
 }

@@ -11,12 +11,16 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::identity::IdentityArgs;
-use crate::options::Args;
-use crate::ports::Servers;
-use crate::redis::RedisArgs;
-use crate::{Failure, left, secrets};
+use super::leave_marker;
+use super::ports::Servers;
+use crate::config::identity::IdentityArgs;
+use crate::config::options::Args;
+use crate::config::redis::RedisArgs;
+use crate::config::secrets;
+use crate::error::Failure;
 
+/// The log target. Users name it in their filters, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
 const REMOVAL: Duration = Duration::from_secs(1);
 
@@ -85,7 +89,7 @@ impl Running {
     /// Marks the data directory so that a restarted node waits instead of rejoining.
     pub(crate) fn stay_away(&self) {
         if let Some(folder) = &self.data {
-            left::note(folder);
+            leave_marker::note(folder);
         }
     }
 
@@ -123,9 +127,11 @@ impl Running {
                 false => self.renew().await.map(drop),
             };
             match renewed {
-                Ok(()) => tracing::info!("reloaded certificates, passwords and tokens"),
+                Ok(()) => {
+                    tracing::info!(target: LOG_TARGET, "reloaded certificates, passwords and tokens")
+                }
                 Err(error) => {
-                    tracing::error!(%error, "SIGHUP: failed to reload a file; the node keeps using its previous contents")
+                    tracing::error!(target: LOG_TARGET, %error, "SIGHUP: failed to reload a file; the node keeps using its previous contents")
                 }
             }
         }

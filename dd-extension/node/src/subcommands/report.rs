@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 use std::time::{Duration, SystemTime};
 
+use crdt_core::printable;
 use serde_json::Value;
 
-use crate::Failure;
-use crate::ask::text;
+use crate::error::Failure;
 
 /// Formats the JSON status `said` as a list of problems, a summary and a table of nodes.
 pub(crate) fn report(said: &Value) -> Result<String, Failure> {
@@ -82,6 +82,14 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
     let heads = heads.map(str::to_owned);
     writeln!(out, "\n{}", columns([heads].into_iter().chain(rows)))?;
     Ok(out)
+}
+
+/// Formats a JSON value as human-readable text.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => printable(text).into_owned(),
+        value => value.to_string(),
+    }
 }
 
 fn list(value: &Value) -> &[Value] {

@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use dd_lines::read_text;
 use toml::{Table, Value};
 
-use crate::output::complain;
+use crate::process::output::complain;
 
 /// Prefix of the environment variables that set options.
 const PREFIX: &str = "DD_NODE_";
@@ -314,7 +314,8 @@ mod tests {
     use clap::{CommandFactory, FromArgMatches};
 
     use super::*;
-    use crate::options::Args;
+    use crate::cli::Cli;
+    use crate::config::options::Args;
 
     fn parse(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> Result<Args> {
         let mut config = tempfile::NamedTempFile::new().unwrap();
@@ -326,8 +327,8 @@ mod tests {
         let environment = environment.chain([("DD_NODE_CONFIG".into(), path)]);
         let arguments = ["dd-node"].iter().chain(arguments).map(OsString::from);
         let arguments: Vec<OsString> = arguments.collect();
-        let command = Args::command();
-        Args::from_arg_matches(&matches(&command, &arguments, environment)?)
+        let command = Cli::command();
+        Ok(Cli::from_arg_matches(&matches(&command, &arguments, environment)?)?.args)
     }
 
     fn said(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> String {
@@ -383,7 +384,7 @@ mod tests {
         assert_eq!(args.seeds, ["a:1", "b:2"]);
         assert!(args.serve && args.advertise.is_none());
         let taken = |name: &str, value| {
-            let command = Args::command();
+            let command = Cli::command();
             let arg = option(&command, name).unwrap();
             without_quotes(arg, "DD_NODE_X", value).to_owned()
         };
@@ -408,7 +409,7 @@ mod tests {
                 assert!(is_of_service(&name), "{name}");
             }
         }
-        let command = Args::command();
+        let command = Cli::command();
         let names = options(&command).filter_map(variable);
         let taken: Vec<String> = names.filter(|name| is_of_service(name)).collect();
         assert!(taken.is_empty(), "{taken:?}");
@@ -468,7 +469,7 @@ mod tests {
 
     #[test]
     fn a_subcommand_takes_no_options_of_a_node() {
-        let command = Args::command()
+        let command = Cli::command()
             .args_conflicts_with_subcommands(true)
             .subcommand(Command::new("list").arg(Arg::new("what")));
         let arguments = ["dd-node", "list", "all"].map(OsString::from);
@@ -480,7 +481,7 @@ mod tests {
     #[test]
     fn the_help_names_each_variable_and_no_value() {
         let help = said(&["--help"], &[], "");
-        let command = Args::command();
+        let command = Cli::command();
         for arg in command.get_arguments() {
             let name = variable(arg).expect("each option has a long name");
             assert!(help.contains(&format!("[env: {name}]")), "{name}: {help}");

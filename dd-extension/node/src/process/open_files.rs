@@ -1,5 +1,9 @@
 //! Raises the open file limit.
 
+/// The log target. Users name it in their filters, so it does not follow the module path.
+#[cfg(unix)]
+const LOG_TARGET: &str = "dd_node::files";
+
 /// Raises the soft limit on open files to fit the maximum number of Redis clients and change feed
 /// clients. Many shells, and systemd, default to 1024.
 #[cfg(unix)]
@@ -19,7 +23,7 @@ pub(crate) fn allow_many() {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, more) {
-        tracing::warn!(%error, "failed to raise the open file limit; fewer clients will be able to connect");
+        tracing::warn!(target: LOG_TARGET, %error, "failed to raise the open file limit; fewer clients will be able to connect");
     }
 }
 

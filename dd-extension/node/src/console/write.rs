@@ -6,7 +6,7 @@ use dd_lines::Command;
 use dd_store::types::{Crdt, PnCounter};
 use dd_store::{Key, Store, StoreError, Transaction, TryUpdateError};
 
-use crate::value::{Counts, Fields, Tags, Text, Texts};
+use crate::node::value::{Counts, Fields, Tags, Text, Texts};
 
 /// The target of a write command: the store or a transaction.
 trait Writes {

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use clap::Args;
 use dd_store::{ClusterId, DataReport, FileDamage, NodeId, restore, restore_for_cluster, verify};
 
-use crate::Failure;
 use crate::dates;
-use crate::output::complain;
+use crate::error::Failure;
+use crate::process::output::complain;
 
 /// Checks a data directory, backup or store file by reading it as a starting node would, and
 /// summarizes its contents. Changes nothing, so it is safe while the node is running. If anything

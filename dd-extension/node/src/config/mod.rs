@@ -1,0 +1,8 @@
+//! The node's options, and the files that they refer to.
+
+mod address;
+pub(crate) mod identity;
+pub(crate) mod options;
+pub(crate) mod redis;
+pub(crate) mod secrets;
+pub(crate) mod sources;

@@ -1,0 +1,8 @@
+//! The control socket: a Unix socket for admin commands, accessible only to the node's user and
+//! root. The node runs the [`server`], and each admin subcommand is a [`client`].
+
+pub(crate) mod backup;
+pub(crate) mod client;
+pub(crate) mod protocol;
+pub(crate) mod server;
+pub(crate) mod who;

@@ -1,0 +1,374 @@
+//! Runs a node from start to shutdown: joins the cluster, starts the store and its servers, and
+//! executes commands until the node is told to stop.
+
+use std::fs::File;
+use std::io::BufReader;
+use std::net::SocketAddr;
+#[cfg(unix)]
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use dd_lines::{LineError, TextLines};
+use dd_store::{
+    Cluster, ClusterConfig, DistributedData, Durability, Enrolment, EnrolmentOptions, Identity,
+    JoinError, StoreConfig, SwimTiming,
+};
+use tokio::sync::watch;
+
+use crate::config::options::{Acknowledge, Args};
+use crate::console::input::{self, Input};
+use crate::console::interpreter::Node;
+#[cfg(unix)]
+use crate::control::{protocol::SOCKET, server::Control};
+use crate::error::Failure;
+use crate::node::leave_marker;
+use crate::node::ports::Ports;
+use crate::node::running::Running;
+use crate::process::output::say;
+use crate::process::signals::Stop;
+use crate::process::{memory, open_files};
+
+/// The log target. Users name it in their filters, so it does not follow the module path.
+const LOG_TARGET: &str = "dd_node";
+
+static DD: DistributedData = DistributedData::new();
+
+/// The status reported before the node starts looking for its cluster.
+const STARTS: &str = "this node is starting and has not joined a cluster yet";
+
+const WHICH_CLUSTER: &str = "no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the \
+     number of nodes, or --bootstrap to start a new cluster with only this node";
+
+/// Runs a node until it is told to stop.
+pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
+    open_files::allow_many();
+    let mut stop = Stop::listen()?;
+    let file = args.file.as_ref().map(|path| {
+        let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok::<_, Failure>(TextLines::new(BufReader::new(file)))
+    });
+    let file = file.transpose()?;
+    // Check everything that can fail before other nodes learn of this one, and before a single-use
+    // token is consumed.
+    let identity = match args.identity.enrols() {
+        true => None,
+        false => Some(args.identity.identity().await?),
+    };
+    let config = cluster_config(&args)?;
+    config.validate()?;
+    let ports = Ports::open(&args)?;
+    let data = args.data.clone();
+    let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::is_noted);
+    let waits = if has_left {
+        leave_marker::WAITS
+    } else {
+        STARTS
+    };
+    let (waiting, told) = watch::channel(waits.to_owned());
+    #[cfg(unix)]
+    let control = open_control(&args, &told)?;
+    drop(told);
+    // Serve enrolment before joining: other nodes may need certificates before the cluster can
+    // bootstrap.
+    let enrolment = args.enrolment.zip(identity.as_ref());
+    let enrolment = enrolment.map(|(listen, identity)| Enrolling::begin(&args, listen, identity));
+    let enrolment = enrolment.transpose()?;
+    let goes_on = args.serve || !args.until_input_ends && input::is_nobody();
+    let mut input = Input::read()?;
+    // In these modes the node may wait indefinitely, so let `quit` or the end of input stop it.
+    let waits = args.nodes.is_some() || args.reader || has_left;
+    let waits = waits && !goes_on && file.is_none();
+    if has_left {
+        tracing::warn!(target: LOG_TARGET, "{}", leave_marker::WAITS);
+    }
+    let cluster = tokio::select! {
+        biased;
+        // Nothing has been written yet, so there is nothing to hand over.
+        () = stop.ordered() => return Ok(()),
+        cluster = join(&args, config, identity, waiting), if !has_left => cluster?,
+        () = input.only_ends(), if waits => {
+            say("ok bye".to_owned()).await;
+            return Ok(());
+        }
+        never = ports.turn_away() => match never {},
+    };
+    let leaves = args.leave_on_stop;
+    let running = match start(args, &cluster, ports, enrolment).await {
+        Ok(running) => Arc::new(running),
+        Err(error) => {
+            // Leave, or the other nodes would wait for a member that never ran. A returning member
+            // stays, because its data directory may hold writes that they are missing.
+            if !cluster.resumes() {
+                cluster.leave().await;
+            }
+            // Report the original error, even if stopping fails too.
+            let _ = DD.stop().await;
+            return Err(error);
+        }
+    };
+    if let Some(folder) = &data {
+        leave_marker::forget(folder);
+    }
+    #[cfg(unix)]
+    if let Some(control) = &control {
+        control.attend(&running);
+    }
+    let mut node = Node::new(Arc::clone(&running));
+    let (file, hangups) = (file.into_iter().flatten(), stop.hangups());
+    let served = tokio::select! {
+        biased;
+        served = serve(&mut node, file, input, goes_on, &mut stop) => served,
+        () = running.ended() => Ok(()),
+        never = running.renew_at(&hangups) => match never {},
+    };
+    drop(node);
+    running.end_redis();
+    #[cfg(unix)]
+    drop(control);
+    if leaves {
+        cluster.leave().await;
+    }
+    DD.stop().await?;
+    served
+}
+
+/// Starts the store and its servers once the node has joined `cluster`.
+async fn start(
+    args: Args,
+    cluster: &Cluster,
+    ports: Ports,
+    enrolment: Option<Enrolling>,
+) -> Result<Running, Failure> {
+    let mut config = match args.wan || args.region.is_some() {
+        true => StoreConfig::wan(),
+        false => StoreConfig::lan(),
+    };
+    // Latency within a region is low, so `--region` alone keeps the LAN push interval.
+    if !args.wan {
+        config.timing.flush = StoreConfig::lan().timing.flush;
+    }
+    if args.acknowledge == Acknowledge::Disk {
+        config.durability = Durability::Acknowledged;
+    }
+    config.history = args.history;
+    config.max_memory = memory::max_memory(args.max_memory);
+    let store = DD.start(cluster, config).await?;
+    let address = cluster.local_addr();
+    let address = address.map_or_else(String::new, |address| address.to_string());
+    let (node, id) = (cluster.node(), cluster.id());
+    say(format!("ok {node} of {id} listens at {address}")).await;
+    let servers = ports.serve(&store).await?;
+    let told = store.clone();
+    // The task exits when the store stops.
+    tokio::spawn(async move { told.tell_profile().await });
+    if let Some(enrolment) = &enrolment {
+        enrolment.attend(cluster);
+        say(format!("enrolment {}", enrolment.service.local_addr())).await;
+    }
+    let enrolment = enrolment.map(|enrolling| enrolling.service);
+    let cluster = cluster.clone();
+    Ok(Running::new(args, cluster, store, servers, enrolment))
+}
+
+/// Opens the control socket for admin commands, if `--control` or `--data` provides a path.
+#[cfg(unix)]
+fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<Control>, Failure> {
+    if let Some(path) = &args.control {
+        return Control::open(path, waits.clone()).map(Some);
+    }
+    let folder = args.data.as_deref();
+    let open = |folder: &Path| Control::open(&folder.join(SOCKET), waits.clone());
+    let control = folder.map(open);
+    // Failing to open the default socket is not fatal: the file system may not support sockets, or
+    // the path may be too long.
+    Ok(control.and_then(|control| {
+        let control = control.inspect_err(|error| {
+            tracing::warn!(target: LOG_TARGET, %error, "failed to open the control socket, so commands such as `dd-node members` cannot reach this node; use --control to choose another path");
+        });
+        control.ok()
+    }))
+}
+
+/// Joins or bootstraps the cluster, depending on the options.
+async fn join(
+    args: &Args,
+    config: ClusterConfig,
+    identity: Option<Identity>,
+    waiting: watch::Sender<String>,
+) -> Result<Cluster, Failure> {
+    let identity = match identity {
+        Some(identity) => identity,
+        None => args.identity.identity().await?,
+    };
+    let config = config.identity(identity).tell_waiting(waiting.clone());
+    Ok(if args.reader {
+        read(config, &waiting).await?
+    } else if args.nodes.is_some() {
+        Cluster::join_or_bootstrap(config).await?
+    } else if args.bootstrap {
+        Cluster::bootstrap(config).await?
+    } else {
+        Cluster::join(config).await?
+    })
+}
+
+/// Connects as a read replica, retrying until a source is found. Members that start at the same
+/// time may take longer than one attempt to come up.
+async fn read(
+    config: ClusterConfig,
+    waiting: &watch::Sender<String>,
+) -> Result<Cluster, JoinError> {
+    loop {
+        match Cluster::read(config.clone()).await {
+            Err(error @ JoinError::NoSource { .. }) => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to connect this read replica to the cluster; retrying");
+                waiting.send_replace(format!("this read replica is waiting to connect: {error}"));
+            }
+            done => return done,
+        }
+    }
+}
+
+fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
+    let told =
+        args.bootstrap || args.nodes == Some(1) || !args.seeds.is_empty() || !args.peers.is_empty();
+    if !told {
+        return Err(WHICH_CLUSTER.into());
+    }
+    let mut config = ClusterConfig::new(args.listen).membership(timing(args.probe));
+    if let Some(nodes) = args.nodes {
+        config = config.nodes(nodes);
+    }
+    for (name, address) in &args.peers {
+        config = config.peer(name, address);
+    }
+    for address in &args.seeds {
+        config = config.seed(address);
+    }
+    if let Some(region) = &args.region {
+        config = config.region(region.clone());
+    }
+    if let Some(address) = &args.advertise {
+        config = config.advertise(address);
+    }
+    if let Some(folder) = &args.data {
+        config = config.data(folder);
+    }
+    Ok(config)
+}
+
+/// Runs the commands from `file` and then from `input`, until a command, a signal or the end of
+/// input stops the node. With `goes_on`, the end of input does not stop it.
+async fn serve(
+    node: &mut Node,
+    file: impl Iterator<Item = Result<String, LineError>>,
+    mut input: Input,
+    goes_on: bool,
+    stop: &mut Stop,
+) -> Result<(), Failure> {
+    for line in file {
+        if !answer(node, line, stop).await? {
+            return Ok(());
+        }
+    }
+    loop {
+        let line = tokio::select! {
+            biased;
+            () = stop.ordered() => return Ok(()),
+            line = input.line() => line,
+        };
+        let go_on = match line {
+            Some(Err(error @ LineError::Io { .. })) if goes_on => {
+                tracing::warn!(target: LOG_TARGET, %error, "failed to read standard input; the node keeps running");
+                true
+            }
+            Some(line) => answer(node, line, stop).await?,
+            None if goes_on => {
+                tracing::info!(
+                    target: LOG_TARGET, "standard input ended; the node keeps running until it receives a signal"
+                );
+                stop.ordered().await;
+                false
+            }
+            None => false,
+        };
+        if !go_on {
+            return Ok(());
+        }
+    }
+}
+
+/// Runs one command line and prints the response. Returns false if the node should stop.
+async fn answer(
+    node: &mut Node,
+    line: Result<String, LineError>,
+    stop: &mut Stop,
+) -> Result<bool, Failure> {
+    let line = match line {
+        Ok(line) => line,
+        Err(error @ LineError::Io { .. }) => return Err(error.into()),
+        Err(error) => {
+            say(format!("error {error}")).await;
+            return Ok(true);
+        }
+    };
+    Ok(tokio::select! {
+        biased;
+        // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
+        () = stop.ordered() => false,
+        go_on = node.line(&line) => go_on,
+    })
+}
+
+/// The enrolment service. Issues certificates to joining nodes, except for names of live members.
+struct Enrolling {
+    service: Enrolment,
+    /// Set once this node has joined.
+    cluster: Arc<OnceLock<Cluster>>,
+}
+
+impl Enrolling {
+    fn begin(args: &Args, listen: SocketAddr, own: &Identity) -> Result<Self, Failure> {
+        let authority = args.identity.authority()?;
+        let authority = authority.ok_or("--enrolment requires --authority")?;
+        if authority.cluster() != own.cluster() {
+            let (other, own) = (authority.cluster(), own.cluster());
+            let why = format!(
+                "--authority is for cluster {other}, but this node belongs to cluster {own}"
+            );
+            return Err(why.into());
+        }
+        let cluster = Arc::new(OnceLock::<Cluster>::new());
+        let joined = Arc::clone(&cluster);
+        let options = EnrolmentOptions::default().is_taken(move |node| {
+            let members = joined.get().map(Cluster::members).unwrap_or_default();
+            let member = members.iter().find(|member| member.node == *node);
+            member.is_some_and(|member| member.state.is_alive())
+        });
+        let service = Enrolment::serve(authority, listen, options).map_err(|error| {
+            format!("failed to start the enrolment service (--enrolment): {error}")
+        })?;
+        Ok(Self { service, cluster })
+    }
+
+    /// Checks requested names against the members of `cluster` from now on.
+    fn attend(&self, cluster: &Cluster) {
+        // A node joins only once, so this can't fail.
+        let _ = self.cluster.set(cluster.clone());
+    }
+}
+
+/// Returns the default SWIM timing, scaled to a probe interval of `probe` milliseconds.
+fn timing(probe: u64) -> SwimTiming {
+    let usual = SwimTiming::default();
+    let probe = Duration::from_millis(probe);
+    let scaled = |time: Duration| probe.mul_f64(time.as_secs_f64() / usual.probe.as_secs_f64());
+    SwimTiming {
+        probe,
+        answer: scaled(usual.answer),
+        suspect: scaled(usual.suspect),
+        gossip: scaled(usual.gossip),
+        ..usual
+    }
+}

@@ -1,0 +1,6 @@
+//! A running node: the state and operations that line commands and admin commands share.
+
+pub(crate) mod leave_marker;
+pub(crate) mod ports;
+pub(crate) mod running;
+pub(crate) mod value;

@@ -1,0 +1,7 @@
+//! The interface to the operating system: output, logs, signals and resource limits.
+
+pub(crate) mod logs;
+pub(crate) mod memory;
+pub(crate) mod open_files;
+pub(crate) mod output;
+pub(crate) mod signals;
