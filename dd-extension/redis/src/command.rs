@@ -4,17 +4,17 @@ use std::sync::OnceLock;
 
 use rustc_hash::FxHashMap;
 
-use crate::arguments::{Arguments, is};
 use crate::commands::pops::Request;
 use crate::commands::throttle::Throttle;
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;
-use crate::session::Session;
-use crate::shared::Shared;
-use crate::waiting::QueuePlace;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+use crate::state::waiting::QueuePlace;
 
 pub(super) type Done = Result<(), ErrorReply>;
 

@@ -33,7 +33,13 @@
 //! ```
 
 /// Logs with the `tracing` macro for the given level, using this crate's log target.
+///
+/// The target follows the caller's module path. Users put targets in their log filters, so
+/// `target: "name"` selects `dd_extension::redis::name` wherever the module is.
 macro_rules! log {
+    (target: $name:literal, $level:ident, $($event:tt)+) => {
+        tracing::$level!(target: concat!("dd_extension::redis::", $name), $($event)+)
+    };
     ($level:ident, $($event:tt)+) => {
         tracing::$level!(target: dd_store::log_target!("dd_extension::redis"), $($event)+)
     };
@@ -48,73 +54,45 @@ macro_rules! variants {
     )*};
 }
 
-mod arguments;
-mod blocked_clients;
-mod buffer_limit;
-mod certificate;
-mod channels;
-mod client_limit;
-mod clients;
 mod command;
 mod commands;
 mod config;
-mod connection;
 mod control;
-mod cursors;
 mod dispatch;
-mod effects;
-mod error_reply;
-mod gaps;
-mod glob;
-mod heartbeat;
-mod in_memory;
 mod keyspace;
-mod log_throttle;
-mod notifications;
-mod pipeline;
+mod protocol;
+mod pubsub;
 mod random;
-mod ranks;
-mod recent_positions;
 mod relay;
-mod reply;
-mod requests;
-mod run;
 mod scripts;
 mod server;
-mod session;
-mod shared;
-mod slow_log;
-mod stalls;
-mod subscriber_counts;
-mod table;
-mod waiting;
-mod watched;
+mod state;
 
 use dd_redis_types::{self as types, extended, number};
 
-pub use buffer_limit::MAX_BUFFERED;
-pub use certificate::TlsError;
-pub use channels::{MAX_SUBSCRIPTIONS, MAX_UNREAD};
 pub use commands::groups::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING};
 pub use commands::reading::MAX_PLACES;
+pub use config::certificate::TlsError;
 pub use config::{MAX_CLIENTS, RedisConfig};
-pub use cursors::MAX_SCANS;
 pub use dd_redis_types::stream::{RedisStreamEdit, RedisStreamView};
 pub use dd_redis_types::{
     RedisHash, RedisList, RedisScore, RedisSet, RedisSortedSet, RedisStream, RedisString,
 };
 pub use dd_store::by_bytes::RESERVED_FILES;
-#[doc(hidden)]
-pub use in_memory::serve_in_memory;
-pub use notifications::NoNotifications;
-pub use recent_positions::MAX_POSITION_BYTES;
-pub use reply::MAX_REPLY;
-pub use requests::{MAX_ARGUMENTS, MAX_REQUEST};
+pub use keyspace::cursors::MAX_SCANS;
+pub use keyspace::recent_positions::MAX_POSITION_BYTES;
+pub use keyspace::watched::MAX_WATCHED;
+pub use protocol::reply::MAX_REPLY;
+pub use protocol::requests::{MAX_ARGUMENTS, MAX_REQUEST};
+pub use pubsub::channels::{MAX_SUBSCRIPTIONS, MAX_UNREAD};
+pub use pubsub::notifications::NoNotifications;
 pub use scripts::{MAX_SCRIPT, MAX_SCRIPT_MEMORY, MAX_SCRIPT_TIME, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub use server::RedisServer;
-pub use session::MAX_QUEUED;
-pub use waiting::MAX_WAITED;
-pub use watched::MAX_WATCHED;
+#[doc(hidden)]
+pub use server::in_memory::serve_in_memory;
+pub use state::buffer_limit::MAX_BUFFERED;
+pub use state::session::MAX_QUEUED;
+pub use state::waiting::MAX_WAITED;
 
 /// Maximum size of a string in bytes: the maximum payload size, minus room for a header.
 pub const MAX_STRING: usize = 64 * 1024 * 1024 - 64;

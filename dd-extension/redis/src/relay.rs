@@ -12,8 +12,8 @@ use crdt_core::{Context, Crdt, LwwMap, Name, ReplicaId, Seqs, Shape};
 use dd_gossip::{Changed, View};
 use tokio::time::{Instant, timeout};
 
-use crate::channels::Channels;
 use crate::keyspace::Writer;
+use crate::pubsub::channels::Channels;
 use crate::types::Blob;
 use dd_store::Store;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};

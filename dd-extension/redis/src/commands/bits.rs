@@ -6,11 +6,11 @@ use std::ops::Range;
 use crdt_core::Crdt;
 
 use crate::MAX_STRING;
-use crate::arguments::{Arguments, is, places, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Ends, Reader, Writer};
 use crate::number::integer;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, places, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::Kind;
 use crate::types::bits::{Bits, Change, Field, RedisBits};
 use crate::types::hyper_log_log::{self, RedisHyperLogLog, RedisHyperLogLogView};

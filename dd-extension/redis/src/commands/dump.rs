@@ -3,10 +3,10 @@
 
 use super::rdb;
 use super::value::Value;
-use crate::arguments::{Arguments, is, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 
 type Done = Result<(), ErrorReply>;
 

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::streams::{id, range, show};
-use crate::arguments::{Arguments, is, to_count, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_count, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::Blob;
 use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupEdit, StreamGroupView,

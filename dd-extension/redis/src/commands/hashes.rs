@@ -6,13 +6,13 @@ use crdt_core::{Crdt, OrMapView};
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use super::strings::{increment_float, sum};
-use crate::arguments::{Arguments, is, to_float, to_integer};
-use crate::error_reply::ErrorReply;
 use crate::extended::Extended;
 use crate::keyspace::{Reader, Writer, key_of};
 use crate::number::ONE;
+use crate::protocol::arguments::{Arguments, is, to_float, to_integer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
-use crate::reply::{Protocol, Reply};
 use crate::types::{Hash, RedisHash, Text, bytes_of, text};
 
 type Done = Result<(), ErrorReply>;

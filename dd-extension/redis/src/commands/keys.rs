@@ -4,14 +4,14 @@ use std::ops::Bound;
 
 use super::scan::Scan;
 use super::value::Value;
-use crate::arguments::{Arguments, Since, Unit, deadline, is, to_integer, value_of};
-use crate::cursors::number;
-use crate::error_reply::ErrorReply;
-use crate::glob;
+use crate::keyspace::cursors::number;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
+use crate::protocol::arguments::{Arguments, Since, Unit, deadline, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::glob;
+use crate::protocol::reply::Reply;
 use crate::random::below;
-use crate::reply::Reply;
 use crate::types::stream::RedisStream;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, Text, text};
 

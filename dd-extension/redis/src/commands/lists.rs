@@ -1,9 +1,9 @@
 //! List commands.
 
-use crate::arguments::{Arguments, is, places, to_count, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, places, to_count, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::{Blob, Items, ItemsView};
 
 type Done = Result<(), ErrorReply>;

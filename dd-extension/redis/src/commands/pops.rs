@@ -8,12 +8,12 @@ use dd_gossip::UpdateError;
 use super::lists::{self, End};
 use super::reading::Reading;
 use super::sorted_sets;
-use crate::arguments::{Arguments, is, to_count};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
-use crate::notifications::noting;
 use crate::number::float;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_count};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::pubsub::notifications::noting;
 use crate::types::{Items, RedisSortedSet, RedisStream};
 
 type Done = Result<(), ErrorReply>;

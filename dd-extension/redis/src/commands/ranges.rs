@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use crate::arguments::{Arguments, is, places, to_float, to_integer, value_of};
-use crate::error_reply::ErrorReply;
-use crate::ranks::{Limit, Ranked, Ranks};
+use crate::keyspace::ranks::{Limit, Ranked, Ranks};
+use crate::protocol::arguments::{Arguments, is, places, to_float, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
 
 type Done = Result<(), ErrorReply>;
 

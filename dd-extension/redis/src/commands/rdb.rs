@@ -5,8 +5,8 @@
 
 use super::value::Value;
 use crate::MAX_STRING;
-use crate::error_reply::ErrorReply;
 use crate::number::{float, integer};
+use crate::protocol::error_reply::ErrorReply;
 use crate::types::Blob;
 
 /// The RDB version that we write, and the newest version that we accept.

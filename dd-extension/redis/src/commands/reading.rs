@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use super::groups::{Member, group_of, room_for_pending};
 use super::streams::show;
-use crate::error_reply::ErrorReply;
+use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
-use crate::recent_positions::RecentPositions;
-use crate::reply::{Protocol, Reply};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
 use crate::types::stream::{Id, Pending, Position, RedisStream};
 
 type Done = Result<(), ErrorReply>;

@@ -2,11 +2,11 @@
 
 use std::ops::Bound;
 
-use crate::arguments::{Arguments, is, to_integer, value_of};
-use crate::cursors::{Cursors, number};
-use crate::error_reply::ErrorReply;
-use crate::glob;
-use crate::reply::Reply;
+use crate::keyspace::cursors::{Cursors, number};
+use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::glob;
+use crate::protocol::reply::Reply;
 
 /// Number of elements to examine per call if the client gives no `COUNT`.
 const USUAL: usize = 10;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 
 use super::scan::{self, Scan};
-use crate::arguments::{Arguments, is, to_count, to_integer};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
+use crate::protocol::arguments::{Arguments, is, to_count, to_integer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::random::below;
-use crate::reply::Reply;
 use crate::types::RedisSet;
 
 type Done = Result<(), ErrorReply>;

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::sorted_sets::ranks;
-use crate::arguments::{Arguments, is, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
 use crate::number::float;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};
 
 type Done = Result<(), ErrorReply>;

@@ -6,13 +6,13 @@ use crdt_core::{CountedRegisterEdit, Crdt};
 use super::ranges::{By, Limits, Show, range_options};
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
-use crate::arguments::{Arguments, is, to_count, to_float};
-use crate::error_reply::ErrorReply;
+use crate::keyspace::ranks::{Ranked, Ranks};
 use crate::keyspace::{Reader, Writer};
 use crate::number::float_in_billionths;
+use crate::protocol::arguments::{Arguments, is, to_count, to_float};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
-use crate::ranks::{Ranked, Ranks};
-use crate::reply::{Protocol, Reply};
 use crate::types::{RedisScore, RedisSortedSet, score};
 
 type Done = Result<(), ErrorReply>;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::groups::{group_of, no_group, shares};
 use super::streams::{BLOCK, show};
-use crate::arguments::{Arguments, is, to_integer};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::Reader;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_integer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::stream::{Id, Pending, RedisStream, RedisStreamView, StreamGroupView};
 
 type Done = Result<(), ErrorReply>;

@@ -7,8 +7,8 @@ use super::groups::Member;
 use super::pops::{AT_ONCE, Request, Take};
 use super::reading::{Reading, Start};
 use super::streams::id;
-use crate::arguments::{Arguments, is, to_integer, to_millis, value_of};
-use crate::error_reply::ErrorReply;
+use crate::protocol::arguments::{Arguments, is, to_integer, to_millis, value_of};
+use crate::protocol::error_reply::ErrorReply;
 
 pub(crate) fn xread(args: Arguments<'_>) -> Result<Request, ErrorReply> {
     parse(args, false)

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use crate::arguments::{Arguments, is, to_integer, value_of};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, Writer};
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::Blob;
 use crate::types::stream::{Found, Id, RedisStream};
 

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 
 use crate::MAX_STRING;
-use crate::arguments::{
-    Arguments, Since, Unit, deadline, expiry_option, is, new_deadline, places, to_integer, value_of,
-};
-use crate::error_reply::ErrorReply;
 use crate::extended::Extended;
 use crate::keyspace::{Ends, Reader, Writer};
 use crate::number::{ONE, billionths, decimal_text, float, integer};
-use crate::reply::Reply;
+use crate::protocol::arguments::{
+    Arguments, Since, Unit, deadline, expiry_option, is, new_deadline, places, to_integer, value_of,
+};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 use crate::types::{Text, TextView, bytes_of, text};
 use crdt_core::kernel::NodeRef;
 use crdt_core::{CountedRegisterEdit, Crdt};

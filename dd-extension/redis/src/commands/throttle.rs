@@ -3,10 +3,10 @@
 use dd_store::SpendError;
 use dd_store::by_bytes::{Budget, ByteStore, MAX_UNITS, Supply};
 
-use crate::arguments::{Arguments, to_integer};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::key_of;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, to_integer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
 const LEAST_WINDOW: u128 = 1000;

@@ -3,8 +3,8 @@
 use crdt_core::CountedRegisterView;
 use ring::digest::{Context, SHA256};
 
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Ends, Reader, Writer};
+use crate::protocol::error_reply::ErrorReply;
 use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::stream::{Copied, RedisStream};
 use crate::types::{Blob, Hash, Items, Kind, RedisSet, RedisSortedSet, Text, score, text};

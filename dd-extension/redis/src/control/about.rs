@@ -1,10 +1,10 @@
 //! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
 
-use crate::arguments::{Arguments, is};
 use crate::command::{Command, Done, Run, Table};
-use crate::error_reply::ErrorReply;
-use crate::glob;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::glob;
+use crate::protocol::reply::Reply;
 
 /// The handler for a command that was sent without its required subcommand.
 pub(crate) fn no_part(_: &'static Table, _: Arguments<'_>, _: &mut Reply) -> Done {

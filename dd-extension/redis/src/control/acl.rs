@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
-use crate::arguments::{Arguments, is, to_integer};
 use crate::command::{Done, Next, Table};
-use crate::error_reply::ErrorReply;
-use crate::reply::Reply;
-use crate::session::Session;
+use crate::protocol::arguments::{Arguments, is, to_integer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::session::Session;
 
 type Answered = Result<Next, ErrorReply>;
 

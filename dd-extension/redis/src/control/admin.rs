@@ -4,12 +4,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crdt_core::kernel::NodeRef;
 
-use crate::arguments::{Arguments, is, to_count, to_integer, to_millis};
 use crate::command::{Done, Next};
-use crate::error_reply::ErrorReply;
 use crate::keyspace::{Reader, key_of};
-use crate::reply::Reply;
-use crate::session::Session;
+use crate::protocol::arguments::{Arguments, is, to_count, to_integer, to_millis};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::session::Session;
 
 type Answered = Result<Next, ErrorReply>;
 

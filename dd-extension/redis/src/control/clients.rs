@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::connection::client_name;
-use crate::arguments::{Arguments, is, to_integer, to_millis, value_of};
-use crate::clients::Client;
 use crate::command::Next;
-use crate::error_reply::ErrorReply;
 use crate::number::integer;
-use crate::reply::Reply;
-use crate::session::{ReplyMode, Session};
+use crate::protocol::arguments::{Arguments, is, to_integer, to_millis, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::clients::Client;
+use crate::state::session::{ReplyMode, Session};
 
 type Answered = Result<Next, ErrorReply>;
 

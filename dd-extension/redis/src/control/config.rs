@@ -1,13 +1,13 @@
 //! `CONFIG` commands, which expose the server settings that clients may read or change.
 
-use crate::arguments::{Arguments, is, value_of};
 use crate::command::{Done, Next};
-use crate::error_reply::ErrorReply;
-use crate::glob;
-use crate::notifications::EventKinds;
-use crate::reply::Reply;
-use crate::session::Session;
-use crate::slow_log;
+use crate::protocol::arguments::{Arguments, is, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::glob;
+use crate::protocol::reply::Reply;
+use crate::pubsub::notifications::EventKinds;
+use crate::state::session::Session;
+use crate::state::slow_log;
 
 type Answered = Result<Next, ErrorReply>;
 

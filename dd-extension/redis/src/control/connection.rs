@@ -1,13 +1,13 @@
 //! Connection commands: authentication, protocol negotiation and transaction state.
 
 use crate::VERSION;
-use crate::arguments::{Arguments, is, to_integer, value_of};
 use crate::command::{Done, Next};
-use crate::error_reply::ErrorReply;
+use crate::keyspace::watched::Watched;
 use crate::number::integer;
-use crate::reply::{Protocol, Reply};
-use crate::session::{Queue, ReplyMode, Session};
-use crate::watched::Watched;
+use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::state::session::{Queue, ReplyMode, Session};
 
 type Answered = Result<Next, ErrorReply>;
 

@@ -1,10 +1,10 @@
 //! Stubs for `FUNCTION` and `FCALL`. Functions are not supported, so the server reports having
 //! none.
 
-use crate::arguments::{Arguments, is, value_of};
 use crate::command::Done;
-use crate::error_reply::ErrorReply;
-use crate::reply::Reply;
+use crate::protocol::arguments::{Arguments, is, value_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 
 pub(crate) fn list(args: Arguments<'_>, reply: &mut Reply) -> Done {
     let mut rest = args.iter();

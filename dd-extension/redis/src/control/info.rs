@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::VERSION;
-use crate::arguments::{Arguments, is};
 use crate::command::Next;
-use crate::error_reply::ErrorReply;
-use crate::reply::Reply;
-use crate::session::Session;
+use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::session::Session;
 
 /// Formats a byte count in human-readable form, such as `1.50K`.
 fn human(bytes: u64) -> String {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use crate::arguments::Arguments;
-use crate::channels::{By, MAX_SUBSCRIPTIONS, Subscriber, in_shard, own_name};
 use crate::command::{Done, Next};
-use crate::error_reply::ErrorReply;
-use crate::glob;
 use crate::keyspace::Writer;
+use crate::protocol::arguments::Arguments;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::glob;
+use crate::protocol::reply::Reply;
+use crate::pubsub::channels::{By, MAX_SUBSCRIPTIONS, Subscriber, in_shard, own_name};
+use crate::pubsub::subscriber_counts;
 use crate::relay;
-use crate::reply::Reply;
-use crate::session::Session;
-use crate::shared::Shared;
-use crate::subscriber_counts;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
 
 type Answered = Result<Next, ErrorReply>;
 

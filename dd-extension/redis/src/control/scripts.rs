@@ -1,10 +1,10 @@
 //! `SCRIPT` commands, which manage this node's script cache and running scripts.
 
-use crate::arguments::{Arguments, is};
 use crate::command::{Done, Next};
-use crate::error_reply::ErrorReply;
-use crate::reply::Reply;
-use crate::session::Session;
+use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::session::Session;
 
 type Answered = Result<Next, ErrorReply>;
 

@@ -1,11 +1,11 @@
 //! The `CL.THROTTLE` handler. It is a session command because it may have to wait for other nodes.
 
-use crate::arguments::Arguments;
 use crate::command::Next;
 use crate::commands::throttle::Throttle;
-use crate::error_reply::ErrorReply;
-use crate::reply::Reply;
-use crate::session::Session;
+use crate::protocol::arguments::Arguments;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
+use crate::state::session::Session;
 
 pub(crate) fn throttle(
     s: &mut Session,

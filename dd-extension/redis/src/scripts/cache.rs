@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::error_reply::ErrorReply;
+use crate::protocol::error_reply::ErrorReply;
 
 /// Maximum size of a script, in bytes.
 pub const MAX_SCRIPT: usize = 1024 * 1024;

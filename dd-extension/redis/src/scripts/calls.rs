@@ -6,9 +6,9 @@ use smallvec::SmallVec;
 use super::fault::{NO_MEMORY, number_of, refused};
 use super::numbers::general;
 use super::{Call, convert};
-use crate::error_reply::ErrorReply;
-use crate::reply::{Protocol, Reply};
-use crate::requests::Words;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::requests::Words;
 
 /// Initial size of the argument buffer in bytes, which is enough for most commands.
 const USUAL: usize = 128;

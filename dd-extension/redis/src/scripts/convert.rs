@@ -3,9 +3,9 @@
 use mlua::{IntoLua, Lua, Table, Value};
 
 use super::fault::{MAX_DEPTH, number_of, refused};
-use crate::error_reply::ErrorReply;
 use crate::number::float;
-use crate::reply::{Protocol, Reply};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
 
 /// Parses one reply from the front of `rest` into a Lua value.
 pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Result<Value> {

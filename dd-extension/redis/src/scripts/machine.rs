@@ -19,8 +19,8 @@ use super::json_read::Settings;
 use super::watch::{End, Limits, MAX_SCRIPT_MEMORY, Watch};
 use super::{convert, json, msgpack, numbers, strings, structs};
 use crate::VERSION;
-use crate::error_reply::ErrorReply;
-use crate::reply::{Protocol, Reply};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
 
 /// If the VM uses more than this many bytes after a script, it is dropped instead of being reused.
 const KEPT: usize = 8 * 1024 * 1024;

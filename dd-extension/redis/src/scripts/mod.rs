@@ -29,8 +29,8 @@ use std::time::Duration;
 use self::cache::{Cache, digest, named};
 use self::calls::Calls;
 use self::watch::Limits;
-use super::error_reply::ErrorReply;
-use super::reply::Reply;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::Reply;
 
 pub(super) use self::cache::Script;
 pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};

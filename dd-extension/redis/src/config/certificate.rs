@@ -1,0 +1,149 @@
+//! The server's TLS certificate, which can be reloaded at runtime.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::{Error as PemError, PemObject};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, RootCertStore, ServerConfig};
+use tokio_rustls::TlsAcceptor;
+
+/// An error loading a TLS certificate. The wrapped error types come from rustls 0.23.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The certificate PEM is malformed or contains no certificate.
+    #[error("failed to parse the certificate as PEM: {0}")]
+    Certificate(PemError),
+    /// The key PEM is malformed or contains no private key.
+    #[error("failed to parse the private key as PEM: {0}")]
+    Key(PemError),
+    /// The key does not match the certificate, or its type is not supported.
+    #[error("the certificate cannot be used with this private key: {0}")]
+    Pair(#[from] rustls::Error),
+    /// The certificate file or the key file could not be read.
+    #[error("{path}: {source}")]
+    File {
+        /// The path of the file.
+        path: String,
+        /// The underlying I/O error.
+        source: std::io::Error,
+    },
+}
+
+/// The TLS configuration. Clones share the certificate.
+#[derive(Clone)]
+pub(crate) struct Encryption {
+    /// The paths of the certificate and the key, if they were loaded from files.
+    files: Option<Arc<[PathBuf; 2]>>,
+    now: Arc<Mutex<Certificate>>,
+    /// The certificate's expiry time, in Unix seconds.
+    pub(crate) ends: Arc<AtomicU64>,
+}
+
+/// The certificate presented to new connections.
+struct Certificate {
+    chain: Vec<CertificateDer<'static>>,
+    tls: Arc<ServerConfig>,
+}
+
+impl Encryption {
+    pub(crate) fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        let now = Certificate::from_pem(certificate, key)?;
+        let ends = AtomicU64::new(now.ends());
+        Ok(Self {
+            files: None,
+            now: Arc::new(Mutex::new(now)),
+            ends: Arc::new(ends),
+        })
+    }
+
+    pub(crate) fn from_files(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
+        let mut made = Self::from_pem(&read(&certificate)?, &read(&key)?)?;
+        made.files = Some(Arc::new([certificate, key]));
+        Ok(made)
+    }
+
+    /// Reloads the certificate files. Returns `true` if the certificate changed.
+    pub(crate) fn renew(&self) -> Result<bool, TlsError> {
+        let Some([certificate, key]) = self.files.as_deref() else {
+            return Ok(false);
+        };
+        let new = Certificate::from_pem(&read(certificate)?, &read(key)?)?;
+        let mut now = self.now.lock();
+        // Keep the current config, so that clients can resume the TLS sessions that it has cached.
+        if new.chain == now.chain {
+            return Ok(false);
+        }
+        self.ends.store(new.ends(), Ordering::Relaxed);
+        *now = new;
+        Ok(true)
+    }
+
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        Arc::clone(&self.now.lock().tls).into()
+    }
+}
+
+impl std::fmt::Debug for Encryption {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let mut all = f.debug_struct("Encryption");
+        all.field("files", &self.files).finish_non_exhaustive()
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+    std::fs::read(path).map_err(|source| TlsError::File {
+        path: path.display().to_string(),
+        source,
+    })
+}
+
+impl Certificate {
+    fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
+        let chain = CertificateDer::pem_slice_iter(certificate).collect::<Result<Vec<_>, _>>();
+        let chain = chain.map_err(TlsError::Certificate)?;
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(TlsError::Key)?;
+        let tls = ServerConfig::builder_with_provider(Arc::new(provider()))
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_single_cert(chain.clone(), key)?;
+        let tls = Arc::new(tls);
+        Ok(Self { chain, tls })
+    }
+
+    /// Returns the earliest expiry time in the chain, in Unix seconds, or 0 if it is unknown.
+    fn ends(&self) -> u64 {
+        let ends = self.chain.iter().filter_map(end_of);
+        ends.min().unwrap_or_default()
+    }
+}
+
+fn provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
+/// Returns the `notAfter` time of `certificate`, in Unix seconds.
+///
+/// To avoid a second X.509 parser, we verify the certificate at a time when all certificates have
+/// expired, and take the value from the resulting error.
+fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
+    /// The start of the year 10000.
+    const AFTER_ALL: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
+    let read = ParsedCertificate::try_from(certificate).ok()?;
+    let (nobody, algorithms) = (RootCertStore::empty(), provider());
+    let algorithms = algorithms.signature_verification_algorithms.all;
+    match verify_server_cert_signed_by_trust_anchor(&read, &nobody, &[], AFTER_ALL, algorithms) {
+        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+            not_after,
+            ..
+        })) => Some(not_after.as_secs()),
+        _ => None,
+    }
+}

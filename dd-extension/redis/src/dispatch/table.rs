@@ -1,0 +1,404 @@
+//! The table of all supported commands.
+
+use crate::command::{Command, Run, Table};
+use crate::commands::{
+    aggregates, bits, dump, groups, hashes, keys, lists, pops, sets, sort, sorted_sets,
+    stream_info, stream_reads, streams, strings,
+};
+use crate::control::about::{self, help};
+use crate::control::{
+    acl, admin, clients, config, connection, functions, info, messages, scripts, throttle,
+};
+use crate::scripts::ScriptName;
+
+/// The defaults for table entries, with all flags off.
+const PLAIN: Command = Command {
+    name: "",
+    arity: 0,
+    keys: (0, 0, 0),
+    run: Run::Exec,
+    grows: false,
+    in_multi: false,
+    no_multi: false,
+    before_auth: false,
+    while_subscribed: false,
+    when_ready: false,
+    locks: false,
+    only_reads: false,
+};
+
+/// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
+macro_rules! commands {
+    ($($name:literal $arity:literal ($($keys:literal),+) $run:ident $($function:path)? $(, $flag:ident)*;)+) => {
+        pub(crate) static COMMANDS: Table = Table::new(&[$(Command {
+            name: $name,
+            arity: $arity,
+            keys: ($($keys),+),
+            run: Run::$run $(($function))?,
+            $($flag: true,)*
+            ..PLAIN
+        }),+]);
+    };
+}
+
+commands! {
+    "get" 2 (1, 1, 1) Read strings::get;
+    "set" -3 (1, 1, 1) Write strings::set, grows;
+    "setnx" 3 (1, 1, 1) Write strings::setnx, grows;
+    "setex" 4 (1, 1, 1) Write strings::setex, grows;
+    "psetex" 4 (1, 1, 1) Write strings::psetex, grows;
+    "getset" 3 (1, 1, 1) Write strings::getset, grows;
+    "getdel" 2 (1, 1, 1) Write strings::getdel;
+    "getex" -2 (1, 1, 1) Write strings::getex;
+    "mget" -2 (1, -1, 1) Read strings::mget;
+    "mset" -3 (1, -1, 2) Write strings::mset, grows;
+    "msetnx" -3 (1, -1, 2) Write strings::msetnx, grows;
+    "append" 3 (1, 1, 1) Write strings::append, grows;
+    "strlen" 2 (1, 1, 1) Read strings::strlen;
+    "getrange" 4 (1, 1, 1) Read strings::getrange;
+    "substr" 4 (1, 1, 1) Read strings::getrange;
+    "setrange" 4 (1, 1, 1) Write strings::setrange, grows;
+    "incr" 2 (1, 1, 1) Write strings::incr, grows;
+    "decr" 2 (1, 1, 1) Write strings::decr, grows;
+    "incrby" 3 (1, 1, 1) Write strings::incrby, grows;
+    "decrby" 3 (1, 1, 1) Write strings::decrby, grows;
+    "incrbyfloat" 3 (1, 1, 1) Write strings::incrbyfloat, grows;
+
+    "setbit" 4 (1, 1, 1) Write bits::setbit, grows;
+    "getbit" 3 (1, 1, 1) Read bits::getbit;
+    "bitcount" -2 (1, 1, 1) Read bits::bitcount;
+    "bitpos" -3 (1, 1, 1) Read bits::bitpos;
+    "bitop" -4 (2, -1, 1) Write bits::bitop, grows;
+    "bitfield" -2 (1, 1, 1) Write bits::bitfield, grows;
+    "bitfield_ro" -2 (1, 1, 1) Read bits::bitfield_ro;
+    "pfadd" -2 (1, 1, 1) Write bits::pfadd, grows;
+    "pfcount" -2 (1, -1, 1) Read bits::pfcount;
+    "pfmerge" -2 (1, -1, 1) Write bits::pfmerge, grows;
+
+    "del" -2 (1, -1, 1) Write keys::del;
+    "unlink" -2 (1, -1, 1) Write keys::del;
+    "exists" -2 (1, -1, 1) Read keys::exists;
+    "touch" -2 (1, -1, 1) Read keys::exists;
+    "type" 2 (1, 1, 1) Read keys::kind;
+    "expire" -3 (1, 1, 1) Write keys::expire_in_seconds;
+    "pexpire" -3 (1, 1, 1) Write keys::expire_in_millis;
+    "expireat" -3 (1, 1, 1) Write keys::expire_at_second;
+    "pexpireat" -3 (1, 1, 1) Write keys::expire_at_milli;
+    "persist" 2 (1, 1, 1) Write keys::persist;
+    "ttl" 2 (1, 1, 1) Read keys::ttl;
+    "pttl" 2 (1, 1, 1) Read keys::pttl;
+    "expiretime" 2 (1, 1, 1) Read keys::expiretime;
+    "pexpiretime" 2 (1, 1, 1) Read keys::pexpiretime;
+    "keys" 2 (0, 0, 0) Read keys::keys;
+    "scan" -2 (0, 0, 0) Read keys::scan;
+    "dbsize" 1 (0, 0, 0) Read keys::dbsize;
+    "randomkey" 1 (0, 0, 0) Read keys::randomkey;
+    "sort" -2 (1, 1, 1) Write sort::sort, grows;
+    "sort_ro" -2 (1, 1, 1) Read sort::sort_ro;
+    "rename" 3 (1, 2, 1) Write keys::rename;
+    "renamenx" 3 (1, 2, 1) Write keys::renamenx;
+    "copy" -3 (1, 2, 1) Write keys::copy, grows;
+    "dump" 2 (1, 1, 1) Read dump::dump;
+    "restore" -4 (1, 1, 1) Write dump::restore, grows;
+    "move" 3 (1, 1, 1) Read keys::move_to;
+    "object" -2 (0, 0, 0) Parts about::no_part;
+    "object|encoding" 3 (2, 2, 1) Read keys::encoding;
+    "object|refcount" 3 (2, 2, 1) Read keys::refcount;
+    "object|idletime" 3 (2, 2, 1) Read keys::idletime;
+    "object|freq" 3 (2, 2, 1) Read keys::freq;
+    "object|help" 2 (0, 0, 0) Table help::object;
+
+    "sadd" -3 (1, 1, 1) Write sets::sadd, grows;
+    "srem" -3 (1, 1, 1) Write sets::srem;
+    "smembers" 2 (1, 1, 1) Read sets::smembers;
+    "sismember" 3 (1, 1, 1) Read sets::sismember;
+    "smismember" -3 (1, 1, 1) Read sets::smismember;
+    "scard" 2 (1, 1, 1) Read sets::scard;
+    "sscan" -3 (1, 1, 1) Read sets::sscan;
+    "spop" -2 (1, 1, 1) Write sets::spop;
+    "srandmember" -2 (1, 1, 1) Read sets::srandmember;
+    "smove" 4 (1, 2, 1) Write sets::smove;
+    "sinter" -2 (1, -1, 1) Read sets::sinter;
+    "sunion" -2 (1, -1, 1) Read sets::sunion;
+    "sdiff" -2 (1, -1, 1) Read sets::sdiff;
+    "sinterstore" -3 (1, -1, 1) Write sets::sinterstore, grows;
+    "sunionstore" -3 (1, -1, 1) Write sets::sunionstore, grows;
+    "sdiffstore" -3 (1, -1, 1) Write sets::sdiffstore, grows;
+    "sintercard" -3 (0, 0, 0) Read sets::sintercard;
+
+    "hset" -4 (1, 1, 1) Write hashes::hset, grows;
+    "hmset" -4 (1, 1, 1) Write hashes::hmset, grows;
+    "hsetnx" 4 (1, 1, 1) Write hashes::hsetnx, grows;
+    "hget" 3 (1, 1, 1) Read hashes::hget;
+    "hmget" -3 (1, 1, 1) Read hashes::hmget;
+    "hgetall" 2 (1, 1, 1) Read hashes::hgetall;
+    "hdel" -3 (1, 1, 1) Write hashes::hdel;
+    "hexists" 3 (1, 1, 1) Read hashes::hexists;
+    "hlen" 2 (1, 1, 1) Read hashes::hlen;
+    "hkeys" 2 (1, 1, 1) Read hashes::hkeys;
+    "hvals" 2 (1, 1, 1) Read hashes::hvals;
+    "hstrlen" 3 (1, 1, 1) Read hashes::hstrlen;
+    "hincrby" 4 (1, 1, 1) Write hashes::hincrby, grows;
+    "hincrbyfloat" 4 (1, 1, 1) Write hashes::hincrbyfloat, grows;
+    "hscan" -3 (1, 1, 1) Read hashes::hscan;
+    "hrandfield" -2 (1, 1, 1) Read hashes::hrandfield;
+
+    "lpush" -3 (1, 1, 1) Write lists::lpush, grows;
+    "rpush" -3 (1, 1, 1) Write lists::rpush, grows;
+    "lpushx" -3 (1, 1, 1) Write lists::lpushx, grows;
+    "rpushx" -3 (1, 1, 1) Write lists::rpushx, grows;
+    "lpop" -2 (1, 1, 1) Write lists::lpop;
+    "rpop" -2 (1, 1, 1) Write lists::rpop;
+    "llen" 2 (1, 1, 1) Read lists::llen;
+    "lrange" 4 (1, 1, 1) Read lists::lrange;
+    "lindex" 3 (1, 1, 1) Read lists::lindex;
+    "lset" 4 (1, 1, 1) Write lists::lset, grows;
+    "linsert" 5 (1, 1, 1) Write lists::linsert, grows;
+    "lrem" 4 (1, 1, 1) Write lists::lrem;
+    "ltrim" 4 (1, 1, 1) Write lists::ltrim;
+    "lpos" -3 (1, 1, 1) Read lists::lpos;
+    "lmove" 5 (1, 2, 1) Take pops::lmove, grows;
+    "rpoplpush" 3 (1, 2, 1) Take pops::lmove, grows;
+    "lmpop" -4 (0, 0, 0) Take pops::lmpop;
+    "blpop" -3 (1, -2, 1) Take pops::blpop;
+    "brpop" -3 (1, -2, 1) Take pops::brpop;
+    "blmove" 6 (1, 2, 1) Take pops::blmove, grows;
+    "brpoplpush" 4 (1, 2, 1) Take pops::blmove, grows;
+    "blmpop" -5 (0, 0, 0) Take pops::blmpop;
+    "bzpopmin" -3 (1, -2, 1) Take pops::bzpopmin;
+    "bzpopmax" -3 (1, -2, 1) Take pops::bzpopmax;
+    "bzmpop" -5 (0, 0, 0) Take pops::bzmpop;
+
+    "zadd" -4 (1, 1, 1) Write sorted_sets::zadd, grows;
+    "zincrby" 4 (1, 1, 1) Write sorted_sets::zincrby, grows;
+    "zrem" -3 (1, 1, 1) Write sorted_sets::zrem;
+    "zscore" 3 (1, 1, 1) Read sorted_sets::zscore;
+    "zmscore" -3 (1, 1, 1) Read sorted_sets::zmscore;
+    "zcard" 2 (1, 1, 1) Read sorted_sets::zcard;
+    "zcount" 4 (1, 1, 1) Read sorted_sets::zcount;
+    "zlexcount" 4 (1, 1, 1) Read sorted_sets::zlexcount;
+    "zrange" -4 (1, 1, 1) Read sorted_sets::zrange;
+    "zrevrange" -4 (1, 1, 1) Read sorted_sets::zrevrange;
+    "zrangebyscore" -4 (1, 1, 1) Read sorted_sets::zrangebyscore;
+    "zrevrangebyscore" -4 (1, 1, 1) Read sorted_sets::zrevrangebyscore;
+    "zrangebylex" -4 (1, 1, 1) Read sorted_sets::zrangebylex;
+    "zrevrangebylex" -4 (1, 1, 1) Read sorted_sets::zrevrangebylex;
+    "zrank" -3 (1, 1, 1) Read sorted_sets::zrank;
+    "zrevrank" -3 (1, 1, 1) Read sorted_sets::zrevrank;
+    "zpopmin" -2 (1, 1, 1) Write sorted_sets::zpopmin;
+    "zpopmax" -2 (1, 1, 1) Write sorted_sets::zpopmax;
+    "zremrangebyrank" 4 (1, 1, 1) Write sorted_sets::zremrangebyrank;
+    "zremrangebyscore" 4 (1, 1, 1) Write sorted_sets::zremrangebyscore;
+    "zremrangebylex" 4 (1, 1, 1) Write sorted_sets::zremrangebylex;
+    "zrangestore" -5 (1, 2, 1) Write sorted_sets::zrangestore, grows;
+    "zrandmember" -2 (1, 1, 1) Read sorted_sets::zrandmember;
+    "zmpop" -4 (0, 0, 0) Take pops::zmpop;
+    "zunion" -3 (0, 0, 0) Read aggregates::zunion;
+    "zinter" -3 (0, 0, 0) Read aggregates::zinter;
+    "zdiff" -3 (0, 0, 0) Read aggregates::zdiff;
+    "zunionstore" -4 (1, 1, 1) Write aggregates::zunionstore, grows;
+    "zinterstore" -4 (1, 1, 1) Write aggregates::zinterstore, grows;
+    "zdiffstore" -4 (1, 1, 1) Write aggregates::zdiffstore, grows;
+    "zintercard" -3 (0, 0, 0) Read aggregates::zintercard;
+    "zscan" -3 (1, 1, 1) Read sorted_sets::zscan;
+
+    "xadd" -5 (1, 1, 1) Write streams::xadd, grows;
+    "xtrim" -4 (1, 1, 1) Write streams::xtrim;
+    "xdel" -3 (1, 1, 1) Write streams::xdel;
+    "xsetid" -3 (1, 1, 1) Write streams::xsetid, grows;
+    "xlen" 2 (1, 1, 1) Read streams::xlen;
+    "xrange" -4 (1, 1, 1) Read streams::xrange;
+    "xrevrange" -4 (1, 1, 1) Read streams::xrevrange;
+    "xread" -4 (0, 0, 0) Take stream_reads::xread;
+    "xreadgroup" -7 (0, 0, 0) Take stream_reads::xreadgroup;
+    "xack" -4 (1, 1, 1) Write groups::xack;
+    "xpending" -3 (1, 1, 1) Read groups::xpending;
+    "xclaim" -6 (1, 1, 1) Write groups::xclaim;
+    "xautoclaim" -6 (1, 1, 1) Write groups::xautoclaim;
+    "xgroup" -2 (0, 0, 0) Parts about::no_part, grows;
+    "xgroup|create" -5 (2, 2, 1) Write groups::create, grows;
+    "xgroup|setid" -5 (2, 2, 1) Write groups::set_id;
+    "xgroup|destroy" 4 (2, 2, 1) Write groups::destroy;
+    "xgroup|createconsumer" 5 (2, 2, 1) Write groups::add_consumer, grows;
+    "xgroup|delconsumer" 5 (2, 2, 1) Write groups::remove_consumer;
+    "xgroup|help" 2 (0, 0, 0) Table help::xgroup;
+    "xinfo" -2 (0, 0, 0) Parts about::no_part;
+    "xinfo|stream" -3 (2, 2, 1) Read stream_info::stream;
+    "xinfo|groups" 3 (2, 2, 1) Read stream_info::groups;
+    "xinfo|consumers" 4 (2, 2, 1) Read stream_info::consumers;
+    "xinfo|help" 2 (0, 0, 0) Table help::xinfo;
+
+    "cl.throttle" -5 (1, 1, 1) Session throttle::throttle, no_multi, locks;
+
+    "publish" 3 (0, 0, 0) Publish messages::publish;
+    "subscribe" -2 (0, 0, 0) Session messages::subscribe, while_subscribed;
+    "unsubscribe" -1 (0, 0, 0) Session messages::unsubscribe, while_subscribed;
+    "psubscribe" -2 (0, 0, 0) Session messages::psubscribe, while_subscribed;
+    "punsubscribe" -1 (0, 0, 0) Session messages::punsubscribe, while_subscribed;
+    "spublish" 3 (0, 0, 0) Publish messages::spublish;
+    "ssubscribe" -2 (0, 0, 0) Session messages::ssubscribe, while_subscribed;
+    "sunsubscribe" -1 (0, 0, 0) Session messages::sunsubscribe, while_subscribed;
+    "pubsub" -2 (0, 0, 0) Parts about::no_part;
+    "pubsub|channels" -2 (0, 0, 0) Session messages::channels;
+    "pubsub|numsub" -2 (0, 0, 0) Session messages::numsub;
+    "pubsub|numpat" 2 (0, 0, 0) Session messages::numpat;
+    "pubsub|shardchannels" -2 (0, 0, 0) Session messages::shardchannels;
+    "pubsub|shardnumsub" -2 (0, 0, 0) Session messages::shardnumsub;
+    "pubsub|help" 2 (0, 0, 0) Table help::pubsub;
+
+    "multi" 1 (0, 0, 0) Session connection::multi, in_multi;
+    "exec" 1 (0, 0, 0) Exec, in_multi;
+    "discard" 1 (0, 0, 0) Session connection::discard, in_multi;
+    "watch" -2 (0, 0, 0) Session connection::watch, in_multi;
+    "unwatch" 1 (0, 0, 0) Session connection::unwatch;
+    "auth" -2 (0, 0, 0) Session connection::auth, before_auth;
+    "hello" -1 (0, 0, 0) Session connection::hello, before_auth;
+    "select" 2 (0, 0, 0) Session connection::select;
+    "quit" -1 (0, 0, 0) Session connection::quit, in_multi, before_auth, while_subscribed;
+    "reset" 1 (0, 0, 0) Session connection::reset, in_multi, before_auth, while_subscribed;
+    "client" -2 (0, 0, 0) Parts about::no_part;
+    "client|id" 2 (0, 0, 0) Session clients::id;
+    "client|getname" 2 (0, 0, 0) Session clients::getname;
+    "client|setname" 3 (0, 0, 0) Session clients::setname;
+    "client|setinfo" 4 (0, 0, 0) Session clients::setinfo;
+    "client|info" 2 (0, 0, 0) Session clients::info;
+    "client|list" -2 (0, 0, 0) Session clients::list;
+    "client|kill" -3 (0, 0, 0) Session clients::kill;
+    "client|unblock" -3 (0, 0, 0) Session clients::unblock;
+    "client|pause" -3 (0, 0, 0) Session clients::pause;
+    "client|unpause" 2 (0, 0, 0) Session clients::unpause;
+    "client|reply" 3 (0, 0, 0) Session clients::replies;
+    "client|no-evict" 3 (0, 0, 0) Session clients::switch;
+    "client|no-touch" 3 (0, 0, 0) Session clients::switch;
+    "client|tracking" -3 (0, 0, 0) Session clients::tracking;
+    "client|trackinginfo" 2 (0, 0, 0) Session clients::trackinginfo;
+    "client|getredir" 2 (0, 0, 0) Session clients::getredir;
+    "client|help" 2 (0, 0, 0) Table help::client;
+    "eval" -3 (0, 0, 0) Script ScriptName::Text;
+    "evalsha" -3 (0, 0, 0) Script ScriptName::Digest;
+    "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, only_reads;
+    "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, only_reads;
+    "script" -2 (0, 0, 0) Parts about::no_part;
+    "script|load" 3 (0, 0, 0) Session scripts::load;
+    "script|exists" -3 (0, 0, 0) Session scripts::exists;
+    "script|flush" -2 (0, 0, 0) Session scripts::flush;
+    "script|kill" 2 (0, 0, 0) Session scripts::kill;
+    "script|debug" 3 (0, 0, 0) Plain scripts::debug;
+    "script|help" 2 (0, 0, 0) Table help::script;
+    "function" -2 (0, 0, 0) Parts about::no_part, grows;
+    "function|list" -2 (0, 0, 0) Plain functions::list;
+    "function|stats" 2 (0, 0, 0) Plain functions::stats;
+    "function|load" -3 (0, 0, 0) Plain functions::load, grows;
+    "function|delete" 3 (0, 0, 0) Plain functions::delete;
+    "function|flush" -2 (0, 0, 0) Plain functions::flush;
+    "function|kill" 2 (0, 0, 0) Plain functions::kill;
+    "function|help" 2 (0, 0, 0) Table help::function;
+    "fcall" -3 (0, 0, 0) Plain functions::call;
+    "fcall_ro" -3 (0, 0, 0) Plain functions::call;
+
+    "ping" -1 (0, 0, 0) Plain connection::ping, while_subscribed, when_ready;
+    "echo" 2 (0, 0, 0) Plain connection::echo;
+    "time" 1 (0, 0, 0) Plain admin::time;
+    "wait" 3 (0, 0, 0) Session admin::wait, locks;
+    "info" -1 (0, 0, 0) Session info::info, locks;
+    "flushdb" -1 (0, 0, 0) Flush keys::flush;
+    "flushall" -1 (0, 0, 0) Flush keys::flush;
+    "command" -1 (0, 0, 0) Parts about::commands;
+    "command|count" 2 (0, 0, 0) Table about::command_count;
+    "command|list" -2 (0, 0, 0) Table about::command_list;
+    "command|info" -2 (0, 0, 0) Table about::command_info;
+    "command|getkeys" -3 (0, 0, 0) Table about::command_getkeys;
+    "command|help" 2 (0, 0, 0) Table help::command;
+    "config" -2 (0, 0, 0) Parts about::no_part;
+    "config|get" -3 (0, 0, 0) Session config::get;
+    "config|set" -4 (0, 0, 0) Session config::set;
+    "config|resetstat" 2 (0, 0, 0) Session config::resetstat;
+    "config|rewrite" 2 (0, 0, 0) Plain config::rewrite;
+    "config|help" 2 (0, 0, 0) Table help::config;
+    "role" 1 (0, 0, 0) Session admin::role;
+    "save" 1 (0, 0, 0) Session admin::save, no_multi;
+    "bgsave" -1 (0, 0, 0) Session admin::bgsave;
+    "bgrewriteaof" 1 (0, 0, 0) Session admin::bgsave;
+    "lastsave" 1 (0, 0, 0) Session admin::lastsave;
+    "slowlog" -2 (0, 0, 0) Parts about::no_part;
+    "slowlog|get" -2 (0, 0, 0) Session admin::slow_get;
+    "slowlog|len" 2 (0, 0, 0) Session admin::slow_len;
+    "slowlog|reset" 2 (0, 0, 0) Session admin::slow_reset;
+    "slowlog|help" 2 (0, 0, 0) Table help::slowlog;
+    "latency" -2 (0, 0, 0) Parts about::no_part;
+    "latency|latest" 2 (0, 0, 0) Plain admin::no_latencies;
+    "latency|history" 3 (0, 0, 0) Plain admin::no_latencies;
+    "latency|reset" -2 (0, 0, 0) Plain admin::latency_reset;
+    "latency|help" 2 (0, 0, 0) Table help::latency;
+    "memory" -2 (0, 0, 0) Parts about::no_part;
+    "memory|usage" -3 (2, 2, 1) Read admin::memory_usage;
+    "memory|help" 2 (0, 0, 0) Table help::memory;
+    "module" -2 (0, 0, 0) Parts about::no_part;
+    "module|list" 2 (0, 0, 0) Plain admin::modules;
+    "module|help" 2 (0, 0, 0) Table help::module;
+    "acl" -2 (0, 0, 0) Parts about::no_part;
+    "acl|whoami" 2 (0, 0, 0) Plain acl::whoami;
+    "acl|users" 2 (0, 0, 0) Plain acl::users;
+    "acl|list" 2 (0, 0, 0) Session acl::rules;
+    "acl|getuser" 3 (0, 0, 0) Session acl::getuser;
+    "acl|setuser" -3 (0, 0, 0) Plain acl::setuser;
+    "acl|deluser" -3 (0, 0, 0) Plain acl::deluser;
+    "acl|cat" -2 (0, 0, 0) Table about::categories;
+    "acl|dryrun" -4 (0, 0, 0) Table acl::dryrun;
+    "acl|genpass" -2 (0, 0, 0) Plain acl::genpass;
+    "acl|log" -2 (0, 0, 0) Plain acl::log;
+    "acl|save" 2 (0, 0, 0) Plain acl::no_file;
+    "acl|load" 2 (0, 0, 0) Plain acl::no_file;
+    "acl|help" 2 (0, 0, 0) Table help::acl;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn commands_are_found_by_any_spelling() {
+        assert_eq!(
+            COMMANDS.find(b"GeT").map(|command| command.name),
+            Some("get")
+        );
+        assert!(COMMANDS.find(b"none").is_none());
+        assert!(COMMANDS.find(&[b'a'; 100]).is_none());
+        let longest = COMMANDS
+            .commands
+            .iter()
+            .map(|command| command.name.len())
+            .max();
+        assert!(longest.is_some_and(|longest| longest <= 32));
+    }
+
+    #[test]
+    fn parts_of_commands_are_found_with_both_names() {
+        let of = |words: &[&[u8]]| COMMANDS.of(words).map(|command| command.name);
+        assert_eq!(of(&[b"CLIENT", b"Id"]), Ok("client|id"));
+        assert_eq!(of(&[b"client"]), Ok("client"));
+        assert_eq!(of(&[b"get", b"id"]), Ok("get"));
+        assert!(of(&[b"client", b"none"]).is_err());
+        let parts = COMMANDS
+            .commands
+            .iter()
+            .filter_map(|command| command.name.split_once('|'));
+        let with_parts: BTreeSet<&str> = parts.map(|(whole, _)| whole).collect();
+        let wholes = COMMANDS.commands.iter();
+        let wholes = wholes.filter(|command| matches!(command.run, Run::Parts(_)));
+        let wholes: BTreeSet<&str> = wholes.map(|command| command.name).collect();
+        assert_eq!(with_parts, wholes);
+    }
+
+    #[test]
+    fn keys_are_counted() {
+        let keys =
+            |name: &[u8], words| COMMANDS.find(name).map(|command| command.count_keys(words));
+        assert_eq!(keys(b"mset", 7), Some(3));
+        assert_eq!(keys(b"del", 4), Some(3));
+        assert_eq!(keys(b"set", 3), Some(1));
+        assert_eq!(keys(b"ping", 1), Some(0));
+    }
+}

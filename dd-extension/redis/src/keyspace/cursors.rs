@@ -1,0 +1,246 @@
+//! Cursors for `SCAN` and related commands.
+//!
+//! Clients expect a numeric cursor, but a scan resumes after a name, so the server maps one to the
+//! other. Each client has its own quota of cursors, so scans by other clients can't evict them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::protocol::error_reply::ErrorReply;
+
+/// Maximum number of open scans per client. Beyond it, the client's oldest cursors are evicted.
+pub const MAX_SCANS: usize = 1024;
+
+/// The quota that a cursor counts against.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    /// The connection that received the cursor. Other connections may use it too, since clients
+    /// pool their connections.
+    Client(u64),
+    /// The connection has closed, but its client may continue the scan on another one.
+    Gone,
+    /// The cursor has already been used. Only a client that missed the reply will send it again.
+    Passed,
+}
+
+impl Owner {
+    /// Returns the maximum number of cursors, and the maximum total size of their names in bytes.
+    /// The newest cursor is always kept, however long its name is.
+    fn room(self) -> (usize, usize) {
+        match self {
+            Self::Client(_) => (MAX_SCANS, 64 * 1024),
+            Self::Gone => (64 * MAX_SCANS, 16 * 1024 * 1024),
+            Self::Passed => (16 * MAX_SCANS, 4 * 1024 * 1024),
+        }
+    }
+}
+
+/// The resume positions of all open cursors.
+#[derive(Debug, Default)]
+struct ScanPositions {
+    last: u64,
+    by_cursor: BTreeMap<u64, ScanPosition>,
+    by_owner: BTreeMap<Owner, Owned>,
+    /// A sequence number, incremented whenever a cursor is assigned to an owner.
+    turn: u64,
+}
+
+#[derive(Debug)]
+struct ScanPosition {
+    owner: Owner,
+    since: u64,
+    name: Vec<u8>,
+}
+
+/// One owner's cursors, oldest first, and the total size of their names in bytes.
+#[derive(Debug, Default)]
+struct Owned {
+    cursors: BTreeMap<u64, u64>,
+    bytes: usize,
+}
+
+impl ScanPositions {
+    fn put(&mut self, cursor: u64, owner: Owner, name: Vec<u8>) {
+        self.turn += 1;
+        let since = self.turn;
+        let owned = self.by_owner.entry(owner).or_default();
+        owned.bytes += name.len();
+        owned.cursors.insert(since, cursor);
+        self.by_cursor
+            .insert(cursor, ScanPosition { owner, since, name });
+        let (most, bytes) = owner.room();
+        while let Some(owned) = self.by_owner.get(&owner)
+            && (owned.cursors.len() > most || owned.bytes > bytes && owned.cursors.len() > 1)
+            && let Some((_, oldest)) = owned.cursors.first_key_value()
+        {
+            self.take(*oldest);
+        }
+    }
+
+    fn take(&mut self, cursor: u64) -> Option<Vec<u8>> {
+        let ScanPosition { owner, since, name } = self.by_cursor.remove(&cursor)?;
+        if let Some(owned) = self.by_owner.get_mut(&owner) {
+            owned.cursors.remove(&since);
+            owned.bytes -= name.len();
+            if owned.cursors.is_empty() {
+                self.by_owner.remove(&owner);
+            }
+        }
+        Some(name)
+    }
+
+    fn give(&mut self, cursor: u64, owner: Owner) {
+        if let Some(name) = self.take(cursor) {
+            self.put(cursor, owner, name);
+        }
+    }
+}
+
+/// The cursor table shared by all clients of a server.
+#[derive(Clone, Debug)]
+pub(crate) struct Scans(Arc<Mutex<ScanPositions>>);
+
+impl Default for Scans {
+    /// Starts at a random cursor number, so that a cursor from another node or an earlier process
+    /// is not mistaken for one of ours. The start is limited to 52 bits, so that JavaScript can
+    /// represent cursors exactly.
+    fn default() -> Self {
+        let last = dd_store::host::random().unwrap_or_default() >> 12;
+        let places = ScanPositions {
+            last,
+            ..ScanPositions::default()
+        };
+        Self(Arc::new(Mutex::new(places)))
+    }
+}
+
+impl Scans {
+    /// Returns the cursor handle for the new client `id`.
+    pub(crate) fn of_client(&self, id: u64) -> Cursors {
+        Cursors {
+            owner: Owner::Client(id),
+            scans: self.clone(),
+        }
+    }
+}
+
+/// Parses a cursor. Like Redis, this accepts any 64-bit integer, even a negative one.
+pub(crate) fn number(cursor: &[u8]) -> Result<u64, ErrorReply> {
+    let text = std::str::from_utf8(cursor).ok();
+    let negative = |text: &str| text.parse().ok().map(i64::cast_unsigned);
+    let cursor = text.and_then(|text| text.parse().ok().or_else(|| negative(text)));
+    cursor.ok_or_else(|| ErrorReply::new("ERR invalid cursor"))
+}
+
+/// One client's handle to the cursor table. After it is dropped, its cursors remain valid until
+/// they are evicted.
+#[derive(Debug)]
+pub(crate) struct Cursors {
+    owner: Owner,
+    scans: Scans,
+}
+
+impl Cursors {
+    /// Creates a cursor that resumes after `name`.
+    pub(crate) fn behind(&self, name: &[u8]) -> u64 {
+        let mut places = self.scans.0.lock();
+        places.last += 1;
+        let cursor = places.last;
+        places.put(cursor, self.owner, name.to_vec());
+        cursor
+    }
+
+    /// Returns the name after which `cursor` resumes, or `None` for cursor 0, which starts a scan.
+    pub(crate) fn place(&self, cursor: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
+        let cursor = number(cursor)?;
+        if cursor == 0 {
+            return Ok(None);
+        }
+        let mut places = self.scans.0.lock();
+        let place = places.by_cursor.get(&cursor);
+        let place = place.map(|place| place.name.clone());
+        places.give(cursor, Owner::Passed);
+        let unknown =
+            "ERR this node does not know the cursor: begin the scan with 0, and stay with one node";
+        place.map(Some).ok_or_else(|| ErrorReply::new(unknown))
+    }
+}
+
+impl Drop for Cursors {
+    fn drop(&mut self) {
+        let mut places = self.scans.0.lock();
+        let owned = places.by_owner.get(&self.owner);
+        let cursors = owned.map(|owned| owned.cursors.clone());
+        for cursor in cursors.unwrap_or_default().into_values() {
+            places.give(cursor, Owner::Gone);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_authenticated(client: &Cursors, cursor: u64) -> bool {
+        client.place(cursor.to_string().as_bytes()).is_ok()
+    }
+
+    #[test]
+    fn a_scan_goes_on_however_many_others_there_are() {
+        let scans = Scans::default();
+        let [slow, busy, shared] = [1, 2, 3].map(|id| scans.of_client(id));
+        assert_eq!(slow.place(b"0"), Ok(None));
+        assert!(slow.place(b"x").is_err());
+        let first = slow.behind(b"a");
+        let outer = busy.behind(b"outer");
+        // One client nests many scans inside a long one, and many other clients connect for a
+        // single step.
+        for _ in 0..100_000 {
+            let inner = busy.behind(b"b");
+            assert!(is_authenticated(&busy, inner));
+        }
+        for id in 4..20_000 {
+            scans.of_client(id).behind(b"c");
+        }
+        assert!(is_authenticated(&busy, outer));
+        // Another connection can continue the scan, and the cursor can be reused if the reply was
+        // lost.
+        let place = |client: &Cursors| client.place(first.to_string().as_bytes());
+        assert_eq!(place(&shared), Ok(Some(b"a".to_vec())));
+        assert_eq!(place(&slow), Ok(Some(b"a".to_vec())));
+    }
+
+    #[test]
+    fn a_client_comes_back_on_another_connection() {
+        let scans = Scans::default();
+        let cursor = scans.of_client(1).behind(b"a");
+        for _ in 0..100_000 {
+            let busy = scans.of_client(2);
+            let next = busy.behind(b"b");
+            assert!(is_authenticated(&busy, next));
+        }
+        assert!(is_authenticated(&scans.of_client(3), cursor));
+    }
+
+    #[test]
+    fn each_has_so_much_room_and_no_more() {
+        let scans = Scans::default();
+        let client = scans.of_client(1);
+        let all: Vec<u64> = (0..=MAX_SCANS).map(|_| client.behind(b"a")).collect();
+        assert!(!is_authenticated(&client, all[0]) && is_authenticated(&client, all[1]));
+        let long = vec![0; Owner::Client(1).room().1 + 1];
+        let [one, other] = [client.behind(&long), client.behind(&long)];
+        assert!(!is_authenticated(&client, one) && is_authenticated(&client, other));
+        drop(client);
+        for id in 0..200_000 {
+            scans.of_client(id).behind(b"a");
+        }
+        let places = scans.0.lock();
+        assert_eq!(places.by_owner.len(), 2);
+        assert_eq!(places.by_owner[&Owner::Gone].cursors.len(), 64 * MAX_SCANS);
+        let owned = places.by_owner.values().map(|owned| owned.cursors.len());
+        assert_eq!(places.by_cursor.len(), owned.sum::<usize>());
+    }
+}

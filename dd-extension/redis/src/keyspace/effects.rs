@@ -1,0 +1,117 @@
+//! The side effects of a transaction on this node's clients. They are delivered after the
+//! transaction commits and before the next write.
+
+use std::collections::{BTreeSet, VecDeque};
+
+/// A keyspace event: its class letter and its name.
+pub(crate) type Event = (u8, &'static str);
+
+/// The side effects collected during a transaction.
+#[derive(Debug, Default)]
+pub(crate) struct Effects {
+    /// Whether keyspace notifications are active.
+    pub(crate) has_notifier: bool,
+    /// Whether any client is blocked.
+    pub(crate) has_waiting: bool,
+    /// Keyspace events, as `(key, event)`.
+    pub(crate) events: Vec<(Vec<u8>, Event)>,
+    /// Keys whose changes are covered by `events`, or should not produce a notification.
+    pub(crate) written: Names,
+    /// Published messages, as `(channel, message)`.
+    pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Keys that received elements, which may unblock clients.
+    pub(crate) filled: Names,
+    /// Whether a client sent a `SET` that looks like taking a lock.
+    pub(crate) may_be_lock: bool,
+}
+
+/// A point to which the effects can be rolled back if part of a transaction fails.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Savepoint {
+    events: usize,
+    written: usize,
+    messages: usize,
+    filled: usize,
+    may_be_lock: bool,
+}
+
+impl Effects {
+    pub(crate) fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            events: self.events.len(),
+            written: self.written.len(),
+            messages: self.messages.len(),
+            filled: self.filled.len(),
+            may_be_lock: self.may_be_lock,
+        }
+    }
+
+    pub(crate) fn go_back(&mut self, to: Savepoint) {
+        self.events.truncate(to.events);
+        self.written.truncate(to.written);
+        self.messages.truncate(to.messages);
+        self.filled.truncate(to.filled);
+        self.may_be_lock = to.may_be_lock;
+    }
+}
+
+/// A set of key names that preserves insertion order.
+#[derive(Debug, Default)]
+pub(crate) struct Names {
+    all: BTreeSet<Vec<u8>>,
+    order: VecDeque<Vec<u8>>,
+}
+
+impl Names {
+    pub(crate) fn insert(&mut self, name: &[u8]) {
+        if self.all.insert(name.to_vec()) {
+            self.order.push_back(name.to_vec());
+        }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.order.iter().map(Vec::as_slice)
+    }
+
+    fn len(&self) -> usize {
+        self.order.len()
+    }
+
+    /// Removes all but the first `len` names.
+    fn truncate(&mut self, len: usize) {
+        for name in self.order.drain(len..) {
+            self.all.remove(&name);
+        }
+    }
+
+    pub(crate) fn pop_first(&mut self) -> Option<Vec<u8>> {
+        let name = self.order.pop_front()?;
+        self.all.remove(&name);
+        Some(name)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.order.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_come_in_their_order_and_once() {
+        let mut names = Names::default();
+        for name in [b"b", b"a", b"b", b"c", b"a"] {
+            names.insert(name);
+        }
+        let all: Vec<_> = std::iter::from_fn(|| names.pop_first()).collect();
+        assert_eq!(all, [b"b", b"a", b"c"]);
+        assert!(names.is_empty());
+        names.insert(b"a");
+        names.insert(b"b");
+        names.truncate(1);
+        names.insert(b"b");
+        assert!(names.iter().eq([b"a", b"b"]));
+    }
+}

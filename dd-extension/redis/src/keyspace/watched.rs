@@ -1,0 +1,88 @@
+//! `WATCH`: keeps snapshots of watched keys, so that `EXEC` can abort if one has changed on this
+//! node.
+
+use crdt_core::Crdt;
+use crdt_core::kernel::Node;
+use dd_gossip::Values;
+
+use crate::keyspace::{Reader, key_of};
+use crate::protocol::error_reply::ErrorReply;
+use crate::types::bits::RedisBits;
+use crate::types::hyper_log_log::RedisHyperLogLog;
+use crate::types::{Kind, RedisScore, RedisSet, RedisSortedSet, score};
+
+/// Maximum number of keys that one client can watch. Each watched key keeps its old value in
+/// memory, even after the store has replaced it.
+pub const MAX_WATCHED: usize = 10_000;
+
+/// A snapshot of a key: its `(shape, value)` pairs and its deadline, or `None` if it does not
+/// exist.
+type State = Option<(Vec<(Vec<u8>, Node)>, Option<u64>)>;
+
+/// The keys that one client is watching.
+#[derive(Default)]
+pub(crate) struct Watched(Vec<(Vec<u8>, State)>);
+
+/// Takes a snapshot of everything stored under `key`.
+pub(crate) fn state(values: Values<'_>, key: &[u8]) -> State {
+    let values = values.key(key)?;
+    let place = |shape: &[u8]| Some((shape.to_vec(), values.place(shape)?.to_node()));
+    let places = values.shapes().filter_map(place);
+    Some((places.collect(), values.deadline()))
+}
+
+/// Returns `true` if the key `name` looks the same to a Redis client as the snapshot `before`.
+///
+/// Some writes only change metadata. For example, `SADD` re-adds an existing member so that it wins
+/// over a concurrent removal on another node.
+fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
+    let now = state(r.values, &key_of(name));
+    if now == *before {
+        return true;
+    }
+    let (Some((now, ends)), Some((before, ended))) = (&now, before) else {
+        return false;
+    };
+    let ([(shape, now)], [(former, before)]) = (&now[..], &before[..]) else {
+        return false;
+    };
+    let rewritten = [RedisBits::own_shape(), RedisHyperLogLog::own_shape()];
+    if rewritten.iter().any(|own| shape == own.name().as_bytes()) {
+        return shape == former && ends == ended && now.as_ref().has_same_values(before.as_ref());
+    }
+    let score_at = |place| score(&RedisScore::view(Some(place))).ok();
+    let is_set = shape == RedisSet::own_shape().name().as_bytes();
+    let is_ranked = shape == RedisSortedSet::own_shape().name().as_bytes();
+    if shape != former || ends != ended || !(is_set || is_ranked) {
+        return false;
+    }
+    let mut differences = now
+        .as_ref()
+        .children()
+        .differences(before.as_ref().children());
+    differences.all(|(_, now, before)| {
+        let both = now.zip(before);
+        both.is_some_and(|(now, before)| is_set || score_at(now) == score_at(before))
+    })
+}
+
+impl Watched {
+    /// Starts watching the keys `names` in their current state.
+    pub(crate) fn add(&mut self, r: Reader<'_>, names: &[&[u8]]) -> Result<(), ErrorReply> {
+        if self.0.len() + names.len() > MAX_WATCHED {
+            return Err(ErrorReply::new(format!(
+                "ERR a client watches {MAX_WATCHED} keys at most: EXEC, DISCARD or UNWATCH them first"
+            )));
+        }
+        let state = |name| state(r.values, &key_of(name));
+        let states = names.iter().map(|name| (name.to_vec(), state(name)));
+        self.0.extend(states);
+        Ok(())
+    }
+
+    /// Returns `true` if any watched key has changed.
+    pub(crate) fn has_changed(&self, r: Reader<'_>) -> bool {
+        let mut all = self.0.iter();
+        all.any(|(name, before)| !is_same(r, name, before))
+    }
+}

@@ -1,0 +1,273 @@
+//! Encodes replies in RESP2 or RESP3, whichever the client selected.
+
+use crate::number::float_text;
+use crate::protocol::error_reply::ErrorReply;
+
+/// Maximum number of bytes of replies buffered for one client. A client that exceeds it is
+/// disconnected.
+pub const MAX_REPLY: usize = 512 * 1024 * 1024;
+
+/// The version of the Redis protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    #[default]
+    Resp2,
+    Resp3,
+}
+
+/// A buffer of encoded replies that have not been sent yet.
+#[derive(Debug, Default)]
+pub(crate) struct Reply {
+    bytes: Vec<u8>,
+    pub(crate) protocol: Protocol,
+    is_too_large: bool,
+}
+
+impl Reply {
+    pub(crate) fn new(protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            ..Self::default()
+        }
+    }
+
+    /// Appends the replies buffered in `other`.
+    pub(crate) fn append_all(&mut self, other: &Self) {
+        self.append(&[&other.bytes]);
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Empties the buffer and releases any excess capacity.
+    pub(crate) fn clear(&mut self) {
+        const KEPT: usize = 64 * 1024;
+        self.bytes.clear();
+        self.bytes.shrink_to(KEPT);
+    }
+
+    /// Discards everything after the first `len` bytes.
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.bytes.truncate(len);
+    }
+
+    /// Removes and returns everything from the offset `place` on, so that a reply can be inserted
+    /// there.
+    pub(crate) fn take_behind(&mut self, place: usize) -> Vec<u8> {
+        self.bytes.split_off(place)
+    }
+
+    /// Appends already encoded replies.
+    pub(crate) fn append_raw(&mut self, bytes: &[u8]) {
+        self.append(&[bytes]);
+    }
+
+    /// Returns `true` if output was dropped because it would have exceeded [`MAX_REPLY`].
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.is_too_large
+    }
+
+    #[inline]
+    fn append(&mut self, parts: &[&[u8]]) {
+        let len: usize = parts.iter().map(|part| part.len()).sum();
+        if self.bytes.len() + len > MAX_REPLY {
+            self.is_too_large = true;
+            return;
+        }
+        parts
+            .iter()
+            .for_each(|part| self.bytes.extend_from_slice(part));
+    }
+
+    fn counted(&mut self, kind: u8, n: impl itoa::Integer) {
+        self.append(&[&[kind], itoa::Buffer::new().format(n).as_bytes(), b"\r\n"]);
+    }
+
+    /// Writes a simple string, such as `OK`.
+    pub(crate) fn word(&mut self, word: &str) {
+        self.append(&[b"+", word.as_bytes(), b"\r\n"]);
+    }
+
+    /// Writes arbitrary bytes as a simple string, replacing line breaks with spaces.
+    pub(crate) fn word_of(&mut self, bytes: &[u8]) {
+        let line = |byte: &u8| {
+            if matches!(byte, b'\r' | b'\n') {
+                b' '
+            } else {
+                *byte
+            }
+        };
+        let bytes: Vec<u8> = bytes.iter().map(line).collect();
+        self.append(&[b"+", &bytes, b"\r\n"]);
+    }
+
+    pub(crate) fn ok(&mut self) {
+        self.word("OK");
+    }
+
+    pub(crate) fn error(&mut self, error: &ErrorReply) {
+        // An error must be a single line, but its text may include external input.
+        let text = error.to_string().replace(['\r', '\n'], " ");
+        self.append(&[b"-", text.as_bytes(), b"\r\n"]);
+    }
+
+    pub(crate) fn number(&mut self, n: i64) {
+        self.counted(b':', n);
+    }
+
+    pub(crate) fn count(&mut self, n: usize) {
+        self.counted(b':', n);
+    }
+
+    pub(crate) fn flag(&mut self, is_so: bool) {
+        self.count(usize::from(is_so));
+    }
+
+    pub(crate) fn bytes_of(&mut self, bytes: &[u8]) {
+        self.counted(b'$', bytes.len());
+        self.append(&[bytes, b"\r\n"]);
+    }
+
+    pub(crate) fn text(&mut self, text: &str) {
+        self.bytes_of(text.as_bytes());
+    }
+
+    /// Writes human-readable text as a verbatim string.
+    pub(crate) fn report(&mut self, text: &str) {
+        self.verbatim(b"txt", text.as_bytes());
+    }
+
+    /// Writes a verbatim string with the three-letter `format`, or a bulk string in RESP2.
+    pub(crate) fn verbatim(&mut self, format: &[u8], text: &[u8]) {
+        match self.protocol {
+            Protocol::Resp2 => self.bytes_of(text),
+            Protocol::Resp3 => {
+                let mut letters = *b"   ";
+                letters
+                    .iter_mut()
+                    .zip(format)
+                    .for_each(|(to, from)| *to = *from);
+                self.counted(b'=', text.len() + 4);
+                self.append(&[&letters, b":", text, b"\r\n"]);
+            }
+        }
+    }
+
+    pub(crate) fn float(&mut self, n: f64) {
+        let text = float_text(n);
+        match self.protocol {
+            Protocol::Resp2 => self.text(&text),
+            Protocol::Resp3 => self.append(&[b",", text.as_bytes(), b"\r\n"]),
+        }
+    }
+
+    /// Writes a boolean, or an integer in RESP2.
+    pub(crate) fn truth(&mut self, is_so: bool) {
+        match (self.protocol, is_so) {
+            (Protocol::Resp2, is_so) => self.flag(is_so),
+            (Protocol::Resp3, true) => self.append(&[b"#t\r\n"]),
+            (Protocol::Resp3, false) => self.append(&[b"#f\r\n"]),
+        }
+    }
+
+    /// Writes a big number, or a bulk string in RESP2.
+    pub(crate) fn big_number(&mut self, digits: &str) {
+        match self.protocol {
+            Protocol::Resp2 => self.text(digits),
+            Protocol::Resp3 => self.append(&[b"(", digits.as_bytes(), b"\r\n"]),
+        }
+    }
+
+    pub(crate) fn nothing(&mut self) {
+        match self.protocol {
+            Protocol::Resp2 => self.append(&[b"$-1\r\n"]),
+            Protocol::Resp3 => self.append(&[b"_\r\n"]),
+        }
+    }
+
+    /// Writes a null array.
+    pub(crate) fn no_list(&mut self) {
+        match self.protocol {
+            Protocol::Resp2 => self.append(&[b"*-1\r\n"]),
+            Protocol::Resp3 => self.append(&[b"_\r\n"]),
+        }
+    }
+
+    pub(crate) fn maybe(&mut self, bytes: Option<&[u8]>) {
+        match bytes {
+            Some(bytes) => self.bytes_of(bytes),
+            None => self.nothing(),
+        }
+    }
+
+    /// Writes the header of an array with `len` elements.
+    pub(crate) fn list(&mut self, len: usize) {
+        self.counted(b'*', len);
+    }
+
+    /// Writes the header of a set with `len` elements.
+    pub(crate) fn set(&mut self, len: usize) {
+        let kind = match self.protocol {
+            Protocol::Resp2 => b'*',
+            Protocol::Resp3 => b'~',
+        };
+        self.counted(kind, len);
+    }
+
+    /// Writes the header of a map with `len` key-value pairs.
+    pub(crate) fn map(&mut self, len: usize) {
+        match self.protocol {
+            Protocol::Resp2 => self.counted(b'*', len * 2),
+            Protocol::Resp3 => self.counted(b'%', len),
+        }
+    }
+
+    /// Writes the header of an out-of-band push with `len` elements, such as a pub/sub message.
+    pub(crate) fn push(&mut self, len: usize) {
+        let kind = match self.protocol {
+            Protocol::Resp2 => b'*',
+            Protocol::Resp3 => b'>',
+        };
+        self.counted(kind, len);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(protocol: Protocol, write: impl Fn(&mut Reply)) -> String {
+        let mut reply = Reply {
+            protocol,
+            ..Reply::default()
+        };
+        write(&mut reply);
+        String::from_utf8(reply.bytes).unwrap()
+    }
+
+    #[test]
+    fn each_protocol_has_its_own_form() {
+        let all = |reply: &mut Reply| {
+            reply.map(1);
+            reply.text("a");
+            reply.float(1.5);
+            reply.nothing();
+            reply.no_list();
+            reply.set(0);
+            reply.push(0);
+            reply.report("hi");
+        };
+        let resp2 = "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n$-1\r\n*-1\r\n*0\r\n*0\r\n$2\r\nhi\r\n";
+        assert_eq!(written(Protocol::Resp2, all), resp2);
+        let resp3 = "%1\r\n$1\r\na\r\n,1.5\r\n_\r\n_\r\n~0\r\n>0\r\n=6\r\ntxt:hi\r\n";
+        assert_eq!(written(Protocol::Resp3, all), resp3);
+    }
+
+    #[test]
+    fn an_error_is_one_line() {
+        let error = ErrorReply::new("ERR no 'a\r\nb'".to_owned());
+        let written = written(Protocol::Resp2, |reply| reply.error(&error));
+        assert_eq!(written, "-ERR no 'a  b'\r\n");
+    }
+}

@@ -1,0 +1,410 @@
+//! Keyspace notifications, for changes made on any node.
+//!
+//! Commands from local clients produce exact events. For remote writes, a node only sees the
+//! resulting state. It reports changes that arrive together as a single event, which it derives
+//! from the value's type.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crdt_core::Name;
+use dd_gossip::{Changed, View};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::keyspace::effects::{Event, Names};
+use crate::keyspace::watched::state;
+use crate::keyspace::{Reader, Writer, key_of, name_of_key};
+use crate::protocol::arguments::{Arguments, is};
+use crate::protocol::error_reply::ErrorReply;
+use crate::pubsub::channels::Channels;
+use crate::types::name_of;
+use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
+use dd_store::{MAX_DUE, Store};
+
+/// The common prefix of all notification channels.
+pub(crate) const CHANNELS: &[u8] = b"__key";
+
+/// The letters of `notify-keyspace-events`, in the order in which Redis prints them.
+const LETTERS: &[u8] = b"g$lshzxetdnKEm";
+/// Bit mask of the event classes that `A` stands for.
+const ALL: u32 = (1 << 10) - 1;
+
+/// The name, class letter and remote-write event of each type. Other types only have generic
+/// events.
+const TYPES: [(&str, u8, &str); 6] = [
+    ("string", b'$', "set"),
+    ("list", b'l', "rpush"),
+    ("set", b's', "sadd"),
+    ("hash", b'h', "hset"),
+    ("zset", b'z', "zadd"),
+    ("stream", b't', "xadd"),
+];
+
+/// Maximum time that the store is expected to take to report a change.
+const LATE: Duration = Duration::from_secs(1);
+
+/// The error returned for an unknown character in a `notify-keyspace-events` string.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid notification flag {0:?}: expected the letters of notify-keyspace-events, \
+     Ag$lshzxeKEtmdn"
+)]
+pub struct NoNotifications(pub char);
+
+/// The parsed value of `notify-keyspace-events`, with one bit for each of `LETTERS`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EventKinds(u32);
+
+impl EventKinds {
+    pub(crate) fn parse(letters: &str) -> Result<Self, NoNotifications> {
+        let mut wanted = 0;
+        for letter in letters.chars() {
+            let place = LETTERS
+                .iter()
+                .position(|known| char::from(*known) == letter);
+            wanted |= match place {
+                Some(place) => 1 << place,
+                None if letter == 'A' => ALL,
+                None => return Err(NoNotifications(letter)),
+            };
+        }
+        Ok(Self(wanted))
+    }
+
+    pub(crate) fn text(self) -> String {
+        let has_all = self.0 & ALL == ALL;
+        // As in Redis, `n` (new keys) is not printed next to `A`, even though `A` does not include
+        // it.
+        let shown = if has_all {
+            self.0 & !(2 * ALL + 1)
+        } else {
+            self.0
+        };
+        let letters = LETTERS.iter().enumerate();
+        let letters = letters.filter(|(place, _)| shown >> place & 1 == 1);
+        let all = has_all.then_some('A').into_iter();
+        all.chain(letters.map(|(_, letter)| char::from(*letter)))
+            .collect()
+    }
+
+    fn has(self, letter: u8) -> bool {
+        let place = LETTERS.iter().position(|known| *known == letter);
+        place.is_some_and(|place| self.0 >> place & 1 == 1)
+    }
+
+    pub(crate) fn is_any(self) -> bool {
+        let channels = self.has(b'K') || self.has(b'E');
+        channels && self.0 & (2 * ALL + 1) != 0
+    }
+}
+
+/// Publishes the events of local commands, and keeps the notifier from reporting them a second
+/// time.
+#[derive(Default)]
+pub(crate) struct Events {
+    is_on: AtomicBool,
+    /// Keys whose events were published but whose changes the store has not yet reported, each with
+    /// the number of those changes and the time of the latest.
+    told: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
+}
+
+/// The properties of a key from which events are derived.
+#[derive(Clone, PartialEq, Eq)]
+struct State {
+    kind: Option<String>,
+    deadline: Option<u64>,
+    /// The number of elements.
+    len: usize,
+}
+
+impl State {
+    fn of(r: Reader<'_>, name: &[u8]) -> Self {
+        Self {
+            kind: r.kind(name),
+            deadline: r.deadline(name),
+            len: r.values.key(&key_of(name)).map_or(0, |values| {
+                let places = values.shapes().filter_map(|shape| values.place(shape));
+                places.map(|place| place.children().len()).sum()
+            }),
+        }
+    }
+}
+
+fn letter_of(kind: Option<&str>) -> u8 {
+    let own = TYPES.iter().find(|(name, ..)| Some(*name) == kind);
+    own.map_or(b'g', |(_, letter, _)| *letter)
+}
+
+/// Returns the event that Redis emits for the key at index `place` among the keys of `command`.
+/// Expiry and deletion events are derived from the key's state instead.
+fn name_of_event(command: &'static str, place: usize, args: Arguments<'_>) -> Option<&'static str> {
+    Some(match (command, place) {
+        ("set" | "setnx" | "mset" | "msetnx" | "getset" | "setex" | "psetex", _) => "set",
+        ("incr" | "decr" | "decrby", _) => "incrby",
+        ("bitfield", _) => "setbit",
+        ("bitop", 0) => "set",
+        ("pfmerge", 0) => "pfadd",
+        ("hmset" | "hsetnx", _) => "hset",
+        ("zincrby", _) => "zincr",
+        ("zadd", _) if args.iter().any(|option| is(option, "INCR")) => "zincr",
+        ("lpushx", _) => "lpush",
+        ("rpushx", _) => "rpush",
+        ("rename" | "renamenx", 0) => "rename_from",
+        ("rename" | "renamenx", _) => "rename_to",
+        ("copy", 1) => "copy_to",
+        ("smove", 0) => "srem",
+        ("smove", _) => "sadd",
+        ("rpoplpush", 0) => "rpop",
+        ("rpoplpush", _) => "lpush",
+        ("lmove", 0) if args.get(2).is_some_and(|end| is(end, "LEFT")) => "lpop",
+        ("lmove", 0) => "rpop",
+        ("lmove", _) if args.get(3).is_some_and(|end| is(end, "LEFT")) => "lpush",
+        ("lmove", _) => "rpush",
+        ("sort", 1) => "sortstore",
+        ("del" | "unlink" | "getdel" | "getex" | "persist" | "copy" | "sort", _) => return None,
+        ("expire" | "pexpire" | "expireat" | "pexpireat", _) => return None,
+        ("xgroup|create", _) => "xgroup-create",
+        ("xgroup|setid", _) => "xgroup-setid",
+        ("xgroup|destroy", _) => "xgroup-destroy",
+        ("xgroup|createconsumer", _) => "xgroup-createconsumer",
+        ("xgroup|delconsumer", _) => "xgroup-delconsumer",
+        ("xack" | "xclaim" | "xautoclaim", _) => return None,
+        (command, 0) => command,
+        // The remaining keys are only read.
+        _ => return None,
+    })
+}
+
+/// Runs a write command, and records its events if notifications are active.
+pub(crate) fn noting<'k>(
+    w: &mut Writer<'_, '_>,
+    command: &'static str,
+    args: Arguments<'_>,
+    keys: impl FnOnce() -> Vec<&'k [u8]>,
+    run: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), ErrorReply>,
+) -> Result<(), ErrorReply> {
+    if !w.effects.has_notifier {
+        return run(w);
+    }
+    let names: Vec<&[u8]> = keys();
+    let before: Vec<State> = names.iter().map(|name| State::of(w.read(), name)).collect();
+    let events = w.tx.events();
+    run(w)?;
+    if w.tx.events() == events {
+        return Ok(());
+    }
+    for (place, (name, before)) in names.into_iter().zip(before).enumerate() {
+        let after = State::of(w.read(), name);
+        let event = name_of_event(command, place, args);
+        if event.is_some() || before != after {
+            w.effects.written.insert(name);
+        }
+        let events = &mut w.effects.events;
+        let mut note = |letter, event| events.push((name.to_vec(), (letter, event)));
+        let was_there = before.kind.is_some();
+        if !was_there && after.kind.is_some() {
+            note(b'n', "new");
+        }
+        if (was_there || after.kind.is_some())
+            // `SADD` re-adds an existing member so that it wins over a concurrent removal. That is
+            // not an event.
+            && (command != "sadd" || before.len != after.len)
+            && let Some(event) = event
+        {
+            let kind = after.kind.as_deref().or(before.kind.as_deref());
+            let is_of_all = event.starts_with("rename") || matches!(event, "copy_to" | "restore");
+            note(if is_of_all { b'g' } else { letter_of(kind) }, event);
+        }
+        let sets_end = command.contains("ex") || command == "set";
+        if after.kind.is_none() {
+            if was_there && !command.starts_with("rename") {
+                note(b'g', "del");
+            }
+        } else if after.deadline.is_some() {
+            if sets_end && before.deadline != after.deadline {
+                note(b'g', "expire");
+            }
+        } else if before.deadline.is_some() && ["persist", "getex"].contains(&command) {
+            note(b'g', "persist");
+        }
+    }
+    Ok(())
+}
+
+/// A transaction's `(key, event)` pairs, and the keys that it wrote.
+type Told = (Vec<(Vec<u8>, Event)>, Names);
+
+impl Events {
+    /// Returns `true` if a notifier is running.
+    pub(crate) fn is_on(&self) -> bool {
+        self.is_on.load(Ordering::Relaxed)
+    }
+
+    /// Publishes a transaction's events, and records the keys that it wrote.
+    pub(crate) fn tell(&self, (events, written): Told, wanted: EventKinds, channels: &Channels) {
+        let (mut told, now) = (self.told.lock(), Instant::now());
+        if told.len() >= MAX_DUE {
+            told.clear();
+        }
+        for name in written.iter() {
+            let told = told.entry(name.to_vec()).or_insert((0, now));
+            *told = (told.0 + 1, now);
+        }
+        drop(told);
+        for (name, event) in &events {
+            tell(channels, wanted, name, *event);
+        }
+    }
+
+    /// Subtracts `changes` from the published changes recorded for `name`. Returns `true` if some
+    /// of the changes have not been published, or if the record is stale.
+    fn is_news(&self, name: &[u8], changes: u64) -> bool {
+        let mut all = self.told.lock();
+        let Some((told, at)) = all.get_mut(name) else {
+            return true;
+        };
+        let is_late = at.elapsed() > LATE;
+        let left = told.saturating_sub(changes);
+        let is_news = is_late || changes > *told;
+        *told = left;
+        if left == 0 || is_late {
+            all.remove(name);
+        }
+        is_news
+    }
+}
+
+fn tell(channels: &Channels, wanted: EventKinds, name: &[u8], (letter, event): Event) {
+    if !wanted.has(letter) {
+        return;
+    }
+    if wanted.has(b'K') {
+        let channel = [b"__keyspace@0__:", name].concat();
+        channels.deliver(&channel, event.as_bytes());
+    }
+    if wanted.has(b'E') {
+        let channel = format!("__keyevent@0__:{event}");
+        channels.deliver(channel.as_bytes(), name);
+    }
+}
+
+/// Notifies local subscribers of expired keys and remote changes, until it is dropped.
+pub(crate) struct Notifier {
+    store: ByteStore,
+    channels: Arc<Channels>,
+    events: Arc<Events>,
+    changes: KeyChanges,
+    wanted: EventKinds,
+    /// The snapshot taken when changes were last processed.
+    former: View,
+    /// Keys already reported as expired, with their deadlines. The store deletes them later.
+    ended: BTreeMap<Name, u64>,
+}
+
+impl Notifier {
+    pub(crate) fn new(
+        store: &Store,
+        channels: &Arc<Channels>,
+        events: &Arc<Events>,
+        wanted: EventKinds,
+    ) -> Self {
+        events.is_on.store(true, Ordering::Relaxed);
+        let store = store.by_bytes();
+        Self {
+            channels: Arc::clone(channels),
+            events: Arc::clone(events),
+            wanted,
+            changes: store.changes(b""),
+            former: store.view(),
+            ended: BTreeMap::new(),
+            store,
+        }
+    }
+
+    /// Publishes notifications until the store stops.
+    pub(crate) async fn run(mut self) {
+        while self.changes.wait().await {
+            let changed = self.changes.take();
+            let now = self.store.view();
+            // If too many keys changed, skip them all. Notifications are best effort.
+            let Changed::Keys(keys) = changed else {
+                self.former = now;
+                continue;
+            };
+            for (key, changes) in keys {
+                if let Some(name) = name_of_key(&key)
+                    && self.events.is_news(name, changes)
+                    && let Some(event) = self.event(&key, &now)
+                {
+                    tell(&self.channels, self.wanted, name, event);
+                }
+            }
+            self.former = now;
+        }
+    }
+
+    /// Infers the event for `key`, as far as possible, by comparing the previous snapshot with
+    /// `now`.
+    fn event(&mut self, key: &Name, now: &View) -> Option<Event> {
+        let (wall, key_bytes) = (wall(), key.as_bytes());
+        if let Some(kind) = now.values(wall).shapes(key_bytes).next().map(name_of) {
+            self.ended.remove(key);
+            // The store may report a change that happened before the notifier started.
+            let state = |view: &View| state(view.values(wall), key_bytes);
+            if state(now) == state(&self.former) {
+                return None;
+            }
+            let own = TYPES.iter().find(|(name, ..)| *name == kind);
+            return own.map(|(_, letter, event)| (*letter, *event));
+        }
+        // Read at time 0 to include keys that have expired but are not yet deleted.
+        let former = self.former.values(0).key(key_bytes)?;
+        former.shapes().next()?;
+        match former.deadline().filter(|at| *at <= wall) {
+            None => Some((b'g', "del")),
+            Some(at) if self.ended.get(key) == Some(&at) => None,
+            Some(at) => {
+                if self.ended.len() >= MAX_DUE {
+                    self.ended.clear();
+                }
+                self.ended.insert(key.clone(), at);
+                Some((b'x', "expired"))
+            }
+        }
+    }
+}
+
+impl Drop for Notifier {
+    fn drop(&mut self) {
+        self.events.is_on.store(false, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wanted_notifications_are_read_and_shown() {
+        assert!(!EventKinds::parse("").unwrap().is_any());
+        assert!(!EventKinds::parse("K").unwrap().is_any());
+        assert!(EventKinds::parse("Ex").unwrap().is_any());
+        for (text, shown) in [
+            ("KEA", "AKE"),
+            ("Ex", "xE"),
+            ("gl", "gl"),
+            ("Kn", "nK"),
+            ("mE", "Em"),
+            ("AnmK", "AKm"),
+            ("g$lshzxetd", "A"),
+            ("$KEd", "$dKE"),
+            ("", ""),
+        ] {
+            assert_eq!(EventKinds::parse(text).unwrap().text(), shown);
+        }
+        assert_eq!(EventKinds::parse("Kq"), Err(NoNotifications('q')));
+    }
+}

@@ -1,0 +1,371 @@
+//! The connection loop: reads single or pipelined commands, runs them, and writes the replies in
+//! order.
+
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::command::Next;
+use crate::dispatch::FLUSH_SIZE;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{MAX_REPLY, Reply};
+use crate::protocol::requests::Requests;
+use crate::pubsub::channels::{Message, Subscriber, in_shard};
+use crate::scripts::run_long;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+use dd_store::{BarrierError, MAX_DEADLINE};
+
+/// Timeout for a client to finish sending a command, or to read its replies.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
+/// How long one client's commands may run before the task yields to other clients.
+const TIME_SLICE: Duration = Duration::from_millis(1);
+/// Number of keys that a flush deletes per transaction.
+const BATCH: usize = 1000;
+
+pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
+    mut stream: S,
+    mut session: Session,
+    address: SocketAddr,
+) -> io::Result<()> {
+    let (mut requests, mut reply) = (Requests::default(), Reply::default());
+    let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
+    let mut buffered = shared.buffered.share();
+    // When the partially received command started to arrive, if there is one.
+    let mut begun = None;
+    loop {
+        pace(&session).await;
+        shared.check_abandoned(&mut stream, &mut requests).await?;
+        let (mut commands, mut turn) = (0, Instant::now());
+        let mut last = turn;
+        while !client.is_ended() {
+            if !shared.clients.is_paused() {
+                let done = session.run_pipeline(&mut requests, &mut reply, turn + TIME_SLICE);
+                if done > 0 {
+                    (commands, last) = (commands + done, Instant::now());
+                }
+            }
+            // Offset of this command's reply in the buffer.
+            let mut start = reply.bytes().len();
+            let words = match requests.next(session.is_authenticated) {
+                Ok(Some(words)) => words,
+                Ok(None) => break,
+                Err(malformed) => {
+                    reply.error(&ErrorReply::new(malformed.to_string()));
+                    return write(&mut stream, &mut reply).await;
+                }
+            };
+            check_no_http(words[0], &shared, address)?;
+            if shared.clients.is_paused() {
+                write(&mut stream, &mut reply).await?;
+                shared.clients.turn(|| session.writes(&words)).await;
+                (start, last) = (0, Instant::now());
+            }
+            let mut next = run(&mut session, &words, &mut reply).await;
+            if matches!(next, Next::RunLong) {
+                let words = words.iter().map(|word| word.to_vec()).collect();
+                (session, reply, next) = run_alone(session, reply, words).await?;
+            }
+            let now = Instant::now();
+            shared.slow_log.note(now - last, &words, &client);
+            drop(words);
+            (commands, last) = (commands + 1, now);
+            match next {
+                Next::GoOn => {}
+                Next::Quit => return write(&mut stream, &mut reply).await,
+                next => {
+                    write(&mut stream, &mut reply).await?;
+                    finish(next, &mut stream, &mut session, &mut requests, &mut reply).await?;
+                    (start, last) = (0, Instant::now());
+                }
+            }
+            if !session.wants_reply() {
+                reply.truncate(start);
+            }
+            if reply.is_too_large() || !buffered.set(requests.len() + reply.bytes().len()) {
+                let text = format!(
+                    "replies exceed {MAX_REPLY} bytes, or too many large replies are buffered"
+                );
+                return Err(io::Error::new(io::ErrorKind::QuotaExceeded, text));
+            }
+            if reply.bytes().len() >= FLUSH_SIZE {
+                write(&mut stream, &mut reply).await?;
+            }
+            if last - turn >= TIME_SLICE {
+                // Flush before yielding. Other clients can see these writes, so this client may
+                // learn of them over another connection, and must have its replies by then.
+                write(&mut stream, &mut reply).await?;
+                tokio::task::yield_now().await;
+                pace(&session).await;
+                shared.check_abandoned(&mut stream, &mut requests).await?;
+                (turn, last) = (Instant::now(), Instant::now());
+            }
+        }
+        // Update the statistics before replying, so that the client never sees stale data about
+        // itself.
+        shared.clients.count(commands);
+        session.note(&reply);
+        write(&mut stream, &mut reply).await?;
+        let former = begun.filter(|_| commands == 0);
+        begun = requests
+            .is_incomplete()
+            .then(|| former.unwrap_or_else(Instant::now));
+        let idle = || shared.idle.map(|idle| Instant::now() + idle);
+        let until = begun.map(|begun| begun + CLIENT_TIMEOUT).or_else(idle);
+        if !receive(&mut stream, &mut session, &mut requests, &mut reply, until).await? {
+            return Ok(());
+        }
+        if !buffered.set(requests.len()) {
+            let text = "ERR too much is on its way from all clients: try again later";
+            reply.error(&ErrorReply::new(text));
+            return write(&mut stream, &mut reply).await;
+        }
+    }
+}
+
+/// Applies backpressure. A client that just wrote will probably write again, so we first let the
+/// store replicate the pending writes.
+async fn pace(session: &Session) {
+    if session.has_written {
+        session.shared.store.by_bytes().pace_writes().await;
+    }
+}
+
+/// Waits for more input, or for pub/sub messages, which are appended to `reply`. Returns `false` if
+/// the connection was closed or killed.
+async fn receive(
+    stream: &mut (impl AsyncRead + Unpin),
+    session: &mut Session,
+    requests: &mut Requests,
+    reply: &mut Reply,
+    until: Option<Instant>,
+) -> io::Result<bool> {
+    let client = &session.client;
+    tokio::select! {
+        read = stream.read_buf(requests.buffer()) => Ok(read? > 0),
+        message = next_message(&mut session.subscriber) => {
+            show(&message.ok_or_else(unread)?, reply);
+            while reply.bytes().len() < FLUSH_SIZE
+                && let Some(message) = session.subscriber.as_mut().and_then(Subscriber::try_next)
+            {
+                show(&message, reply);
+            }
+            Ok(true)
+        }
+        () = client.ended() => Ok(false),
+        () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
+            Err(io::ErrorKind::TimedOut.into())
+        }
+    }
+}
+
+/// Fails if `command` looks like part of an HTTP request.
+///
+/// Any web page can make a browser send a request to this port with Redis commands in the body.
+/// Such a request either starts with `POST` or has a `Host:` header before the body.
+fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Result<()> {
+    if !command.eq_ignore_ascii_case(b"post") && !command.eq_ignore_ascii_case(b"host:") {
+        return Ok(());
+    }
+    if shared.http_warnings.allows() {
+        log!(target: "connection", warn, %client, "disconnected a client that sent an HTTP request to the Redis server, possibly from \
+             a web page in a browser");
+    }
+    Err(io::Error::other("the client sent an HTTP request"))
+}
+
+/// Runs a command while holding a write permit, which keeps long scripts from starting.
+///
+/// If a long script is already running and the command needs the replica lock, this waits
+/// asynchronously for the script instead of blocking a runtime thread on the lock.
+async fn run(session: &mut Session, words: &[&[u8]], reply: &mut Reply) -> Next {
+    let shared = Arc::clone(&session.shared);
+    let store = shared.store.by_bytes();
+    let permit = match store.try_write_permit() {
+        Ok(permit) => Some(permit),
+        Err(_) if !session.takes_lock(words) => None,
+        Err(_) => match timeout(shared.scripts.patience(), store.write_permit()).await {
+            Ok(permit) => Some(permit),
+            Err(_) => {
+                reply.error(&ErrorReply::BUSY);
+                return Next::GoOn;
+            }
+        },
+    };
+    let next = session.run(words, reply);
+    // Without a permit the command wrote nothing, and the current writer serves the blocked
+    // clients.
+    if permit.is_some() {
+        shared.serve_waiting();
+    }
+    next
+}
+
+/// Reruns a command whose script was too slow, from the start and on its own thread. If the command
+/// may write, all other writers wait for it.
+async fn run_alone(
+    mut session: Session,
+    mut reply: Reply,
+    words: Vec<Vec<u8>>,
+) -> io::Result<(Session, Reply, Next)> {
+    let shared = Arc::clone(&session.shared);
+    let permit = match session.writes(&slices(&words)) {
+        true => Some(shared.store.by_bytes().exclusive_permit().await),
+        false => None,
+    };
+    run_long(&shared.scripts, move || {
+        let next = session.run(&slices(&words), &mut reply);
+        if permit.is_some() {
+            session.shared.serve_waiting();
+        }
+        drop(permit);
+        (session, reply, next)
+    })
+    .await
+}
+
+/// Performs the asynchronous part of a command, and writes its reply.
+async fn finish(
+    next: Next,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    session: &mut Session,
+    requests: &mut Requests,
+    reply: &mut Reply,
+) -> io::Result<()> {
+    match next {
+        Next::GoOn | Next::Quit | Next::RunLong => {}
+        Next::Wait { nodes, millis } => reply.count(confirmed(session, nodes, millis).await),
+        Next::Save => match session.shared.store.persisted().await {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
+        },
+        Next::Flush => match delete_all(session).await {
+            Ok(()) => reply.ok(),
+            Err(error) => reply.error(&error),
+        },
+        Next::Throttle(throttle) => {
+            let store = session.shared.store.by_bytes();
+            throttle.wait(&store, reply).await;
+        }
+        Next::Take(mut place) => loop {
+            tokio::select! {
+                taken = place.wait(stream, requests) => {
+                    match taken? {
+                        Some(taken) => reply.append_all(&taken),
+                        None => reply.no_list(),
+                    }
+                    break;
+                }
+                // A blocked RESP3 client still receives pub/sub messages on the same connection.
+                message = next_message(&mut session.subscriber) => {
+                    show(&message.ok_or_else(unread)?, reply);
+                    write(stream, reply).await?;
+                }
+            }
+        },
+    }
+    Ok(())
+}
+
+fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
+    words.iter().map(Vec::as_slice).collect()
+}
+
+/// Sends all buffered replies.
+async fn write(stream: &mut (impl AsyncWrite + Unpin), reply: &mut Reply) -> io::Result<()> {
+    if !reply.bytes().is_empty() {
+        timeout(CLIENT_TIMEOUT, async {
+            stream.write_all(reply.bytes()).await?;
+            stream.flush().await
+        })
+        .await??;
+        reply.clear();
+    }
+    Ok(())
+}
+
+/// Waits for the next pub/sub message. Never completes if the client is not a subscriber.
+async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
+    match subscriber {
+        Some(subscriber) => subscriber.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+fn unread() -> io::Error {
+    io::Error::other("the subscriber did not read its messages fast enough")
+}
+
+fn show(message: &Message, reply: &mut Reply) {
+    if let Some(channel) = in_shard(&message.channel) {
+        reply.push(3);
+        reply.text("smessage");
+        reply.bytes_of(channel);
+        reply.bytes_of(&message.text);
+        return;
+    }
+    match &message.pattern {
+        Some(pattern) => {
+            reply.push(4);
+            reply.text("pmessage");
+            reply.bytes_of(pattern);
+        }
+        None => {
+            reply.push(3);
+            reply.text("message");
+        }
+    }
+    reply.bytes_of(&message.channel);
+    reply.bytes_of(&message.text);
+}
+
+/// Implements `WAIT`: waits until `nodes` other nodes have confirmed all local writes, or until
+/// `millis` have passed. Returns the number of nodes that confirmed.
+async fn confirmed(session: &Session, nodes: usize, millis: u64) -> usize {
+    let store = &session.shared.store;
+    // A timeout of 0 means the longest supported timeout.
+    let within = match millis {
+        0 => MAX_DEADLINE,
+        millis => Duration::from_millis(millis),
+    };
+    let permit = store.by_bytes().write_permit().await;
+    let others = store.by_bytes().other_nodes();
+    drop(permit);
+    let needed = nodes.min(others) + 1;
+    match store.confirmed_by(needed, within).await {
+        Ok(()) => needed - 1,
+        Err(BarrierError::TimedOut { answered, .. }) => answered.len().saturating_sub(1),
+        Err(_) => 0,
+    }
+}
+
+/// Deletes all keys in batches, yielding between batches so that other clients can make progress.
+async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
+    session.shared.check_ready()?;
+    let store = session.shared.store.by_bytes();
+    let mut last: Option<Vec<u8>> = None;
+    loop {
+        // Drop the view before deleting, or copy-on-write would clone every tree node that we
+        // touch.
+        let names: Vec<Vec<u8>> = {
+            let view = store.view();
+            let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            let names = session.reader(&view).names(from).take(BATCH);
+            names.map(<[u8]>::to_vec).collect()
+        };
+        let batch: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let permit = store.write_permit().await;
+        session.flush(&batch)?;
+        drop(permit);
+        last = names.into_iter().next_back();
+        tokio::task::yield_now().await;
+    }
+}

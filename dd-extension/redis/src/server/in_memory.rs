@@ -1,0 +1,46 @@
+//! A Redis server without sockets, for tests that run in virtual time.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use dd_store::{Store, host};
+use tokio::io::DuplexStream;
+use tokio::sync::mpsc::Receiver;
+use tokio::task::JoinSet;
+use tokio::time::interval;
+
+use crate::config::RedisConfig;
+use crate::server::SWEEP;
+use crate::server::connection::serve;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+
+/// Serves every stream from `incoming` as a Redis connection, until the channel is closed or the
+/// store stops. This is internal and has no stable API.
+pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>) {
+    let shared = Arc::new(Shared::new(store, &RedisConfig::default()));
+    let stopped = shared.store.by_bytes().stopped();
+    let serving = Arc::clone(&shared).serve_changed();
+    tokio::pin!(stopped, serving);
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let mut connections = JoinSet::new();
+    let mut sweep = interval(SWEEP);
+    let mut last_id = 0;
+    loop {
+        // A random polling order would keep a seed from replaying.
+        tokio::select! {
+            biased;
+            () = &mut stopped => return,
+            () = &mut serving => return,
+            _ = sweep.tick() => shared.sweep(),
+            _ = connections.join_next(), if !connections.is_empty() => {}
+            stream = incoming.recv() => {
+                let Some(stream) = stream else { return };
+                last_id += 1;
+                let client = shared.clients.connect(last_id, None);
+                let session = Session::new(Arc::clone(&shared), client);
+                connections.spawn(host::inherit(serve(stream, session, address)));
+            }
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! The server's public handle and its TCP accept loop.
+
+mod client_limit;
+mod connection;
+pub(crate) mod in_memory;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{interval, sleep, timeout};
+use tokio_rustls::TlsAcceptor;
+
+use crate::config::RedisConfig;
+use crate::config::certificate::{Encryption, TlsError};
+use crate::server::client_limit::{FULL, MAX_REFUSED, refuse};
+use crate::server::connection::serve;
+use crate::state::log_throttle::LogThrottle;
+use crate::state::session::Session;
+use crate::state::shared::Shared;
+use dd_store::Store;
+use dd_store::by_bytes::{Contribution, is_reserved};
+
+/// Delay after a failed `accept`, such as when the system is out of resources.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Interval at which unused resources, such as sorted set indexes, are freed.
+pub(crate) const SWEEP: Duration = Duration::from_secs(30);
+/// Interval at which the certificate files are checked for changes.
+const LOOK: Duration = Duration::from_secs(5);
+/// Timeout for the TLS handshake.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+
+/// A Redis-compatible server.
+///
+/// The server shuts down and closes all its connections when this handle is dropped or the store
+/// stops.
+///
+/// Each client uses a file descriptor, and the server leaves
+/// [`RESERVED_FILES`](crate::RESERVED_FILES) of them for the rest of the process. If the open file
+/// limit is low, such as the 1024 that many shells default to, further clients are rejected. Raise
+/// the limit to serve more clients.
+#[derive(Debug)]
+pub struct RedisServer {
+    local: SocketAddr,
+    task: AbortHandle,
+    tls: Option<Encryption>,
+    shared: Weak<Shared>,
+}
+
+impl RedisServer {
+    /// Starts serving `store` on the TCP address `listen`. Port 0 selects a free port.
+    ///
+    /// Must be called from within a tokio runtime.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address can't be bound.
+    pub async fn serve(store: Store, listen: SocketAddr, config: RedisConfig) -> io::Result<Self> {
+        Self::serve_on(store, dd_store::by_bytes::listen(listen)?, config)
+    }
+
+    /// Like [`serve`](Self::serve), but uses an existing listener. This lets an application make
+    /// sure that its ports are free before it joins a cluster.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the listener's local address can't be determined.
+    pub fn serve_on(store: Store, listener: TcpListener, config: RedisConfig) -> io::Result<Self> {
+        let local = listener.local_addr()?;
+        if !local.ip().is_loopback() && config.passwords.is_empty() {
+            log!(
+                warn,
+                address = %local,
+                "anyone who can reach this address can read and write all data: set a password"
+            );
+        }
+        let tls = config.tls.clone();
+        if let Some(tls) = &tls {
+            store
+                .by_bytes()
+                .contribute(Contribution::RedisCertificateEnds, &tls.ends);
+        }
+        let shared = Arc::new(Shared::new(store, &config));
+        let (weak, accept) = (Arc::downgrade(&shared), accept(listener, shared, config));
+        Ok(Self {
+            local,
+            task: tokio::spawn(accept).abort_handle(),
+            tls,
+            shared: weak,
+        })
+    }
+
+    /// Returns the address that the server is listening on, including the actual port.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Reloads the certificate from its [files](RedisConfig::tls_files), for use by new
+    /// connections. Does nothing if the certificate was not loaded from files.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`TlsError`] if the files can't be loaded. The server then keeps its current
+    /// certificate.
+    pub fn renew(&self) -> Result<(), TlsError> {
+        self.tls.as_ref().map_or(Ok(false), Encryption::renew)?;
+        Ok(())
+    }
+
+    /// Replaces the accepted passwords, and disconnects clients that authenticated with a password
+    /// that is no longer accepted.
+    ///
+    /// An empty list disables authentication. If authentication was disabled before, enabling it
+    /// disconnects the existing clients.
+    pub fn set_passwords(&self, passwords: impl IntoIterator<Item = impl Into<Vec<u8>>>) {
+        // The server has shut down, so there are no clients.
+        let Some(shared) = self.shared.upgrade() else {
+            return;
+        };
+        let needed_none = shared.passwords.is_empty();
+        let passwords = passwords.into_iter().map(Into::into).collect();
+        shared.passwords.replace(passwords);
+        if shared.passwords.is_empty() {
+            return;
+        }
+        for client in shared.clients.all() {
+            // A client that has not sent a password may stay only if it still has to authenticate.
+            if !client.has_valid_password().unwrap_or(!needed_none) {
+                client.end();
+            }
+        }
+    }
+}
+
+impl Drop for RedisServer {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// A guard that decrements the client count when dropped.
+struct Client(Arc<Shared>);
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.0.client_count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig) {
+    let stopped = shared.store.by_bytes().stopped();
+    let serving = Arc::clone(&shared).serve_changed();
+    tokio::pin!(stopped, serving);
+    // Dropping the set aborts its tasks, so all connections close together with the listener.
+    let mut connections = JoinSet::new();
+    let refused = Arc::new(Semaphore::new(MAX_REFUSED));
+    let (full, failing) = (LogThrottle::default(), LogThrottle::default());
+    let (mut sweep, mut look) = (interval(SWEEP), interval(LOOK));
+    let mut last = 0;
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = connections.join_next(), if !connections.is_empty() => continue,
+            _ = sweep.tick() => {
+                shared.sweep();
+                continue;
+            }
+            _ = look.tick(), if config.tls.is_some() => {
+                config.tls.iter().for_each(|tls| look_at(tls, &failing));
+                continue;
+            }
+            () = &mut stopped => return,
+            () = &mut serving => return,
+        };
+        let (stream, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                if full.allows() {
+                    log!(warn, %error, "failed to accept a Redis client connection");
+                }
+                sleep(PAUSE).await;
+                continue;
+            }
+        };
+        let tls = config.tls.as_ref().map(Encryption::acceptor);
+        let client = Client(Arc::clone(&shared));
+        let clients = shared.client_count.fetch_add(1, Ordering::Relaxed);
+        let is_short = is_reserved(&stream);
+        if clients >= config.clients || is_short {
+            let counts = &shared.clients.counts;
+            counts.refused.fetch_add(1, Ordering::Relaxed);
+            drop(client);
+            if full.allows() && is_short {
+                log!(
+                    warn,
+                    clients,
+                    "refusing new Redis clients because the open file limit is too low: raise \
+                     it with LimitNOFILE in systemd or `ulimit -n` in a shell"
+                );
+            } else if full.allows() {
+                log!(
+                    warn,
+                    clients,
+                    "too many clients: refusing new Redis connections"
+                );
+            }
+            if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
+                connections.spawn(async move {
+                    if let Err(error) = refuse(stream, tls).await {
+                        log!(debug, %address, %error, "failed to send the error reply to a refused client");
+                    }
+                    drop(place);
+                });
+            } else if tls.is_none() {
+                // Best effort: we can't wait to see whether the client receives the error.
+                let _ = stream.try_write(FULL);
+            }
+            continue;
+        }
+        last += 1;
+        let session = shared.clients.connect(last, Some(&stream));
+        let session = Session::new(Arc::clone(&shared), session);
+        connections.spawn(connect(stream, address, tls, session, client));
+    }
+}
+
+/// Reloads the certificate if its files have changed, and logs the outcome.
+fn look_at(tls: &Encryption, failing: &LogThrottle) {
+    match tls.renew() {
+        Ok(true) => {
+            log!(
+                info,
+                "reloaded the Redis TLS certificate; new connections will use it"
+            )
+        }
+        Ok(false) => {}
+        // This may be temporary, if only one of the two files has been replaced so far.
+        Err(error) if failing.allows() => {
+            log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
+        }
+        Err(_) => {}
+    }
+}
+
+/// Returns the TCP keepalive settings, which detect a dead client after ten minutes.
+fn keepalive() -> TcpKeepalive {
+    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(300));
+    let keepalive = keepalive.with_interval(Duration::from_secs(100));
+    keepalive.with_retries(3)
+}
+
+async fn connect(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<TlsAcceptor>,
+    session: Session,
+    client: Client,
+) {
+    let socket = SockRef::from(&stream);
+    if let Err(error) = stream
+        .set_nodelay(true)
+        .and(socket.set_tcp_keepalive(&keepalive()))
+    {
+        log!(debug, %error, "failed to set TCP options on a client connection; using the system defaults");
+    }
+    let ended = match tls {
+        None => serve(stream, session, address).await,
+        Some(tls) => match timeout(HANDSHAKE, tls.accept(stream)).await {
+            Ok(Ok(stream)) => serve(stream, session, address).await,
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(io::ErrorKind::TimedOut.into()),
+        },
+    };
+    if let Err(error) = ended {
+        log!(debug, %address, %error, "client connection closed with an error");
+    }
+    drop(client);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_that_is_gone_without_a_word_is_missed_after_some_minutes() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await;
+        let stream = stream.unwrap();
+        let socket = SockRef::from(&stream);
+        socket.set_tcp_keepalive(&keepalive()).unwrap();
+        assert!(socket.keepalive().unwrap());
+        let [first, then] = [socket.tcp_keepalive_time(), socket.tcp_keepalive_interval()];
+        let retries = socket.tcp_keepalive_retries().unwrap();
+        let all = first.unwrap() + then.unwrap() * retries;
+        assert_eq!(all, Duration::from_secs(600));
+    }
+}

@@ -1,0 +1,336 @@
+//! The registry of connected clients, which backs `CLIENT LIST`, `CLIENT KILL` and `CLIENT PAUSE`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::keyspace::Lookups;
+use dd_store::by_bytes::AcceptedSecret;
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+/// All clients connected to a server.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    began: Instant,
+    by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
+    is_paused: AtomicBool,
+    pause: Mutex<Option<Pause>>,
+    resumed: Notify,
+    pub(crate) counts: Counts,
+}
+
+/// A pause requested with `CLIENT PAUSE`.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    until: Instant,
+    /// Whether read-only commands may still run.
+    only_writes: bool,
+}
+
+/// Statistics since the server started or they were last reset.
+#[derive(Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) connections: AtomicU64,
+    pub(crate) refused: AtomicU64,
+    pub(crate) commands: AtomicU64,
+    pub(crate) lookups: Lookups,
+    /// State for the commands-per-second rate: the last second in which commands were counted, the
+    /// count for that second, and the count for the second before.
+    second: AtomicU64,
+    present: AtomicU64,
+    former: AtomicU64,
+}
+
+/// A connected client.
+#[derive(Debug)]
+pub(crate) struct Client {
+    pub(crate) id: u64,
+    /// The peer address and the local address of the connection.
+    addresses: Option<(SocketAddr, SocketAddr)>,
+    since: Instant,
+    about: Mutex<About>,
+    /// The password that the client authenticated with, if any.
+    password: Mutex<Option<AcceptedSecret>>,
+    is_ended: AtomicBool,
+    ended: Notify,
+}
+
+/// The mutable client details shown by `CLIENT LIST`.
+#[derive(Clone, Debug)]
+pub(crate) struct About {
+    pub(crate) name: String,
+    pub(crate) library: String,
+    pub(crate) library_version: String,
+    pub(crate) command: &'static str,
+    pub(crate) last: Instant,
+    pub(crate) channels: usize,
+    pub(crate) patterns: usize,
+    /// The number of queued commands, if the client is inside `MULTI`.
+    pub(crate) queued: Option<usize>,
+    pub(crate) protocol: u8,
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        Self {
+            began: Instant::now(),
+            by_id: Mutex::default(),
+            is_paused: AtomicBool::new(false),
+            pause: Mutex::default(),
+            resumed: Notify::new(),
+            counts: Counts::default(),
+        }
+    }
+}
+
+impl Clients {
+    /// Registers a new client. It stays registered until `disconnect` is called.
+    pub(crate) fn connect(&self, id: u64, stream: Option<&TcpStream>) -> Arc<Client> {
+        let client = Arc::new(Client::new(id, stream));
+        self.counts.connections.fetch_add(1, Ordering::Relaxed);
+        self.by_id.lock().insert(id, Arc::clone(&client));
+        client
+    }
+
+    pub(crate) fn disconnect(&self, id: u64) {
+        self.by_id.lock().remove(&id);
+    }
+
+    /// Returns all clients, oldest first.
+    pub(crate) fn all(&self) -> Vec<Arc<Client>> {
+        self.by_id.lock().values().cloned().collect()
+    }
+
+    /// Pauses all commands, or only writes, for the duration `time`.
+    pub(crate) fn pause(&self, time: Duration, only_writes: bool) {
+        let mut pause = self.pause.lock();
+        let until = Instant::now() + time;
+        // As in Redis, a second pause never shortens or weakens an active one.
+        *pause = Some(pause.filter(|former| former.until > Instant::now()).map_or(
+            Pause { until, only_writes },
+            |former| Pause {
+                until: until.max(former.until),
+                only_writes: only_writes && former.only_writes,
+            },
+        ));
+        self.is_paused.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn resume(&self) {
+        *self.pause.lock() = None;
+        self.is_paused.store(false, Ordering::Release);
+        self.resumed.notify_waiters();
+    }
+
+    /// Waits until no pause applies to a command. `writes` returns whether the command is a write.
+    pub(crate) async fn turn(&self, writes: impl Fn() -> bool) {
+        while self.is_paused() {
+            let resumed = self.resumed.notified();
+            let pause = *self.pause.lock();
+            match pause {
+                Some(pause) if pause.until > Instant::now() => {
+                    if pause.only_writes && !writes() {
+                        break;
+                    }
+                    // A timeout and an explicit resume are handled the same way.
+                    let _ = timeout_at(pause.until, resumed).await;
+                }
+                _ => self.resume(),
+            }
+        }
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.is_paused.load(Ordering::Acquire)
+    }
+
+    /// Adds executed commands to the statistics.
+    pub(crate) fn count(&self, commands: u64) {
+        let (counts, now) = (&self.counts, self.began.elapsed().as_secs());
+        counts.commands.fetch_add(commands, Ordering::Relaxed);
+        let second = counts.second.swap(now, Ordering::Relaxed);
+        if second != now {
+            let done = counts.present.swap(0, Ordering::Relaxed);
+            let former = if second + 1 == now { done } else { 0 };
+            counts.former.store(former, Ordering::Relaxed);
+        }
+        counts.present.fetch_add(commands, Ordering::Relaxed);
+    }
+
+    /// Returns the number of commands executed in the last full second.
+    pub(crate) fn rate(&self) -> u64 {
+        self.count(0);
+        self.counts.former.load(Ordering::Relaxed)
+    }
+}
+
+impl Counts {
+    pub(crate) fn reset(&self) {
+        let totals = [
+            &self.connections,
+            &self.refused,
+            &self.commands,
+            &self.lookups.hits,
+            &self.lookups.misses,
+        ];
+        totals
+            .iter()
+            .for_each(|total| total.store(0, Ordering::Relaxed));
+    }
+}
+
+impl Client {
+    pub(crate) fn new(id: u64, stream: Option<&TcpStream>) -> Self {
+        let both = |stream: &TcpStream| stream.peer_addr().ok().zip(stream.local_addr().ok());
+        let addresses = stream.and_then(both);
+        let now = Instant::now();
+        Self {
+            id,
+            addresses,
+            since: now,
+            about: Mutex::new(About {
+                name: String::new(),
+                library: String::new(),
+                library_version: String::new(),
+                command: "NULL",
+                last: now,
+                channels: 0,
+                patterns: 0,
+                queued: None,
+                protocol: 2,
+            }),
+            password: Mutex::default(),
+            is_ended: AtomicBool::new(false),
+            ended: Notify::new(),
+        }
+    }
+
+    pub(crate) fn about(&self) -> parking_lot::MutexGuard<'_, About> {
+        self.about.lock()
+    }
+
+    pub(crate) fn has_addresses(&self, peer: Option<&[u8]>, local: Option<&[u8]>) -> bool {
+        let is = |address: Option<SocketAddr>, wanted: Option<&[u8]>| {
+            let Some(wanted) = wanted else { return true };
+            address.is_some_and(|address| address.to_string().as_bytes() == wanted)
+        };
+        is(self.addresses.map(|both| both.0), peer) && is(self.addresses.map(|both| both.1), local)
+    }
+
+    pub(crate) fn address(&self) -> String {
+        let address = self.addresses.map(|both| both.0.to_string());
+        address.unwrap_or_default()
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.since.elapsed()
+    }
+
+    /// Records the password that the client authenticated with.
+    pub(crate) fn let_in(&self, password: AcceptedSecret) {
+        *self.password.lock() = Some(password);
+    }
+
+    /// Returns whether the client's password is still valid, or `None` if it never sent one.
+    pub(crate) fn has_valid_password(&self) -> Option<bool> {
+        self.password.lock().as_ref().map(AcceptedSecret::is_valid)
+    }
+
+    /// Asks the connection to close after its current command.
+    pub(crate) fn end(&self) {
+        self.is_ended.store(true, Ordering::Release);
+        self.ended.notify_one();
+    }
+
+    pub(crate) fn is_ended(&self) -> bool {
+        self.is_ended.load(Ordering::Acquire)
+    }
+
+    /// Waits until `end` is called.
+    pub(crate) async fn ended(&self) {
+        while !self.is_ended() {
+            self.ended.notified().await;
+        }
+    }
+}
+
+impl std::fmt::Display for Client {
+    /// Formats the client as a line of `CLIENT LIST`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let about = self.about().clone();
+        let address = |address: Option<SocketAddr>| {
+            address.map_or_else(String::new, |address| address.to_string())
+        };
+        let listens = about.channels + about.patterns > 0;
+        let flags = match (listens, about.queued) {
+            (true, Some(_)) => "Px",
+            (true, None) => "P",
+            (false, Some(_)) => "x",
+            (false, None) => "N",
+        };
+        write!(
+            f,
+            "id={} addr={} laddr={} name={} age={} idle={} flags={flags} db=0 sub={} psub={} multi={} cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+            self.id,
+            address(self.addresses.map(|both| both.0)),
+            address(self.addresses.map(|both| both.1)),
+            about.name,
+            self.age().as_secs(),
+            about.last.elapsed().as_secs(),
+            about.channels,
+            about.patterns,
+            about.queued.map_or(-1, |queued| queued as i64),
+            about.command,
+            about.protocol,
+            about.library,
+            about.library_version,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_wait_until_a_pause_is_over() {
+        let clients = Clients::default();
+        let begin = Instant::now();
+        clients.turn(|| true).await;
+        clients.pause(Duration::from_secs(5), true);
+        clients.turn(|| false).await;
+        assert_eq!(begin.elapsed(), Duration::ZERO);
+        clients.turn(|| true).await;
+        assert!(begin.elapsed() >= Duration::from_secs(5));
+
+        clients.pause(Duration::from_secs(60), false);
+        clients.pause(Duration::from_secs(1), true);
+        let (waiting, begin) = (clients.turn(|| false), Instant::now());
+        let ended = async {
+            tokio::time::sleep(Duration::from_secs(9)).await;
+            clients.resume();
+        };
+        tokio::join!(waiting, ended);
+        assert_eq!(begin.elapsed().as_secs(), 9);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn commands_are_counted_by_the_second() {
+        let clients = Clients::default();
+        clients.count(5);
+        assert_eq!(clients.rate(), 0);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        clients.count(2);
+        assert_eq!(clients.rate(), 5);
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert_eq!(clients.rate(), 2);
+        tokio::time::advance(Duration::from_secs(5)).await;
+        assert_eq!(clients.rate(), 0);
+        assert_eq!(clients.counts.commands.load(Ordering::Relaxed), 7);
+    }
+}

@@ -1,0 +1,39 @@
+//! Rate limiting for log messages that any client can trigger.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const PAUSE: Duration = Duration::from_secs(60);
+
+/// Allows one kind of message to be logged at most once per minute.
+#[derive(Debug, Default)]
+pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
+
+impl LogThrottle {
+    /// Returns `true` if the message should be logged now.
+    pub(crate) fn allows(&self) -> bool {
+        let mut last = self.0.lock();
+        let allows = last.is_none_or(|last| last.elapsed() >= PAUSE);
+        if allows {
+            *last = Some(Instant::now());
+        }
+        allows
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_is_written_once_in_a_while() {
+        let message = LogThrottle::default();
+        assert!(message.allows() && !message.allows());
+        tokio::time::advance(PAUSE - Duration::from_millis(1)).await;
+        assert!(!message.allows());
+        tokio::time::advance(Duration::from_millis(1)).await;
+        assert!(message.allows() && !message.allows());
+    }
+}

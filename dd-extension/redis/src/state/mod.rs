@@ -1,0 +1,15 @@
+//! The state that commands run against, apart from the keys.
+//!
+//! Each connection has a [`Session`](session::Session), and all connections of a server have one
+//! [`Shared`](shared::Shared), which owns the client registry and the queue of blocked clients.
+
+mod blocked_clients;
+pub(crate) mod buffer_limit;
+pub(crate) mod clients;
+mod heartbeat;
+pub(crate) mod log_throttle;
+pub(crate) mod session;
+pub(crate) mod shared;
+pub(crate) mod slow_log;
+mod stalls;
+pub(crate) mod waiting;

@@ -1,0 +1,140 @@
+//! Per-connection state: authentication, the `MULTI` queue, watched keys and subscriptions.
+
+use std::sync::Arc;
+
+use dd_gossip::View;
+use tokio::time::Instant;
+
+use crate::commands::reading::StreamPositions;
+use crate::keyspace::Reader;
+use crate::keyspace::cursors::Cursors;
+use crate::keyspace::watched::Watched;
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::requests::MAX_REQUEST;
+use crate::pubsub::channels::{By, Subscriber};
+use crate::state::clients::Client;
+use crate::state::shared::Shared;
+
+/// Maximum number of commands queued between `MULTI` and `EXEC`.
+pub const MAX_QUEUED: usize = 100_000;
+
+/// The state of one client connection.
+pub(crate) struct Session {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) client: Arc<Client>,
+    /// Whether the client has authenticated, or does not need to.
+    pub(crate) is_authenticated: bool,
+    pub(crate) queue: Option<Queue>,
+    pub(crate) watched: Watched,
+    pub(crate) subscriber: Option<Subscriber>,
+    pub(crate) cursors: Cursors,
+    pub(crate) places: Arc<StreamPositions>,
+    pub(crate) reply_mode: ReplyMode,
+    /// The name of the last command, or empty if that command was unknown or rejected.
+    pub(crate) command: &'static str,
+    /// Whether the last command was a write.
+    pub(crate) has_written: bool,
+}
+
+/// The mode set by `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    On,
+    Off,
+    /// Suppress the replies to the current command and the next one.
+    SkipNext,
+    /// Suppress the reply to the current command.
+    SkipThis,
+}
+
+/// The commands queued since `MULTI`, each as its name and arguments.
+#[derive(Default)]
+pub(crate) struct Queue {
+    pub(crate) commands: Vec<Vec<Vec<u8>>>,
+    bytes: usize,
+    /// Whether a command was rejected while queueing, which makes `EXEC` abort.
+    pub(crate) is_refused: bool,
+}
+
+impl Session {
+    pub(crate) fn new(shared: Arc<Shared>, client: Arc<Client>) -> Self {
+        Self {
+            is_authenticated: shared.passwords.is_empty(),
+            cursors: shared.scans.of_client(client.id),
+            shared,
+            client,
+            queue: None,
+            watched: Watched::default(),
+            subscriber: None,
+            places: Arc::default(),
+            reply_mode: ReplyMode::On,
+            command: "",
+            has_written: false,
+        }
+    }
+
+    /// Copies the session's state to the client registry, for `CLIENT LIST` and `CLIENT INFO`.
+    pub(crate) fn note(&mut self, reply: &Reply) {
+        let mut about = self.client.about();
+        let of = |by| self.subscriber.as_ref().map_or(0, |own| own.count_of(by));
+        (about.channels, about.patterns) = (of(By::Channel), of(By::Pattern));
+        about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
+        about.protocol = if reply.protocol == Protocol::Resp3 {
+            3
+        } else {
+            2
+        };
+        about.command = match self.command {
+            "" => "NULL",
+            name => name,
+        };
+        about.last = Instant::now();
+    }
+
+    /// Returns `true` if the reply to the last command should be sent, and advances the reply mode.
+    /// Like pub/sub messages, subscribe and unsubscribe confirmations are always sent.
+    pub(crate) fn wants_reply(&mut self) -> bool {
+        match self.reply_mode {
+            ReplyMode::On => return true,
+            ReplyMode::Off => {}
+            ReplyMode::SkipNext => self.reply_mode = ReplyMode::SkipThis,
+            ReplyMode::SkipThis => self.reply_mode = ReplyMode::On,
+        }
+        self.command.ends_with("subscribe")
+    }
+
+    pub(crate) fn reader<'a>(&'a self, view: &'a View) -> Reader<'a> {
+        self.shared.reader(view, &self.cursors)
+    }
+
+    /// Returns `true` if the connection is in subscriber mode, meaning that it uses RESP2 and has
+    /// subscriptions.
+    pub(crate) fn only_listens(&self, reply: &Reply) -> bool {
+        let listens = self
+            .subscriber
+            .as_ref()
+            .is_some_and(|subscriber| subscriber.count() > 0);
+        listens && reply.protocol == Protocol::Resp2
+    }
+}
+
+impl Queue {
+    pub(crate) fn add(&mut self, words: &[&[u8]]) -> Result<(), ErrorReply> {
+        let lens = words.iter().map(|word| word.len());
+        self.bytes += lens.sum::<usize>();
+        if self.commands.len() >= MAX_QUEUED || self.bytes > MAX_REQUEST {
+            self.is_refused = true;
+            return Err(ErrorReply::new("ERR too much between MULTI and EXEC"));
+        }
+        let words = words.iter().map(|word| word.to_vec());
+        self.commands.push(words.collect());
+        Ok(())
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.shared.clients.disconnect(self.client.id);
+    }
+}

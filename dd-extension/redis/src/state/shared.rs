@@ -1,0 +1,288 @@
+//! The state that all clients of a server share.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use dd_gossip::View;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::config::RedisConfig;
+use crate::keyspace::cursors::{Cursors, Scans};
+use crate::keyspace::effects::Effects;
+use crate::keyspace::gaps::StalledOrigins;
+use crate::keyspace::ranks::Indexes;
+use crate::keyspace::recent_positions::RecentPositions;
+use crate::keyspace::{Reader, Writer};
+use crate::protocol::error_reply::ErrorReply;
+use crate::pubsub::channels::Channels;
+use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
+use crate::pubsub::subscriber_counts;
+use crate::relay::Relay;
+use crate::scripts::{Scripts, may_take_long};
+use crate::state::buffer_limit::BufferLimit;
+use crate::state::clients::Clients;
+use crate::state::heartbeat::Heartbeat;
+use crate::state::log_throttle::LogThrottle;
+use crate::state::slow_log::SlowLog;
+use crate::state::waiting::Waiting;
+use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
+use dd_store::{Store, StoreError, host};
+
+/// The state that all clients share.
+pub(crate) struct Shared {
+    pub(crate) store: Store,
+    pub(crate) passwords: Secrets,
+    pub(crate) idle: Option<Duration>,
+    /// Whether a client has sent a command that looks like acquiring a lock. This is logged once.
+    has_locks: AtomicBool,
+    pub(crate) scripts: Arc<Scripts>,
+    pub(crate) started: Instant,
+    pub(crate) indexes: Indexes,
+    pub(crate) scans: Scans,
+    pub(crate) channels: Arc<Channels>,
+    events: Arc<Events>,
+    pub(crate) buffered: BufferLimit,
+    /// Rate-limits the log warning about clients that send HTTP requests.
+    pub(crate) http_warnings: LogThrottle,
+    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) clients: Clients,
+    pub(crate) max_clients: usize,
+    pub(crate) slow_log: SlowLog,
+    pub(crate) heartbeat: Heartbeat,
+    pub(crate) stalled: StalledOrigins,
+    pub(crate) recent_positions: Arc<RecentPositions>,
+    /// Number of connected clients.
+    pub(crate) client_count: Arc<AtomicUsize>,
+    last_message: AtomicU64,
+    listening: Mutex<Listening>,
+}
+
+/// The background tasks that watch the store while clients have pub/sub subscriptions.
+#[derive(Default)]
+struct Listening {
+    wanted: EventKinds,
+    relay: Option<Task>,
+    /// Publishes subscriber counts. Keeps running after the last client unsubscribes, because the
+    /// other nodes need to learn about that too.
+    counting: Option<Task>,
+    notifier: Option<Task>,
+}
+
+/// A task that is aborted on drop.
+struct Task(AbortHandle);
+
+impl Task {
+    fn run(future: impl Future<Output = ()> + Send + 'static) -> Self {
+        Self(tokio::spawn(host::inherit(future)).abort_handle())
+    }
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(store: Store, config: &RedisConfig) -> Self {
+        let client_count = Arc::default();
+        store
+            .by_bytes()
+            .contribute(Contribution::RedisClients, &client_count);
+        Self {
+            client_count,
+            passwords: Secrets::new(config.passwords.clone()),
+            idle: config.idle,
+            has_locks: AtomicBool::new(false),
+            scripts: Arc::new(Scripts::new(config.script_time)),
+            started: Instant::now(),
+            indexes: Indexes::default(),
+            scans: Scans::default(),
+            channels: Arc::default(),
+            events: Arc::default(),
+            buffered: BufferLimit::default(),
+            http_warnings: LogThrottle::default(),
+            waiting: Arc::new(Waiting::new(&store)),
+            clients: Clients::default(),
+            store,
+            max_clients: config.clients,
+            slow_log: SlowLog::default(),
+            heartbeat: Heartbeat::new(),
+            stalled: StalledOrigins::default(),
+            recent_positions: Arc::default(),
+            last_message: AtomicU64::new(0),
+            listening: Mutex::new(Listening {
+                wanted: config.notifications,
+                ..Listening::default()
+            }),
+        }
+    }
+
+    /// Returns a snapshot of the store. Reading it does not block writers.
+    pub(crate) fn view(&self) -> View {
+        self.store.by_bytes().view()
+    }
+
+    /// Returns a reader for the keys in `view`.
+    pub(crate) fn reader<'a>(&'a self, view: &'a View, cursors: &'a Cursors) -> Reader<'a> {
+        let wall = wall();
+        Reader {
+            values: view.values(wall),
+            context: view.context(),
+            stalled: &self.stalled,
+            indexes: &self.indexes,
+            cursors,
+            wall,
+            lookups: Some(&self.clients.counts.lookups),
+        }
+    }
+
+    /// Runs `write` in a transaction, and notifies local clients if it succeeds.
+    ///
+    /// If `is_seen_together` is set, other nodes see the writes atomically, unless the transaction
+    /// touches too many keys.
+    pub(crate) fn write<R>(
+        &self,
+        cursors: &Cursors,
+        is_seen_together: bool,
+        write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
+    ) -> Result<R, ErrorReply> {
+        let options = WriteOptions {
+            together: false,
+            long: may_take_long(),
+        };
+        let effects = RefCell::new(Effects::default());
+        let run = |writing: Writing<'_, '_>| {
+            // Only the finished transaction knows how many distinct keys it wrote.
+            if is_seen_together && !writing.is_alone {
+                writing.transaction.make_atomic_if_few();
+            }
+            let mut effects = effects.borrow_mut();
+            // A client that blocks after this point will see this transaction's writes.
+            effects.has_waiting = self.waiting.len() > 0;
+            effects.has_notifier = self.events.is_on();
+            write(&mut Writer {
+                tx: writing.transaction,
+                stalled: &self.stalled,
+                indexes: &self.indexes,
+                cursors,
+                wall: writing.wall,
+                is_alone: writing.is_alone,
+                effects: &mut effects,
+            })
+        };
+        let tell = |result: &Result<R, ErrorReply>| {
+            if result.is_ok() {
+                self.tell(effects.take());
+            }
+        };
+        self.store.by_bytes().write(options, run, tell)
+    }
+
+    /// Delivers the `effects` of a committed transaction to local clients.
+    fn tell(&self, effects: Effects) {
+        if effects.has_notifier {
+            let events = (effects.events, effects.written);
+            self.events.tell(events, self.wanted(), &self.channels);
+        }
+        for (channel, text) in &effects.messages {
+            self.channels.deliver(channel, text);
+        }
+        self.waiting.note(&effects.filled);
+        if effects.may_be_lock && !self.has_locks.swap(true, Ordering::Relaxed) {
+            log!(target: "shared", info,
+                "a client sent SET with NX and an expiry: if that is a lock, it holds among the clients of this node, and those of another node may get it too"
+            );
+        }
+    }
+
+    /// Fails if the store is stopped or the node has not caught up yet. Until it has, it would
+    /// serve stale values as if they were current.
+    pub(crate) fn check_ready(&self) -> Result<(), ErrorReply> {
+        if self.store.by_bytes().is_stopped() {
+            return Err(StoreError::Stopped.into());
+        }
+        if self.store.is_ready() {
+            Ok(())
+        } else {
+            Err(ErrorReply::LOADING)
+        }
+    }
+
+    /// Fails if a node is out of memory. Used to reject commands that grow the store.
+    pub(crate) fn check_memory(&self) -> Result<(), ErrorReply> {
+        self.store
+            .by_bytes()
+            .check_memory()
+            .map_err(|error| match error {
+                StoreError::OutOfMemory { node } if node == *self.store.node() => {
+                    ErrorReply::OUT_OF_MEMORY
+                }
+                error => error.into(),
+            })
+    }
+
+    /// Returns whether this read replica is connected to an upstream node, or `None` if it is not a
+    /// read replica. Clients see this as the link between a Redis replica and its master.
+    pub(crate) fn is_fed(&self) -> Option<bool> {
+        self.store.by_bytes().is_fed()
+    }
+
+    /// Returns the next pub/sub message number. It is based on the wall clock, so that numbers also
+    /// increase across restarts.
+    pub(crate) fn next_message(&self, wall: u64) -> u64 {
+        let least = wall * 1000;
+        let next = |last: u64| Some(least.max(last + 1));
+        let last = self
+            .last_message
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        least.max(last.unwrap_or_default() + 1)
+    }
+
+    /// Frees the indexes and listener tasks that no client has used since the last sweep.
+    pub(crate) fn sweep(&self) {
+        self.indexes.sweep();
+        self.listen();
+    }
+
+    pub(crate) fn wanted(&self) -> EventKinds {
+        self.listening.lock().wanted
+    }
+
+    /// Sets which keyspace notifications are enabled.
+    pub(crate) fn notify(&self, wanted: EventKinds) {
+        let mut listening = self.listening.lock();
+        listening.wanted = wanted;
+        listening.notifier = None;
+        drop(listening);
+        self.listen();
+    }
+
+    /// Starts or stops the listener tasks, depending on whether any client is subscribed. Watching
+    /// the store adds overhead to every write, so we only do it when needed.
+    pub(crate) fn listen(&self) {
+        let mut listening = self.listening.lock();
+        if !self.channels.has_listener(b"") {
+            (listening.relay, listening.notifier) = (None, None);
+            return;
+        }
+        if listening.counting.is_none() {
+            let counting = subscriber_counts::tell(self.store.clone(), Arc::clone(&self.channels));
+            listening.counting = Some(Task::run(counting));
+        }
+        if listening.relay.is_none() {
+            let relay = Relay::new(&self.store, &self.channels);
+            listening.relay = Some(Task::run(relay.run()));
+        }
+        let wanted = listening.wanted;
+        if !wanted.is_any() || !self.channels.has_listener(notifications::CHANNELS) {
+            listening.notifier = None;
+        } else if listening.notifier.is_none() {
+            let notifier = Notifier::new(&self.store, &self.channels, &self.events, wanted);
+            listening.notifier = Some(Task::run(notifier.run()));
+        }
+    }
+}

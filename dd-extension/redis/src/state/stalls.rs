@@ -1,0 +1,87 @@
+//! Guards against clients that gave up while this node was paused or partitioned.
+//!
+//! Such clients have usually moved to another node. Running their buffered commands would
+//! overwrite newer values, and serving their blocking pops would lose jobs. So after a stall we
+//! discard the input of closed connections, and after a stall or the loss of the majority we
+//! disconnect all blocked clients. Those that are still alive reconnect.
+
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::task::unconstrained;
+use tokio::time::sleep;
+
+use crate::protocol::requests::Requests;
+use crate::state::heartbeat::HEARTBEAT_MS;
+use crate::state::shared::Shared;
+
+/// Maximum number of bytes read ahead to find the end of a connection. This exceeds the default
+/// socket buffers of Linux.
+const MAX_READ_AHEAD: usize = 16 * 1024 * 1024;
+
+/// How long to wait for more input. The runtime must poll a new socket once to see that it is
+/// closed.
+const CLOSE_WAIT: Duration = Duration::from_millis(1);
+
+impl Shared {
+    /// Disconnects blocked clients if the process has just stalled, and returns whether a stall
+    /// ended recently. Any task may be the first to wake, so each checks before acting for a
+    /// client.
+    pub(crate) fn check_stall(&self) -> bool {
+        self.heartbeat
+            .beat(|| self.disconnect_blocked("this node was paused"))
+    }
+
+    /// Runs the heartbeat, and disconnects blocked clients when the majority becomes unreachable.
+    pub(crate) async fn watch_for_outages(&self) -> Infallible {
+        let store = self.store.by_bytes();
+        let mut had_majority = false;
+        loop {
+            self.check_stall();
+            // If no permit is available, a long script holds the replica lock, so skip this check.
+            if let Ok(_permit) = store.try_write_permit() {
+                let has_majority = store.is_fed().is_some()
+                    || 2 * (store.followers() + 1) > store.other_nodes() + 1;
+                if had_majority && !has_majority {
+                    self.disconnect_blocked("this node cannot reach a majority");
+                }
+                had_majority = has_majority;
+            }
+            sleep(Duration::from_millis(HEARTBEAT_MS)).await;
+        }
+    }
+
+    fn disconnect_blocked(&self, reason: &str) {
+        let clients = self.waiting.len();
+        if clients > 0 {
+            log!(target: "stalls", info, clients, reason, "disconnecting blocked Redis clients");
+            self.waiting.end();
+        }
+    }
+
+    /// After a stall, reads all input that has arrived, and fails if the client has closed the
+    /// connection.
+    pub(crate) async fn check_abandoned(
+        &self,
+        stream: &mut (impl AsyncRead + Unpin),
+        requests: &mut Requests,
+    ) -> io::Result<()> {
+        if !self.check_stall() {
+            return Ok(());
+        }
+        while requests.len() < MAX_READ_AHEAD {
+            tokio::select! {
+                biased;
+                read = unconstrained(stream.read_buf(requests.buffer())) => {
+                    if read? == 0 {
+                        return Err(io::Error::other("the client left while this node was paused"));
+                    }
+                }
+                () = sleep(CLOSE_WAIT) => break,
+            }
+        }
+        Ok(())
+    }
+}

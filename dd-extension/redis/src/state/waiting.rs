@@ -1,0 +1,344 @@
+//! The queue of clients blocked on a list, sorted set or stream.
+//!
+//! Clients blocked on the same list are served in arrival order, regardless of which node pushed to
+//! it. The queue is served after each local command that pushes, and whenever the store reports a
+//! change. An element is only popped at the moment a client is served, so a client that has
+//! disconnected consumes nothing.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use dd_gossip::Changed;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until};
+
+use crate::commands::pops::{Request, Source};
+use crate::keyspace::effects::Names;
+use crate::keyspace::{key_of, name_of_key};
+use crate::protocol::error_reply::ErrorReply;
+use crate::protocol::reply::{Protocol, Reply};
+use crate::protocol::requests::Requests;
+use dd_store::Store;
+use dd_store::by_bytes::KeyChanges;
+
+/// Maximum total number of keys that clients can be blocked on. A key counts once for each client
+/// that waits for it.
+pub const MAX_WAITED: usize = 100_000;
+
+/// The blocked clients of a server.
+pub(crate) struct Waiting {
+    /// Lock order: this lock comes before the replica lock.
+    queue: Mutex<Queue>,
+    /// The number of clients in `queue`.
+    clients: AtomicUsize,
+    /// Keys that may have data for a blocked client. No other lock is taken while this one is held.
+    ready: Mutex<Names>,
+    /// Streams to check again shortly, because their readers may be waiting for a gap to close.
+    retry: Mutex<Names>,
+    has_retry: Notify,
+    /// A subscription to changes of the keys that clients are blocked on.
+    changes: KeyChanges,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The blocked clients in arrival order.
+    clients: BTreeMap<u64, Client>,
+    by_name: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
+    last: u64,
+    /// The total number of keys in all requests.
+    names: usize,
+}
+
+/// A blocked client.
+pub(crate) struct Client {
+    id: u64,
+    pub(crate) request: Request,
+    pub(crate) protocol: Protocol,
+    reply: oneshot::Sender<Reply>,
+}
+
+/// A blocked client's place in the queue. Dropping it removes the client from the queue.
+pub(crate) struct QueuePlace {
+    waiting: Arc<Waiting>,
+    number: u64,
+    until: Option<Instant>,
+    reply: oneshot::Receiver<Reply>,
+}
+
+impl Waiting {
+    pub(crate) fn new(store: &Store) -> Self {
+        Self {
+            queue: Mutex::default(),
+            clients: AtomicUsize::default(),
+            ready: Mutex::default(),
+            retry: Mutex::default(),
+            has_retry: Notify::new(),
+            changes: store.by_bytes().changes_of_some(),
+        }
+    }
+
+    /// Returns the number of blocked clients.
+    pub(crate) fn len(&self) -> usize {
+        self.clients.load(Ordering::Relaxed)
+    }
+
+    /// Marks the keys that a committed transaction added elements to as ready.
+    pub(crate) fn note(&self, filled: &Names) {
+        if !filled.is_empty() {
+            let mut ready = self.ready.lock();
+            filled.iter().for_each(|name| ready.insert(name));
+        }
+    }
+
+    /// Schedules another check of the stream `name`, even if the key does not change.
+    pub(crate) fn retry_later(&self, name: &[u8]) {
+        self.retry.lock().insert(name);
+        self.has_retry.notify_one();
+    }
+
+    /// Waits until a scheduled check is due, and marks its streams as ready.
+    pub(crate) async fn retry_due(&self) {
+        /// Delay between two checks, which bounds the latency after a gap has closed.
+        const RETRY_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+        self.has_retry.notified().await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
+        let names = std::mem::take(&mut *self.retry.lock());
+        self.note(&names);
+    }
+
+    /// Marks the keys that the store has reported as changed as ready.
+    fn note_news(&self, queue: &Queue) {
+        let changed = self.changes.take();
+        let mut ready = self.ready.lock();
+        match changed {
+            Changed::All => queue.by_name.keys().for_each(|name| ready.insert(name)),
+            Changed::Keys(keys) => {
+                let names = keys.keys().filter_map(|key| name_of_key(key));
+                names.for_each(|name| ready.insert(name));
+            }
+        }
+    }
+
+    /// Waits until the store reports changes. Returns `false` if the store has stopped.
+    pub(crate) async fn changed(&self) -> bool {
+        self.changes.wait().await
+    }
+
+    /// Serves the clients that are blocked on ready keys. `take` runs a client's request on a key,
+    /// and returns the reply if there was data.
+    pub(crate) fn serve(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
+        self.serve_queue(&mut self.queue.lock(), &take);
+    }
+
+    /// Like `serve`, but returns early unless a client is blocked and a key is already marked as
+    /// ready.
+    pub(crate) fn serve_filled(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
+        if self.len() > 0 && !self.ready.lock().is_empty() {
+            self.serve(take);
+        }
+    }
+
+    fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
+        self.note_news(queue);
+        // Serving a move can make its destination ready, so loop until no ready keys are left.
+        while let Some(name) = { self.ready.lock().pop_first() } {
+            for source in [Source::List, Source::SortedSet] {
+                loop {
+                    let first = queue.of(&name, source).next();
+                    if !first.is_some_and(|first| self.serve_one(queue, first, &name, take)) {
+                        break;
+                    }
+                }
+            }
+            // Try every stream reader, since each may want different entries and reading does not
+            // remove them.
+            let readers: Vec<u64> = queue.of(&name, Source::Stream).collect();
+            for number in readers {
+                self.serve_one(queue, number, &name, take);
+            }
+        }
+    }
+
+    /// Tries to serve the client `number` from the key `name`. Returns `false` if there is no data
+    /// for it.
+    fn serve_one(
+        &self,
+        queue: &mut Queue,
+        number: u64,
+        name: &[u8],
+        take: &impl Fn(&Client, &[u8]) -> Option<Reply>,
+    ) -> bool {
+        let client = queue.clients.get(&number);
+        let reply = client.and_then(|client| take(client, name));
+        let Some((reply, client)) =
+            reply.and_then(|reply| Some((reply, self.forget(queue, number)?)))
+        else {
+            return false;
+        };
+        // If the client has just disconnected, treat it as having disconnected after the reply.
+        let _ = client.reply.send(reply);
+        true
+    }
+
+    /// Unblocks the client `id` as if it had timed out, or with an error if `with_error` is set.
+    /// Returns `false` if the client is not blocked.
+    pub(crate) fn unblock(&self, id: u64, with_error: bool) -> bool {
+        let mut queue = self.queue.lock();
+        let waits = queue.clients.iter().find(|(_, client)| client.id == id);
+        let number = waits.map(|(number, _)| *number);
+        let Some(client) = number.and_then(|number| self.forget(&mut queue, number)) else {
+            return false;
+        };
+        let mut reply = Reply::new(client.protocol);
+        if with_error {
+            reply.error(&ErrorReply::new(
+                "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+            ));
+        } else {
+            client.request.show_nothing(&mut reply);
+        }
+        let _ = client.reply.send(reply);
+        true
+    }
+
+    /// Removes all clients from the queue, which closes their connections.
+    pub(crate) fn end(&self) {
+        let mut queue = self.queue.lock();
+        while let Some((&number, _)) = queue.clients.first_key_value() {
+            self.forget(&mut queue, number);
+        }
+    }
+
+    fn forget(&self, queue: &mut Queue, number: u64) -> Option<Client> {
+        let client = queue.clients.remove(&number)?;
+        self.clients.fetch_sub(1, Ordering::Relaxed);
+        queue.names -= client.request.names.len();
+        for name in &client.request.names {
+            let Some(clients) = queue.by_name.get_mut(name) else {
+                continue;
+            };
+            clients.remove(&(client.request.source(), number));
+            if clients.is_empty() {
+                queue.by_name.remove(name);
+                self.changes.remove(&key_of(name));
+            }
+        }
+        Some(client)
+    }
+
+    /// Serves `request` immediately or adds it to the back of the queue.
+    ///
+    /// Clients that are already blocked are served first, and then `take_now` is called. If it
+    /// finds data and returns `true`, this returns `None`. Otherwise this returns the client's
+    /// place in the queue.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        id: u64,
+        request: Request,
+        reply: &mut Reply,
+        take_now: impl FnOnce(&Request, &mut Reply) -> Result<bool, ErrorReply>,
+        take: impl Fn(&Client, &[u8]) -> Option<Reply>,
+    ) -> Result<Option<QueuePlace>, ErrorReply> {
+        let mut queue = self.queue.lock();
+        self.serve_queue(&mut queue, &take);
+        if take_now(&request, reply)? {
+            return Ok(None);
+        }
+        if queue.names + request.names.len() > MAX_WAITED {
+            return Err(ErrorReply::new(
+                "ERR too many clients wait for lists: try again later",
+            ));
+        }
+        queue.last += 1;
+        let number = queue.last;
+        queue.names += request.names.len();
+        for name in &request.names {
+            let clients = queue.by_name.entry(name.clone()).or_default();
+            if clients.is_empty() {
+                self.changes.add(&key_of(name));
+            }
+            clients.insert((request.source(), number));
+        }
+        let mut ready = self.ready.lock();
+        request.names.iter().for_each(|name| ready.insert(name));
+        drop(ready);
+        let (sender, receiver) = oneshot::channel();
+        let within = request.within;
+        let until = within.and_then(|within| Instant::now().checked_add(within));
+        let client = Client {
+            id,
+            request,
+            protocol: reply.protocol,
+            reply: sender,
+        };
+        queue.clients.insert(number, client);
+        self.clients.fetch_add(1, Ordering::Relaxed);
+        // Changes are tracked from here on. Serve again to catch data that arrived since
+        // `take_now`.
+        self.serve_queue(&mut queue, &take);
+        Ok(Some(QueuePlace {
+            waiting: Arc::clone(self),
+            number,
+            until,
+            reply: receiver,
+        }))
+    }
+}
+
+impl Queue {
+    /// Returns the clients blocked on the key `name` with type `source`, in arrival order.
+    fn of(&self, name: &[u8], source: Source) -> impl Iterator<Item = u64> {
+        let clients = self.by_name.get(name).into_iter();
+        let of_source = clients.flat_map(move |all| all.range((source, 0)..=(source, u64::MAX)));
+        of_source.map(|(_, number)| *number)
+    }
+}
+
+impl QueuePlace {
+    /// Waits for the reply, or returns `None` on timeout. Fails if the client disconnects, or if
+    /// the queue drops it, as when the store stops. Cancel-safe.
+    pub(crate) async fn wait(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        requests: &mut Requests,
+    ) -> io::Result<Option<Reply>> {
+        /// Maximum number of bytes to read ahead while blocked. If a client sends more, we can't
+        /// detect that it has disconnected.
+        const AHEAD: usize = 64 * 1024;
+        let until = self.until;
+        loop {
+            tokio::select! {
+                biased;
+                reply = &mut self.reply => {
+                    return reply.map(Some).map_err(|_| io::Error::other("the server stopped serving blocked clients"));
+                }
+                () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
+                    self.leave();
+                    // The reply may have arrived just before we left the queue.
+                    return Ok(self.reply.try_recv().ok());
+                }
+                read = stream.read_buf(requests.buffer()), if requests.len() < AHEAD => {
+                    if read? == 0 {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+            }
+        }
+    }
+
+    fn leave(&self) {
+        let mut queue = self.waiting.queue.lock();
+        self.waiting.forget(&mut queue, self.number);
+    }
+}
+
+impl Drop for QueuePlace {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
