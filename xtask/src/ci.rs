@@ -141,6 +141,8 @@ fn packages() -> Result<()> {
         "--exclude",
         "dd-fault-test",
         "--exclude",
+        "dd-sim",
+        "--exclude",
         "lab",
         "--exclude",
         "xtask",

@@ -5,9 +5,4 @@
 )]
 
 mod broken_transport;
-mod exhaust;
-mod machines;
-mod oracle;
-mod readers;
-mod simulator;
 mod transport;

@@ -19,7 +19,7 @@
 //!    none of them can receive new ones. The coordinator seals, and the other replicas adopt the
 //!    seal during anti-entropy.
 //!
-//! `dd_testkit::model::sealing` is a model of this protocol.
+//! `dd_sim::model::sealing` is a model of this protocol.
 //!
 //! # Absent members
 //!

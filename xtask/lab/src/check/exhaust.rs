@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use dd_testkit::exhaust::{Bounds, CALLS, exhaust};
+use dd_sim::exhaust::{Bounds, CALLS, exhaust};
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// Model-check two or three replicas

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use dd_testkit::deadlines;
-use dd_testkit::sim::{self, Failure, Options, Tally};
+use dd_sim::deadlines;
+use dd_sim::sim::{self, Failure, Options, Tally};
 use serde_json::{Map, json};
 
 use crate::check::seeds;

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use dd_testkit::enes::{self, Topology, Workload};
+use dd_sim::enes::{self, Topology, Workload};
 
 use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};

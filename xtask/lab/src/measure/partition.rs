@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use dd_testkit::partition::{Outcome, Parted, VALUE};
+use dd_sim::partition::{Outcome, Parted, VALUE};
 
 use super::chart::Chart;
 use super::report::{About, Cell, Column, Output, Report, cells, number, text};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use dd_testkit::{readers, regions, wide};
+use dd_sim::{readers, regions, wide};
 
 use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};

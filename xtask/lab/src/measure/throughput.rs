@@ -10,7 +10,7 @@ use anyhow::{Result, anyhow};
 use clap::Args;
 use dd_extension::types::{OrSet, PnCounter};
 use dd_extension::{CHUNK, Key, Keys, Store, StoreConfig};
-use dd_testkit::merging;
+use dd_sim::merging;
 
 use super::chart::Chart;
 use super::cluster::Nodes;

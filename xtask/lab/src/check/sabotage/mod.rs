@@ -95,7 +95,7 @@ impl Sabotage {
         let output = cargo_without(mutant)
             .env("CARGO_PROFILE_RELEASE_LTO", "off")
             .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16")
-            .args(["run", "--release", "--quiet", "--package", "dd-testkit"])
+            .args(["run", "--release", "--quiet", "--package", "dd-sim"])
             .args(["--example", "simulate", "--"])
             .arg(format!("{}..{}", self.seeds.start, self.seeds.end))
             .arg(self.enough.to_string())

@@ -1,0 +1,256 @@
+//! Real replicas in virtual time. Frames are held back until the history lets the nodes sync.
+
+use std::time::Duration;
+
+use crdt_core::{Name, OrSet, ReplicaId, Shape};
+use dd_gossip::{Config, Member, MemberState, NodeId, Replica, Time, Transaction, UpdateError};
+
+use crate::deadlines::world::{Command, State};
+
+/// Duration of one step, which is longer than a sync takes.
+const STEP: Duration = Duration::from_secs(10);
+/// Maximum time for connected nodes to sync completely.
+const SYNC: Duration = Duration::from_secs(9);
+const SLICE: Duration = Duration::from_millis(500);
+/// Initial wall clock time, in milliseconds.
+const START: u64 = 1_700_000_000_000;
+const KEY: &[u8] = b"k";
+
+type Value = OrSet<u64>;
+
+/// The replicas of one cluster.
+pub(super) struct Replicas {
+    nodes: Vec<Replica>,
+    skew: i64,
+    now: Time,
+    /// The time at which the steps so far end.
+    due: Time,
+    alone: Option<usize>,
+    /// Counter for generating unique set elements.
+    elements: u64,
+}
+
+fn name(at: usize) -> NodeId {
+    let name = ["a", "b", "c"][at];
+    name.parse().expect("a letter names a node")
+}
+
+fn millis(steps: u64) -> u64 {
+    steps * STEP.as_millis() as u64
+}
+
+impl Replicas {
+    /// Creates `nodes` replicas. The first one's clock is off by `skew` steps.
+    pub(super) fn new(nodes: usize, skew: i64) -> Self {
+        let replica = |at| {
+            let number = at as u64 + 1;
+            let config = Config {
+                peers: (0..nodes).map(name).collect(),
+                bootstrap: true,
+                ..Config::new(
+                    "keys".parse().expect("letters name a cluster"),
+                    name(at),
+                    ReplicaId::new(number, 1),
+                    number,
+                )
+            };
+            Replica::new(config, Time::ZERO)
+        };
+        let mut all = Self {
+            nodes: (0..nodes).map(replica).collect(),
+            skew: skew * STEP.as_millis() as i64,
+            now: Time::ZERO,
+            due: Time::ZERO,
+            alone: None,
+            elements: 0,
+        };
+        all.cut(None);
+        // A store only starts tracking key lifetimes once some key has had a deadline.
+        let (now, wall) = (all.now, all.wall(0));
+        let ends = |tx: &mut Transaction<'_>| {
+            tx.edit::<Value>(b"other").insert(&0);
+            Ok::<_, UpdateError>(tx.expire_at(b"other", Some(wall + 1)))
+        };
+        let first = all.nodes[0].update_keys(now, wall, ends);
+        first.expect("a small value is within the limits");
+        // Let the nodes learn each other's clocks.
+        all.run(all.now + 6 * STEP, &|_, _| true);
+        all.due = all.now;
+        all
+    }
+
+    fn wall(&self, at: usize) -> u64 {
+        let wall = START + self.now.since_start().as_millis() as u64;
+        wall.saturating_add_signed(if at == 0 { self.skew } else { 0 })
+    }
+
+    fn is_in_touch(&self, a: usize, b: usize) -> bool {
+        self.alone.is_none_or(|alone| (a == alone) == (b == alone))
+    }
+
+    /// Advances time to `until`, delivering frames between the pairs that `hear` allows.
+    fn run(&mut self, until: Time, hear: &impl Fn(usize, usize) -> bool) {
+        loop {
+            self.carry(hear);
+            let next = self.nodes.iter().map(Replica::poll_timeout).min();
+            let next = next.unwrap_or(until).max(self.now);
+            if next > until {
+                break;
+            }
+            self.now = next + Duration::from_micros(1);
+            for at in 0..self.nodes.len() {
+                let wall = self.wall(at);
+                self.nodes[at].set_wall(self.now, wall);
+                self.nodes[at].handle_timeout(self.now);
+            }
+        }
+        self.now = self.now.max(until);
+        for at in 0..self.nodes.len() {
+            let wall = self.wall(at);
+            self.nodes[at].set_wall(self.now, wall);
+        }
+    }
+
+    fn carry(&mut self, hear: &impl Fn(usize, usize) -> bool) {
+        let mut is_quiet = false;
+        while !is_quiet {
+            is_quiet = true;
+            for from in 0..self.nodes.len() {
+                for to in 0..self.nodes.len() {
+                    if from == to || !self.is_in_touch(from, to) || !hear(from, to) {
+                        continue;
+                    }
+                    while let Some(frame) = self.nodes[from].poll_transmit(self.now, &name(to)) {
+                        is_quiet = false;
+                        let taken = self.nodes[to].handle_frame(self.now, &name(from), &frame);
+                        taken.expect("replicas accept each other's frames");
+                    }
+                }
+            }
+        }
+    }
+
+    fn are_equal(&self, hear: &impl Fn(usize, usize) -> bool) -> bool {
+        let pairs = (1..self.nodes.len()).flat_map(|a| (0..a).map(move |b| (a, b)));
+        let mut in_touch = pairs.filter(|(a, b)| self.is_in_touch(*a, *b) && hear(*a, *b));
+        in_touch.all(|(a, b)| self.nodes[a].context() == self.nodes[b].context())
+    }
+
+    fn exchange(&mut self, hear: &impl Fn(usize, usize) -> bool) {
+        let end = self.now + SYNC;
+        while self.now < end {
+            self.run(self.now + SLICE, hear);
+            if self.are_equal(hear) {
+                break;
+            }
+        }
+    }
+
+    /// Returns the state of the key on node `at`.
+    pub(super) fn state(&self, at: usize) -> State {
+        let replica = &self.nodes[at];
+        let mut state = State {
+            seen: replica.context().clone(),
+            shows: replica.values(self.wall(at)).key(KEY).is_some(),
+            has_deadline: replica.deadline(KEY).is_some(),
+            ..State::default()
+        };
+        let all = replica.state();
+        let shape = Shape::of::<Value>().name().clone();
+        if let Some(key) = all.root().get(&[Name::new(KEY)]) {
+            key.visit(&mut Vec::new(), &mut |path, entry| {
+                if path.first() == Some(&shape) {
+                    state.values.insert(entry.dot);
+                } else {
+                    state.has_word = true;
+                }
+            });
+        }
+        state
+    }
+
+    /// Executes `command` on node `at` and returns the reply.
+    ///
+    /// `Add` and `Incr` return the size of the value. `Persist` returns 1 if the key had a TTL, and
+    /// the other commands return 1 if it had a value.
+    pub(super) fn command(&mut self, at: usize, command: Command) -> usize {
+        self.elements += 1;
+        let (now, wall, element) = (self.now, self.wall(at), self.elements);
+        let ends = |steps| Some(wall + millis(steps));
+        let run = |tx: &mut Transaction<'_>| {
+            let had_end = tx.values().deadline(KEY).is_some();
+            let shows = tx.values().key(KEY).is_some();
+            let replace = |tx: &mut Transaction<'_>, deadline| {
+                let mut value = tx.edit::<Value>(KEY);
+                value.clear();
+                value.insert(&element);
+                tx.begin_life(KEY, deadline);
+            };
+            match command {
+                Command::Add | Command::Incr => {
+                    let mut value = tx.edit::<Value>(KEY);
+                    value.insert(&element);
+                    return Ok(value.view().len());
+                }
+                Command::Set => replace(tx, None),
+                Command::SetFor(steps) => replace(tx, ends(steps)),
+                Command::Expire(steps) => drop(tx.expire_at(KEY, ends(steps))),
+                Command::Persist => {
+                    tx.expire_at(KEY, None);
+                    return Ok(usize::from(had_end));
+                }
+                Command::Del => drop(tx.delete(KEY)),
+                Command::Rem => {
+                    let first = tx.view::<Value>(KEY).iter().next();
+                    tx.edit::<Value>(KEY).remove(&first.unwrap_or_default());
+                }
+            }
+            Ok(usize::from(shows))
+        };
+        let done = self.nodes[at].update_keys::<_, UpdateError>(now, wall, run);
+        done.expect("a small value is within the limits")
+    }
+
+    /// Syncs the nodes `at` and `from`.
+    pub(super) fn pull(&mut self, at: usize, from: usize) {
+        self.exchange(&|a, b| (a, b) == (at, from) || (b, a) == (at, from));
+    }
+
+    /// Advances time by `steps` steps without delivering frames.
+    pub(super) fn pass(&mut self, steps: u64) {
+        for _ in 0..steps.min(1 << 20) {
+            self.due = self.due + STEP;
+        }
+        self.run(self.due.max(self.now), &|_, _| false);
+    }
+
+    /// Partitions the node `alone` from the others, or heals the partition if `None`.
+    pub(super) fn cut(&mut self, alone: Option<usize>) {
+        self.alone = alone;
+        for at in 0..self.nodes.len() {
+            let member = |other| {
+                let state = match self.is_in_touch(at, other) {
+                    true => MemberState::Up,
+                    false => MemberState::Down,
+                };
+                Member::new(name(other), String::new(), 1, state)
+            };
+            let members: Vec<Member> = (0..self.nodes.len()).map(member).collect();
+            for other in (0..self.nodes.len()).filter(|other| *other != at) {
+                let is_up = |peer: &dd_gossip::PeerStatus| peer.node == name(other) && peer.up;
+                let was_up = self.nodes[at].status().peers.iter().any(is_up);
+                if !self.is_in_touch(at, other) {
+                    self.nodes[at].handle_disconnected(self.now, &name(other));
+                } else if !was_up {
+                    self.nodes[at].handle_connected(self.now, &name(other));
+                }
+            }
+            self.nodes[at].set_members(self.now, &members);
+        }
+    }
+
+    /// Syncs all connected nodes, except those marked in `busy`.
+    pub(super) fn sync(&mut self, busy: &[bool]) {
+        self.exchange(&|a, b| !busy[a] && !busy[b]);
+    }
+}

@@ -1,0 +1,300 @@
+//! A small cluster with a single key, and the checker for the key's final state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crdt_core::{Context, Dot};
+
+use crate::deadlines::SOON;
+use crate::deadlines::replicas::Replicas;
+
+/// A client command. Durations are in steps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Command {
+    /// Adds a set element, which also models a counter increment.
+    Add,
+    /// Like `Add`, but the client follows up with `EXPIRE` if the key was empty.
+    Incr,
+    /// Replaces the value.
+    Set,
+    /// Replaces the value and sets a TTL.
+    SetFor(u64),
+    /// Sets a TTL.
+    Expire(u64),
+    /// Removes the TTL.
+    Persist,
+    /// Deletes the key.
+    Del,
+    /// Removes one element.
+    Rem,
+}
+
+/// One step of a history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// A client sends a command to the given node.
+    At(usize, Command),
+    /// The first node syncs with the second.
+    Pull(usize, usize),
+    /// Time advances by this many steps.
+    Sleep(u64),
+    /// Partitions the node, unless there is already a partition.
+    Cut(usize),
+    /// Heals the partition.
+    Heal,
+}
+
+/// The state of the key on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct State {
+    /// The node's causal context.
+    pub(super) seen: Context,
+    /// The value's live events, including expired ones.
+    pub(super) values: BTreeSet<Dot>,
+    /// Whether the key has an expiry record.
+    pub(super) has_word: bool,
+    /// Whether that record holds a deadline.
+    pub(super) has_deadline: bool,
+    /// Whether clients can see a value.
+    pub(super) shows: bool,
+}
+
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = match (self.has_word, self.has_deadline) {
+            (false, _) => "",
+            (true, true) => ", ends",
+            (true, false) => ", a word",
+        };
+        let shows = if self.shows { "" } else { " hidden" };
+        write!(f, "{}{shows}{word}", self.values.len())
+    }
+}
+
+/// An expiry decision as the client intended it, regardless of how the store handled it.
+struct Said {
+    time: u64,
+    ends: bool,
+    seen: Context,
+    values: BTreeSet<Dot>,
+    /// Whether a removal that had seen this decision left the key empty.
+    is_deleted: bool,
+}
+
+impl Said {
+    /// Returns true if this decision is newer than `other`, or is concurrent and close enough in
+    /// time that it may be.
+    fn overrules(&self, other: &Self) -> bool {
+        let is_concurrent = !self.seen.is_subset(&other.seen);
+        self.time > other.time || is_concurrent && other.time - self.time <= 2 * SOON
+    }
+}
+
+/// The cluster, with a record of the clients' commands and intent.
+pub(super) struct World {
+    replicas: Replicas,
+    now: u64,
+    alone: Option<usize>,
+    /// For each node, whether its client got 1 from `INCR` and must send `EXPIRE` next.
+    owes: Vec<bool>,
+    said: Vec<Said>,
+    /// The value's events that were removed by commands.
+    removed: BTreeSet<Dot>,
+    /// The writer's context for each event.
+    knew: BTreeMap<Dot, Context>,
+    trace: Vec<String>,
+}
+
+impl World {
+    /// Creates `nodes` nodes. The first one's clock is off by `skew` steps.
+    pub(super) fn new(nodes: usize, skew: i64) -> Self {
+        Self {
+            owes: vec![false; nodes],
+            replicas: Replicas::new(nodes, skew),
+            now: 0,
+            alone: None,
+            said: Vec::new(),
+            removed: BTreeSet::new(),
+            knew: BTreeMap::new(),
+            trace: Vec::new(),
+        }
+    }
+
+    pub(super) fn state(&self, at: usize) -> State {
+        self.replicas.state(at)
+    }
+
+    pub(super) fn now(&self) -> u64 {
+        self.now
+    }
+
+    /// Executes `step`, after any `EXPIRE` that its client still has to send. Returns the command's
+    /// reply.
+    pub(super) fn step(&mut self, step: Step) -> usize {
+        if let Step::At(at, _) = step
+            && self.owes[at]
+        {
+            self.step_on(Step::At(at, Command::Expire(6)));
+        }
+        self.step_on(step)
+    }
+
+    fn step_on(&mut self, step: Step) -> usize {
+        let now = self.now + 1;
+        let mut reply = 0;
+        self.pass(1);
+        match step {
+            Step::At(at, command) => reply = self.command(at, command),
+            Step::Pull(at, from) => {
+                let are_apart = self
+                    .alone
+                    .is_some_and(|alone| (alone == at) != (alone == from));
+                if at != from && !are_apart && !self.owes[at] {
+                    self.replicas.pull(at, from);
+                }
+            }
+            Step::Sleep(steps) => self.pass(steps),
+            Step::Cut(at) => {
+                self.alone.get_or_insert(at);
+                self.replicas.cut(self.alone);
+            }
+            Step::Heal => {
+                self.heal();
+                self.sync();
+            }
+        }
+        let states = (0..self.owes.len()).map(|at| self.state(at).to_string());
+        let states: Vec<String> = states.collect();
+        let states = states.join(" | ");
+        self.trace
+            .push(format!("{now:5}  {step:?} -> {reply}; then {states}"));
+        if self.now / SOON != (now - 1) / SOON || matches!(step, Step::Sleep(_)) {
+            self.sync();
+        }
+        reply
+    }
+
+    fn pass(&mut self, steps: u64) {
+        self.now += steps;
+        self.replicas.pass(steps);
+    }
+
+    pub(super) fn sync(&mut self) {
+        self.replicas.sync(&self.owes);
+    }
+
+    fn heal(&mut self) {
+        self.alone = None;
+        self.replicas.cut(None);
+    }
+
+    fn command(&mut self, at: usize, command: Command) -> usize {
+        let before = self.replicas.state(at);
+        if let Command::Expire(_) = command {
+            self.owes[at] = false;
+        }
+        let reply = self.replicas.command(at, command);
+        let after = self.replicas.state(at);
+        self.removed.extend(before.values.difference(&after.values));
+        for dot in after.values.difference(&before.values) {
+            self.knew.insert(*dot, after.seen.clone());
+        }
+        let ends = match command {
+            Command::Add | Command::Incr => (!before.shows).then_some(false),
+            Command::Set => Some(false),
+            Command::SetFor(_) => Some(true),
+            Command::Expire(_) => before.shows.then_some(true),
+            Command::Persist => (reply == 1).then_some(false),
+            Command::Del | Command::Rem => None,
+        };
+        self.owes[at] |= command == Command::Incr && reply == 1;
+        let is_removal = matches!(command, Command::Del | Command::Rem) && before.shows;
+        if is_removal && after.values.is_empty() {
+            for said in &mut self.said {
+                said.is_deleted |= said.seen.is_subset(&after.seen);
+            }
+        }
+        if let Some(ends) = ends {
+            self.said.push(Said {
+                time: self.now,
+                ends,
+                seen: after.seen,
+                values: after.values,
+                is_deleted: false,
+            });
+        }
+        reply
+    }
+
+    /// Heals the partition and lets a long time pass.
+    pub(super) fn finish(&mut self) {
+        for at in 0..self.owes.len() {
+            if self.owes[at] {
+                self.step_on(Step::At(at, Command::Expire(6)));
+            }
+        }
+        self.heal();
+        self.trace.push("       a long time passes".to_owned());
+        for _ in 0..4 {
+            self.sync();
+            self.pass(1000);
+        }
+        self.sync();
+    }
+
+    /// Checks the final state, and returns a description of the violation if there is one.
+    pub(super) fn fault(&self) -> Option<&'static str> {
+        let first = self.state(0);
+        let differs = |at| {
+            let other = self.state(at);
+            (other.values, other.has_word) != (first.values.clone(), first.has_word)
+        };
+        if (1..self.owes.len()).any(differs) {
+            return Some("replicas differ");
+        }
+        if first.has_word && (!first.has_deadline || first.values.is_empty()) {
+            return Some("a word that says nothing stays for ever");
+        }
+        let stays = self.said.iter().rfind(|said| !said.ends);
+        let ends = self.said.iter().rfind(|said| said.ends);
+        if let Some(stays) = stays
+            && !self.of(true).any(|other| other.overrules(stays))
+        {
+            let lost = stays.values.difference(&self.removed);
+            if lost.into_iter().any(|dot| !first.values.contains(dot)) {
+                return Some("the last word was 'no deadline', and a value is gone");
+            }
+        }
+        // A "no TTL" decision that was later deleted only protects the writes that had seen it,
+        // unless it replaced this deadline.
+        if let Some(ends) = ends
+            && !self
+                .of(false)
+                .any(|other| !other.is_deleted && other.overrules(ends))
+            && !self.of(false).any(|other| ends.seen.is_subset(&other.seen))
+        {
+            let newer: Vec<&Said> = self
+                .of(false)
+                .filter(|other| other.time > ends.time)
+                .collect();
+            let is_free = |dot: &&Dot| {
+                let knew = &self.knew[*dot];
+                newer.iter().any(|other| other.seen.is_subset(knew))
+            };
+            if first.values.iter().any(|dot| !is_free(&dot)) {
+                return Some("the last word was a deadline, and a value stays for ever");
+            }
+        }
+        None
+    }
+
+    fn of(&self, ends: bool) -> impl Iterator<Item = &Said> {
+        self.said.iter().filter(move |said| said.ends == ends)
+    }
+}
+
+impl fmt::Display for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.trace.join("\n"))
+    }
+}

@@ -1,0 +1,146 @@
+//! Measures the cost of resynchronizing two replicas after one of them wrote during a partition.
+
+use std::time::{Duration, Instant};
+
+use crdt_core::LwwRegister;
+use dd_gossip::{Counts, Replica, Time, UpdateError};
+use dd_testkit::Rng;
+
+use crate::measure::mesh::{Mesh, config};
+
+/// Size of each value, in bytes.
+pub const VALUE: usize = 100;
+
+/// The cost of converging.
+#[derive(Clone, Copy, Debug)]
+pub struct Outcome {
+    /// Bytes sent by both replicas.
+    pub bytes: u64,
+    /// Size of the changed keys and values, in bytes.
+    pub payload: u64,
+    /// Combined processing time of both replicas.
+    pub time: Duration,
+    /// Number of reconciliations performed.
+    pub comparisons: u64,
+}
+
+/// Two identical, disconnected replicas whose keys each hold a string of [`VALUE`] bytes.
+#[derive(Debug)]
+pub struct Parted {
+    mesh: Mesh,
+    keys: usize,
+    rng: Rng,
+    /// The cost of the initial sync into the empty second replica.
+    pub whole: Outcome,
+}
+
+impl Parted {
+    /// Writes `keys` keys to one replica and syncs the other. Before the sync, keys are overwritten
+    /// in random order, `history` times each on average.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message if a replica fails or the replicas do not converge. Neither is expected.
+    pub fn new(keys: usize, history: usize) -> Result<Self, String> {
+        let (mut mesh, mut rng) = (Mesh::default(), Rng::new(1));
+        for at in 0..2 {
+            let mut config = config(at, 2)?;
+            // Do not keep tombstones for absent peers.
+            config.timing.away = Duration::ZERO;
+            mesh.add(Replica::new(config, mesh.now));
+        }
+        (0..keys).try_for_each(|key| put(&mut mesh, key, 0))?;
+        for round in 1..=history {
+            (0..keys).try_for_each(|_| put(&mut mesh, rng.below(keys), round))?;
+        }
+        let whole = Outcome {
+            bytes: 0,
+            payload: 0,
+            time: Duration::ZERO,
+            comparisons: 0,
+        };
+        let mut parted = Self {
+            mesh,
+            keys,
+            rng,
+            whole,
+        };
+        parted.whole = parted.meet(keys)?;
+        Ok(parted)
+    }
+
+    /// Changes `keys` keys during the partition, then reconnects the replicas. If `forgotten` is
+    /// set, also deletes a key and collects its tombstone, which forces a reconciliation.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message if a replica fails, the tombstone is not collected, or the replicas do not
+    /// converge. None of these is expected.
+    pub fn change(&mut self, keys: usize, forgotten: bool) -> Result<Outcome, String> {
+        let mut changed = std::collections::BTreeSet::new();
+        while changed.len() < keys {
+            changed.insert(self.rng.below(self.keys));
+        }
+        for key in changed {
+            put(&mut self.mesh, key, usize::MAX)?;
+        }
+        if forgotten {
+            let now = self.mesh.now;
+            let first = &mut self.mesh.replicas[0];
+            put_in(first, now, b"gone", "x")?;
+            first
+                .delete(now, b"gone")
+                .map_err(|error| error.to_string())?;
+            self.mesh.run(Duration::from_secs(1))?;
+            if self.mesh.replicas[0].status().records > 0 {
+                return Err("the removal was not forgotten".to_owned());
+            }
+        }
+        self.meet(keys)
+    }
+
+    fn meet(&mut self, changed: usize) -> Result<Outcome, String> {
+        let counts = |mesh: &Mesh| {
+            mesh.replicas
+                .iter()
+                .map(Replica::counts)
+                .collect::<Vec<_>>()
+        };
+        let before = counts(&self.mesh);
+        let began = Instant::now();
+        self.mesh.connect(0, 1);
+        self.mesh.converge(Duration::from_secs(60))?;
+        let time = began.elapsed();
+        let after = counts(&self.mesh);
+        self.mesh.disconnect(0, 1);
+        let risen = |of: fn(&Counts) -> u64| {
+            let pairs = before.iter().zip(&after);
+            pairs.map(|(before, after)| of(after) - of(before)).sum()
+        };
+        Ok(Outcome {
+            bytes: risen(|counts| counts.bytes_sent),
+            payload: (changed * (name(0).len() + VALUE)) as u64,
+            time,
+            comparisons: risen(|counts| counts.comparisons_received),
+        })
+    }
+}
+
+fn name(key: usize) -> String {
+    format!("key/{key:08}")
+}
+
+fn put(mesh: &mut Mesh, key: usize, round: usize) -> Result<(), String> {
+    let value = format!("{:0width$}", key ^ round, width = VALUE);
+    let now = mesh.now;
+    put_in(&mut mesh.replicas[0], now, name(key).as_bytes(), &value)
+}
+
+fn put_in(replica: &mut Replica, now: Time, key: &[u8], value: &str) -> Result<(), String> {
+    let wall = now.since(Time::ZERO).as_millis() as u64;
+    let put = replica.update::<LwwRegister<String>, (), UpdateError>(now, wall, key, |register| {
+        register.set(value);
+        Ok(())
+    });
+    put.map_err(|error| error.to_string())
+}

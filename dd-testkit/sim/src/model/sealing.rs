@@ -1,0 +1,552 @@
+//! A model of sealing, which declares the events of a dead process final.
+//!
+//! A process R has created events, sent each to some of the members, and died. A member may *seal*
+//! R, declaring that the events it holds from R are the only ones. R's entry is then dropped from
+//! contexts, and any event from R that arrives later is void. This is only safe if no member holds,
+//! or will ever receive, another event from R.
+//!
+//! # Protocol
+//!
+//! A member asks all others for their set of R's events, in two rounds. The second round starts
+//! once all answers to the first have arrived. Members that are still connected to R do not answer.
+//! R is sealed if the same processes answer both rounds, all with the asker's own set.
+//!
+//! A process's set only grows, so all sets were equal at some moment between the rounds. After
+//! that, no member can receive a new event from another member or from R.
+//!
+//! R represents everything from one node that is not sealed yet. Each seal builds on the previous
+//! one, which is part of the comparison, so a member that lacks the previous seal has a different
+//! set.
+//!
+//! [`Break`] disables the second round, the process identity check, or the requirement to be
+//! disconnected from R.
+//!
+//! # Replicas that were not asked
+//!
+//! A second model, [`run_split`], covers replicas that the sealer did not know or had removed. They
+//! may hold events from R that the seal voids. If those events were removals, the removed writes
+//! are still live elsewhere. The events can no longer be identified, and a replica that learned
+//! their effect second-hand cannot name the removed writes.
+//!
+//! * A replica that learns of a seal and has seen a different, non-empty set of R's events is
+//!   reset: it restarts empty with a new id. Until then, replicas that have the seal accept no data
+//!   from it.
+//! * A replica that has seen nothing from R reconciles instead: any event that its peer has seen
+//!   but does not hold live is dead.
+//! * If both sides sealed R with different sets, the side with the lesser seal is reset.
+//!
+//! [`SplitBreak`] disables the reset (leaving only the reconciliation), the refusal of data, or the
+//! comparison of seals.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use dd_testkit::Rng;
+
+use crate::sim::Failure;
+
+/// A part of the protocol that can be disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Break {
+    /// There is only one round.
+    OneRound,
+    /// Different processes may answer the first and second rounds.
+    AnyProcess,
+    /// Members may answer while still connected to R.
+    Connected,
+}
+
+type Events = BTreeSet<u8>;
+
+/// Number of events that R created.
+const MADE: u8 = 2;
+
+struct Member {
+    nonce: u64,
+    holds: Events,
+    connected: bool,
+    kept: Events,
+    sealed: Option<Events>,
+}
+
+/// The responding process's nonce and its set of events.
+type Answer = (u64, Events);
+
+struct Question {
+    asker: usize,
+    /// The nonce of the asking process. The request is abandoned if that process restarts.
+    nonce: u64,
+    rounds: Vec<Vec<Option<Answer>>>,
+}
+
+/// Runs one history and returns whether R was sealed.
+///
+/// # Errors
+///
+/// Returns a [`Failure`] if a member holds an event from R that a seal voids.
+pub fn run(seed: u64, broken: Option<Break>) -> Result<bool, Failure> {
+    let mut rng = Rng::new(seed);
+    let count = rng.range(2, 4);
+    let mut nonces = 0;
+    let mut members: Vec<Member> = Vec::new();
+    for _ in 0..count {
+        nonces += 1;
+        let some: Events = (1..=MADE).filter(|_| rng.chance(20)).collect();
+        members.push(Member {
+            nonce: nonces,
+            holds: some.clone(),
+            connected: rng.chance(30),
+            kept: some,
+            sealed: None,
+        });
+    }
+    let mut question: Option<Question> = None;
+    let rounds = if broken == Some(Break::OneRound) {
+        1
+    } else {
+        2
+    };
+    for _ in 0..40 {
+        let (a, b) = (rng.below(count), rng.below(count));
+        match rng.below(20) {
+            // An in-flight event from R arrives.
+            0 if members[a].connected => {
+                let event = rng.range(1, MADE.into()) as u8;
+                members[a].take(&[event].into());
+            }
+            // A connection only closes after everything received on it has been processed.
+            1 | 2 => members[a].connected = false,
+            3..=8 => {
+                let holds = members[a].holds.clone();
+                members[b].take(&holds);
+                if let Some(sealed) = members[a].sealed.clone() {
+                    members[b].seal(sealed);
+                }
+            }
+            9 => members[a].kept = members[a].holds.clone(),
+            10 | 11 => {
+                nonces += 1;
+                members[a].restart(nonces, rng.chance(70));
+            }
+            12 if question.is_none() => {
+                question = Some(Question {
+                    asker: a,
+                    nonce: members[a].nonce,
+                    rounds: vec![vec![None; count]],
+                });
+            }
+            _ => {
+                let Some(asked) = &mut question else { continue };
+                if members[asked.asker].nonce != asked.nonce {
+                    question = None;
+                    continue;
+                }
+                let answer = (members[a].nonce, members[a].holds.clone());
+                let may = !members[a].connected || broken == Some(Break::Connected);
+                let round = asked.rounds.len() - 1;
+                if may && members[a].sealed.is_none() && asked.rounds[round][a].is_none() {
+                    asked.rounds[round][a] = Some(answer);
+                }
+                let full = |round: &Vec<Option<Answer>>| round.iter().all(Option::is_some);
+                if !full(&asked.rounds[round]) {
+                    continue;
+                }
+                if asked.rounds.len() < rounds {
+                    asked.rounds.push(vec![None; count]);
+                    continue;
+                }
+                let own = members[asked.asker].holds.clone();
+                let same = asked
+                    .rounds
+                    .iter()
+                    .flatten()
+                    .flatten()
+                    .all(|(_, set)| *set == own);
+                let processes = |round: &Vec<Option<Answer>>| -> Vec<u64> {
+                    round.iter().flatten().map(|(nonce, _)| *nonce).collect()
+                };
+                let first = processes(&asked.rounds[0]);
+                let steady = asked.rounds.iter().all(|round| processes(round) == first);
+                if same && (steady || broken == Some(Break::AnyProcess)) {
+                    members[asked.asker].seal(own);
+                }
+                question = None;
+            }
+        }
+        check(seed, &members)?;
+    }
+    Ok(members.iter().any(|member| member.sealed.is_some()))
+}
+
+impl Member {
+    fn take(&mut self, events: &Events) {
+        if self.sealed.is_none() {
+            self.holds.extend(events);
+        }
+    }
+
+    /// Adopts a seal. In the real code, a process with a different set reconciles with the sender,
+    /// and any events it held beyond the seal become void.
+    fn seal(&mut self, sealed: Events) {
+        self.sealed.get_or_insert(sealed);
+    }
+
+    fn restart(&mut self, nonce: u64, empty: bool) {
+        self.nonce = nonce;
+        if empty {
+            // Old backups are not restored after a disk loss. Events that only they held are void
+            // by definition, like those of a removed node.
+            self.kept = Events::new();
+        }
+        self.holds = self.kept.clone();
+        // A new process is not connected to R and has not learned of any seal yet.
+        self.connected = false;
+        self.sealed = None;
+    }
+}
+
+/// Checks that no member holds an event that a seal voids.
+fn check(seed: u64, members: &[Member]) -> Result<(), Failure> {
+    let Some(sealed) = members.iter().find_map(|member| member.sealed.as_ref()) else {
+        return Ok(());
+    };
+    for (at, member) in members.iter().enumerate() {
+        if let Some(lost) = member.holds.difference(sealed).next() {
+            let what =
+                format!("member {at} holds event {lost}, which a seal with {sealed:?} calls void");
+            return Err(Failure { seed, what });
+        }
+    }
+    Ok(())
+}
+
+/// A part of the rules for replicas that were not asked that can be disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SplitBreak {
+    /// A replica with extra events reconciles instead of being reset.
+    NotAnew,
+    /// Data is accepted from a replica that has extra events and does not know the seal.
+    TakesFromIt,
+    /// Different seals are treated as equal.
+    AnySeal,
+}
+
+/// A set of event numbers.
+type Numbers = BTreeSet<usize>;
+
+/// Number of keys.
+const KEYS: usize = 2;
+
+/// An event at one key: a write, a removal of the events seen there, or both.
+struct Made {
+    by_r: bool,
+    key: usize,
+    writes: bool,
+    /// The events that this event removes, if any.
+    removes: Option<Numbers>,
+}
+
+#[derive(Clone, Default)]
+struct Holder {
+    seen: Numbers,
+    live: Numbers,
+    /// The removals that this replica still remembers.
+    tombstones: Numbers,
+    /// R's events at the time of sealing. Once this is set, `seen` no longer contains them.
+    sealed: Option<Numbers>,
+}
+
+/// The outcome of [`run_split`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Split {
+    /// Whether R was sealed.
+    pub sealed: bool,
+    /// Number of replica resets.
+    pub made_anew: u64,
+    /// Number of reconciliations.
+    pub comparisons: u64,
+}
+
+struct SplitRun {
+    made: Vec<Made>,
+    nodes: Vec<Holder>,
+    broken: Option<SplitBreak>,
+    split: Split,
+}
+
+/// Runs one history in which some replicas remove and seal R while others are still connected to
+/// it.
+///
+/// # Errors
+///
+/// Returns a [`Failure`] if a replica's live events do not follow from the events it has seen.
+pub fn run_split(seed: u64, broken: Option<SplitBreak>) -> Result<Split, Failure> {
+    let mut rng = Rng::new(seed);
+    // The sealers have the lowest indexes, and R has the highest.
+    let (sealers, others) = (rng.range(1, 2), rng.range(1, 2));
+    let r = sealers + others;
+    let mut run = SplitRun {
+        made: Vec::new(),
+        nodes: vec![Holder::default(); r + 1],
+        broken,
+        split: Split::default(),
+    };
+    let (mut parted, mut gone) = (false, false);
+    for _ in 0..60 {
+        let (a, b) = (rng.below(r + 1), rng.below(r + 1));
+        let healed = run.split.sealed && rng.chance(50);
+        let knows = |node: usize| run.nodes[node].sealed.is_some();
+        let side = |node: usize| usize::from(node >= sealers);
+        match rng.below(10) {
+            0 => parted = true,
+            1 if parted && rng.chance(80) => run.seal(0..sealers),
+            1 if parted && gone => run.seal(sealers..r),
+            1 => gone |= parted,
+            2..=4 if a != r || !gone => run.write(a, a == r, &mut rng),
+            // If R learned of the seal, it would always be reset and stop being R.
+            _ if (a == r || b == r) && (gone || knows(a) || knows(b)) => {}
+            _ if a == b => {}
+            _ if !parted || healed || side(a) == side(b) => run.sync(a, b),
+            _ => {}
+        }
+        run.check(seed)?;
+    }
+    Ok(run.split)
+}
+
+impl SplitRun {
+    fn write(&mut self, at: usize, by_r: bool, rng: &mut Rng) {
+        let (number, key) = (self.made.len(), rng.below(KEYS));
+        let node = &self.nodes[at];
+        let seen = node
+            .seen
+            .union(node.sealed.as_ref().unwrap_or(&Numbers::new()))
+            .copied()
+            .collect();
+        let (writes, removes) = [(true, false), (true, true), (false, true)][rng.below(3)];
+        self.made.push(Made {
+            by_r,
+            key,
+            writes,
+            removes: removes.then_some(seen),
+        });
+        self.take(at, number, writes);
+    }
+
+    /// Applies an event that node `at` has not seen. `lives` is false if it wrote nothing or has
+    /// been overwritten.
+    fn take(&mut self, at: usize, number: usize, lives: bool) {
+        let (made, node) = (&self.made, &mut self.nodes[at]);
+        let event = &made[number];
+        let kills = |by: usize, number: usize| {
+            let seen = made[by].removes.as_ref();
+            made[by].key == made[number].key && seen.is_some_and(|seen| seen.contains(&number))
+        };
+        if event.removes.is_some() {
+            node.live.retain(|live| !kills(number, *live));
+            node.tombstones.insert(number);
+        }
+        if lives
+            && !node
+                .tombstones
+                .iter()
+                .any(|tombstone| kills(*tombstone, number))
+        {
+            node.live.insert(number);
+        }
+        node.seen.insert(number);
+    }
+
+    fn of_r(&self, at: usize) -> Numbers {
+        let seen = self.nodes[at].seen.iter().copied();
+        seen.filter(|number| self.made[*number].by_r).collect()
+    }
+
+    /// Has the first of `nodes` seal R if they have all seen the same events from R. They consider
+    /// the other nodes gone.
+    fn seal(&mut self, mut nodes: Range<usize>) {
+        let first = nodes.start;
+        let seen = self.of_r(first);
+        let same = nodes.all(|at| self.nodes[at].sealed.is_none() && self.of_r(at) == seen);
+        if same && !seen.is_empty() {
+            self.take_seal(first, seen);
+            self.split.sealed = true;
+        }
+    }
+
+    fn take_seal(&mut self, at: usize, sealed: Numbers) {
+        let (made, node) = (&self.made, &mut self.nodes[at]);
+        node.seen.retain(|number| !made[*number].by_r);
+        // All remaining members have seen these removals.
+        node.tombstones.retain(|number| !made[*number].by_r);
+        node.sealed = Some(sealed);
+    }
+
+    /// Syncs the state of `from` into `to`.
+    fn sync(&mut self, from: usize, to: usize) {
+        let (theirs, own) = (self.nodes[from].clone(), self.nodes[to].clone());
+        match (&theirs.sealed, &own.sealed) {
+            (Some(sealed), None) => {
+                let seen = self.of_r(to);
+                if seen == *sealed {
+                    self.take_seal(to, seen);
+                } else if seen.is_empty() || self.broken == Some(SplitBreak::NotAnew) {
+                    return self.compare(&theirs, to);
+                } else {
+                    return self.make_anew(to);
+                }
+            }
+            (None, Some(sealed)) => {
+                let seen = self.of_r(from);
+                let same = seen.is_empty() || seen == *sealed;
+                if !same && self.broken != Some(SplitBreak::TakesFromIt) {
+                    return;
+                }
+            }
+            (Some(sealed), Some(own))
+                if sealed != own && self.broken != Some(SplitBreak::AnySeal) =>
+            {
+                if sealed > own {
+                    self.make_anew(to);
+                }
+                return;
+            }
+            _ => {}
+        }
+        let sealed = self.nodes[to].sealed.is_some();
+        let has_seen =
+            |number: &usize| own.seen.contains(number) || sealed && self.made[*number].by_r;
+        let news: Vec<usize> = theirs.tombstones.union(&theirs.live).copied().collect();
+        let news: Vec<usize> = news
+            .into_iter()
+            .filter(|number| !has_seen(number))
+            .collect();
+        // Events that the sender has seen but no longer holds also count as seen.
+        let void: Vec<usize> = theirs
+            .seen
+            .iter()
+            .copied()
+            .filter(|n| !has_seen(n))
+            .collect();
+        for number in news {
+            self.take(to, number, theirs.live.contains(&number));
+        }
+        self.nodes[to].seen.extend(void);
+    }
+
+    fn make_anew(&mut self, at: usize) {
+        self.split.made_anew += 1;
+        self.nodes[at] = Holder::default();
+    }
+
+    fn compare(&mut self, theirs: &Holder, to: usize) {
+        self.split.comparisons += 1;
+        let made = &self.made;
+        let has_seen = |number: &usize| theirs.seen.contains(number) || made[*number].by_r;
+        let own = self.nodes[to].clone();
+        self.nodes[to]
+            .live
+            .retain(|number| theirs.live.contains(number) || !has_seen(number));
+        let news = theirs.live.union(&theirs.tombstones).copied();
+        let news: Vec<usize> = news.filter(|number| !own.seen.contains(number)).collect();
+        for number in news {
+            self.take(to, number, theirs.live.contains(&number));
+        }
+        self.nodes[to].seen.extend(&theirs.seen);
+        if let Some(sealed) = theirs.sealed.clone() {
+            self.take_seal(to, sealed);
+        }
+    }
+
+    /// Checks that each replica's live writes are exactly those it has seen and not seen removed,
+    /// and that equal contexts imply equal states.
+    fn check(&self, seed: u64) -> Result<(), Failure> {
+        for (at, node) in self.nodes.iter().enumerate() {
+            let sealed = node.sealed.iter().flatten();
+            let seen: Numbers = node.seen.iter().chain(sealed).copied().collect();
+            let is_dead = |number: usize| {
+                seen.iter().any(|by| {
+                    let by = &self.made[*by];
+                    let saw = by.removes.as_ref().is_some_and(|saw| saw.contains(&number));
+                    saw && by.key == self.made[number].key
+                })
+            };
+            let live = seen.iter().copied();
+            let live = live.filter(|number| self.made[*number].writes && !is_dead(*number));
+            let live: Numbers = live.collect();
+            if live != node.live {
+                let what = format!(
+                    "node {at} has {:?} live, and should have {live:?}",
+                    node.live
+                );
+                return Err(Failure { seed, what });
+            }
+            let same = |other: &&Holder| {
+                other.seen == node.seen && other.sealed.is_some() == node.sealed.is_some()
+            };
+            if self
+                .nodes
+                .iter()
+                .filter(same)
+                .any(|other| other.live != node.live)
+            {
+                let what = format!("node {at} has another state than one of an equal context");
+                return Err(Failure { seed, what });
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_that_a_member_holds_is_ever_void() {
+        let mut sealed = 0;
+        for seed in 0..40_000 {
+            sealed += u64::from(run(seed, None).unwrap());
+        }
+        assert!(sealed > 1_000, "sealed in {sealed} runs only");
+    }
+
+    #[test]
+    fn every_part_of_the_rule_is_needed() {
+        // `AnyProcess` rarely fails, so start shortly before a known failing seed.
+        let all = [
+            (Break::OneRound, 0),
+            (Break::AnyProcess, 845_000),
+            (Break::Connected, 0),
+        ];
+        for (broken, first) in all {
+            let failed = (first..1_000_000).find(|seed| run(*seed, Some(broken)).is_err());
+            assert!(failed.is_some(), "without {broken:?} nothing was noticed");
+        }
+    }
+
+    #[test]
+    fn who_holds_more_than_was_sealed_is_made_anew() {
+        let mut all = Split::default();
+        for seed in 0..5_000 {
+            let split = run_split(seed, None).unwrap();
+            all.made_anew += split.made_anew;
+            all.comparisons += split.comparisons;
+        }
+        assert!(all.made_anew > 130 && all.comparisons > 60, "{all:?}");
+    }
+
+    #[test]
+    fn every_part_of_the_rule_about_who_holds_more_is_needed() {
+        // `AnySeal` rarely fails, so start shortly before a known failing seed.
+        let all = [
+            (SplitBreak::NotAnew, 0),
+            (SplitBreak::TakesFromIt, 0),
+            (SplitBreak::AnySeal, 38_000),
+        ];
+        for (broken, first) in all {
+            let failed = (first..100_000).find(|seed| run_split(*seed, Some(broken)).is_err());
+            assert!(failed.is_some(), "without {broken:?} nothing was noticed");
+        }
+    }
+}

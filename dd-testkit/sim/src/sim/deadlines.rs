@@ -1,0 +1,199 @@
+//! Key expiry, enabled in some runs. Clocks jump and drift as usual, and nodes delete expired keys.
+//!
+//! These deletes are ordinary events, so the oracle covers them. In addition, no key may expire
+//! before a majority of clocks have passed its deadline, and every key must expire once all clocks
+//! have.
+
+use std::time::Duration;
+
+use crdt_core::kernel::DotStore;
+use crdt_core::{Crdt, LwwRegister, Name, Path};
+use dd_testkit::Rng;
+
+use dd_gossip::Replica;
+
+use crate::oracle::Kind;
+use crate::sim::world::World;
+
+const KEYS: [&str; 2] = ["k", "l"];
+/// Shape name of a key's expiry record.
+const DEADLINE: &[u8] = b"deadline";
+/// The expiry record value that means "never expires".
+const NEVER: u64 = i64::MAX as u64;
+/// Maximum TTL, in milliseconds.
+const LATEST: usize = 300_000;
+/// Tolerated error in a node's estimate of another clock, in milliseconds. Covers the drift since
+/// that clock was last reported.
+const SLACK: u64 = 60_000;
+
+pub(super) struct Deadlines {
+    rng: Rng,
+    /// The highest reading so far of each node's clock.
+    latest: Vec<u64>,
+}
+
+impl Deadlines {
+    pub(super) fn new(seed: u64, nodes: usize) -> Self {
+        Self {
+            rng: Rng::new(seed.rotate_left(32)),
+            latest: vec![0; nodes],
+        }
+    }
+}
+
+impl World {
+    /// Occasionally sets or clears a key's deadline.
+    pub(super) fn end_some(&mut self) -> Result<(), String> {
+        let since = self.now.since_start().as_millis() as u64;
+        let Some(Deadlines { rng, .. }) = &mut self.deadlines else {
+            return Ok(());
+        };
+        if !rng.chance(15) {
+            return Ok(());
+        }
+        let (at, key) = (rng.below(self.nodes.len()), KEYS[rng.below(KEYS.len())]);
+        let ends = 1_700_000_000_000 + since + rng.below(LATEST) as u64;
+        let deadline = (!rng.chance(20)).then_some(ends);
+        self.tell_time(at);
+        let (now, wall) = (self.now, self.wall(at));
+        let Some(replica) = &mut self.nodes[at].replica else {
+            return Ok(());
+        };
+        let before = replica.state();
+        replica
+            .expire_at(now, wall, key.as_bytes(), deadline)
+            .map_err(|error| error.to_string())?;
+        self.tally.deadlines += self.record_made(at, &before)?.len() as u64;
+        self.pump(at, "a deadline")
+    }
+
+    pub(super) fn tell_time(&mut self, at: usize) {
+        let (now, wall) = (self.now, self.wall(at));
+        let Some(deadlines) = &mut self.deadlines else {
+            return;
+        };
+        deadlines.latest[at] = deadlines.latest[at].max(wall);
+        if let Some(replica) = &mut self.nodes[at].replica {
+            replica.set_wall(now, wall);
+        }
+    }
+
+    /// Fires a replica's timers and records the deletes that it makes.
+    pub(super) fn timeout(&mut self, at: usize) -> Result<(), String> {
+        let now = self.now;
+        let Some(replica) = &mut self.nodes[at].replica else {
+            return Ok(());
+        };
+        if self.owned.is_some() {
+            // The caller records these events, as it does after incoming frames.
+            replica.handle_timeout(now);
+            return Ok(());
+        }
+        let before = replica.state();
+        replica.handle_timeout(now);
+        for (_, path, kind) in self.record_made(at, &before)? {
+            // A replica may rewrite a deadline that was set with a wrong clock.
+            let is_word = path
+                .get(1)
+                .is_some_and(|shape| shape.as_bytes() == DEADLINE);
+            if kind == Kind::Write && is_word {
+                continue;
+            }
+            if kind != Kind::Remove {
+                return Err(format!("node {at} wrote at {path:?} by itself"));
+            }
+            self.may_end(&before, &path)?;
+            self.tally.ended += 1;
+        }
+        Ok(())
+    }
+
+    /// Checks that a value that a node deleted automatically had really expired.
+    fn may_end(&self, before: &DotStore, path: &Path) -> Result<(), String> {
+        let key = before.root().get(&path[..1]);
+        let key = key.ok_or("a node removed nothing by itself")?;
+        let is_word = |shape: &[u8]| shape == DEADLINE;
+        let has_value = key.children().iter().any(|(shape, _)| !is_word(shape));
+        if !has_value || path.get(1).is_some_and(|shape| is_word(shape)) {
+            return Ok(());
+        }
+        let word = LwwRegister::<u64>::view(key.children().get(DEADLINE));
+        let ends = word.get().map_err(|error| error.to_string())?;
+        let ends = ends.ok_or("a key without a deadline ended")?;
+        let latest = self
+            .deadlines
+            .iter()
+            .flat_map(|deadlines| &deadlines.latest);
+        // Clocks also advance between the updates that a node receives.
+        let clocks = latest.enumerate();
+        let clocks = clocks.map(|(at, latest)| self.wall(at).max(*latest));
+        let passed = clocks.filter(|wall| *wall + SLACK >= ends).count();
+        // A partitioned node uses its own clock for the writes it made during the partition.
+        let is_whole = path.len() == 1;
+        if passed * 2 > self.nodes.len() || !is_whole && passed > 0 {
+            Ok(())
+        } else {
+            Err(format!(
+                "{path:?} ended when {passed} clocks had passed its deadline"
+            ))
+        }
+    }
+
+    /// Removes all clock offsets and drift for the end of the run.
+    pub(super) fn set_clocks_right(&mut self) {
+        if self.deadlines.is_some() {
+            for node in &mut self.nodes {
+                (node.wall_offset, node.wall_drift) = (0, 0);
+            }
+        }
+    }
+
+    /// Counts the keys with an expiry record, summed over all nodes.
+    pub(super) fn keys_that_end(&self) -> usize {
+        let replicas = self.nodes.iter().filter_map(|node| node.replica.as_ref());
+        let count = |replica: &Replica| {
+            let state = replica.state();
+            let word = |key: &&str| state.root().get(&[Name::from(*key), Name::new(DEADLINE)]);
+            KEYS.iter().filter(|key| word(key).is_some()).count()
+        };
+        replicas.map(count).sum()
+    }
+
+    /// Waits until all deadlines have passed, then checks that the expired keys are gone.
+    pub(super) fn await_ends(&mut self) -> Result<(), String> {
+        if self.deadlines.is_none() {
+            return Ok(());
+        }
+        self.pass(Duration::from_millis(LATEST as u64 * 2))?;
+        // An absent node may still hold events for a key.
+        let is_whole = self.nodes.iter().all(|node| node.replica.is_some());
+        // A process only expires other nodes' writes once it knows a majority of the clocks.
+        let up = self.nodes.iter().filter(|node| node.replica.is_some());
+        let are_most = up.count() * 2 > self.nodes.len();
+        let right = 1_700_000_000_000 + self.now.since_start().as_millis() as u64;
+        for (at, node) in self.nodes.iter().enumerate() {
+            let Some(replica) = &node.replica else {
+                continue;
+            };
+            let state = replica.state();
+            for key in KEYS {
+                let place = state.root().get(&[Name::from(key)]);
+                let Some(place) = place.and_then(|place| place.children().get(DEADLINE)) else {
+                    continue;
+                };
+                let word = LwwRegister::<u64>::view(Some(place)).get();
+                let word = word.map_err(|error| error.to_string())?;
+                // An isolated node sets deadlines by its own clock, which may have been far ahead.
+                // Such a key expires later, or has only just expired.
+                let is_later = word.is_some_and(|word| word + SLACK > right && word < NEVER);
+                let is_shown = replica.deadline(key.as_bytes()).is_some();
+                if !is_later && (is_whole || is_shown && are_most) {
+                    return Err(format!(
+                        "node {at} has the key {key} with the word {word:?}, which should have been cleared by {right}"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+}

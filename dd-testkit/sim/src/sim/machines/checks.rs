@@ -1,0 +1,267 @@
+//! Final checks. Every write that was not deleted and has not expired must be present, and
+//! everything else must eventually be cleaned up.
+
+use std::time::Duration;
+
+use crdt_core::Name;
+use crdt_core::kernel::DotStore;
+use dd_gossip::{Member, MemberState, Replica, Time};
+
+use crate::sim::machines::clients::{CART, Key, ONLINE, shown};
+use crate::sim::machines::history::Command;
+use crate::sim::machines::machine::Begin;
+use crate::sim::machines::world::{DAY, World};
+
+/// Time allowed for connected nodes to sync completely.
+const MEETING: Duration = Duration::from_secs(60);
+/// Replaces `MEETING` if clients wrote nothing that could be lost. `HEARD` is the time allowed for
+/// membership to propagate.
+const GREETING: Duration = Duration::from_secs(1);
+const HEARD: Duration = Duration::from_secs(15);
+/// Time allowed for cleanup after all deadlines have passed.
+const CLEARING: Duration = Duration::from_secs(3 * 60 * 60);
+/// Keys with a longer remaining TTL are deleted by a client at the end, to avoid waiting for them.
+const LONG: Duration = Duration::from_secs(5 * 60);
+/// Minimum uptime of a node that replaces another.
+const STEADY: Duration = Duration::from_secs(30);
+/// Time within which all nodes notice that a process has exited.
+const NOTICED: Duration = Duration::from_secs(20);
+/// Shape name of a key's expiry record.
+const DEADLINE: &[u8] = b"deadline";
+
+impl World {
+    /// Stops all faults, then checks the state both after convergence and after cleanup.
+    pub(super) fn finish(&mut self) -> Result<(), String> {
+        if self.is_lost {
+            return Ok(());
+        }
+        self.say("all machines run and reach each other".to_owned());
+        self.heal()?;
+        for at in 0..self.machines.len() {
+            self.resume(at)?;
+            let process = self.machines[at].process.as_ref();
+            let is_there = process.is_some_and(|process| !process.membership.is_reader());
+            if self.machines[at].belongs && !is_there {
+                self.start(at, Begin::Member)?;
+            }
+        }
+        self.look_at_wires()?;
+        self.check_meeting()?;
+        if self.machines.iter().any(|machine| machine.ahead != 0) {
+            self.say("all clocks are set right".to_owned());
+            self.machines
+                .iter_mut()
+                .for_each(|machine| machine.ahead = 0);
+            self.check_meeting()?;
+        }
+        self.clients.regular.clear();
+        self.end_long_keys()?;
+        if self.is_anybody_away() {
+            self.pass(HEARD)?;
+        }
+        // The cluster cannot know that these nodes will not return, so remove them explicitly.
+        for at in 0..self.machines.len() {
+            if self.machines[at].process.is_none() {
+                self.remove(0, at)?;
+            }
+        }
+        self.sell_out()?;
+        let deadline = self.now + LONG + DAY * 2 + CLEARING;
+        while let Err(left) = self.check_rest() {
+            if self.now > deadline {
+                return Err(format!("after hours {left}"));
+            }
+            self.pass(Duration::from_secs(5))?;
+        }
+        self.check_writes()
+    }
+
+    /// Checks that connected nodes converge without losing writes.
+    fn check_meeting(&mut self) -> Result<(), String> {
+        let has_keys = self.clients.keys().next().is_some();
+        self.pass(if has_keys { MEETING } else { GREETING })?;
+        // Clients keep writing, so the replicas are only equal intermittently.
+        let deadline = self.now + MEETING;
+        while let Err(differs) = self.check_equal() {
+            if self.now > deadline {
+                return Err(differs);
+            }
+            self.pass(Duration::from_millis(70))?;
+        }
+        self.check_writes()
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = &Replica> {
+        self.machines.iter().filter_map(|machine| machine.replica())
+    }
+
+    fn check_equal(&self) -> Result<(), String> {
+        let mut states = self
+            .replicas()
+            .map(|replica| (replica.node(), replica.state()));
+        let Some((first, state)) = states.next() else {
+            return Err("no node has a store".to_owned());
+        };
+        let differs =
+            |other: &DotStore| other.context() != state.context() || other.root() != state.root();
+        match states.find(|(_, other)| differs(other)) {
+            Some((other, _)) => Err(format!("{first} and {other} differ")),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that every node has the values that clients expect.
+    fn check_writes(&self) -> Result<(), String> {
+        let is_anybody_away = self.is_anybody_away();
+        for (at, machine) in self.machines.iter().enumerate() {
+            let (wall, Some(replica)) = (self.wall(at), machine.replica()) else {
+                continue;
+            };
+            for (name, key) in self.clients.keys() {
+                let Some([due, possible]) = key.expected(name, self.now, is_anybody_away) else {
+                    continue;
+                };
+                let (node, shown) = (replica.node(), shown(replica, wall, name));
+                if let Some(lost) = due.difference(&shown).next() {
+                    return Err(format!("{node} has lost write {lost} of {name}"));
+                }
+                if let Some(more) = shown.difference(&possible).next() {
+                    let why = "which was deleted or has ended";
+                    return Err(format!("{node} shows write {more} of {name}, {why}"));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns true if any node knows a member that is not running, and so might hold unknown data.
+    fn is_anybody_away(&self) -> bool {
+        let processes = self.machines.iter().filter_map(|m| m.process.as_ref());
+        let mut members = processes.flat_map(|process| process.membership.members());
+        members.any(|member| {
+            let mut machines = self.machines.iter();
+            let machine = machines.find(|machine| machine.name == member.node);
+            machine.is_some_and(|machine| machine.process.is_none())
+        })
+    }
+
+    fn end_long_keys(&mut self) -> Result<(), String> {
+        let is_long = |ends: Option<Time>| ends.is_some_and(|ends| ends > self.now + LONG);
+        let is_wrong = |name: &str, key: &Key| {
+            let ends = self.replicas().filter_map(|r| r.deadline(name.as_bytes()));
+            key.is_unsure && ends.max() > Some(self.wall(0) + LONG.as_millis() as u64)
+        };
+        let keys = self.clients.keys();
+        let keys = keys.filter(|(name, key)| is_long(key.ends()) || is_wrong(name, key));
+        let keys: Vec<String> = keys.map(|(name, _)| name.clone()).collect();
+        let mut deletes = keys
+            .into_iter()
+            .map(|key| self.send_command(0, key, Command::Delete("")));
+        deletes.try_for_each(|done| done)
+    }
+
+    /// Checks that expired keys, context entries of dead processes and tombstones have all been
+    /// cleaned up.
+    fn check_rest(&self) -> Result<(), String> {
+        self.check_equal()?;
+        let running: Vec<_> = self.replicas().map(Replica::replica_id).collect();
+        // A node killed just after starting has no data directory yet. This is only common in
+        // ticket sales.
+        let may_stay = self.has_gone_back && self.setting.tickets.is_some();
+        for replica in self.replicas() {
+            let (node, state) = (replica.node(), replica.state());
+            if state.tombstone_count() > 0 {
+                return Err(format!("{node} keeps a tombstone"));
+            }
+            let mut origins = state.context().iter().map(|(origin, _)| origin);
+            let gone = origins.find(|origin| !running.contains(origin) && !may_stay);
+            if let Some(gone) = gone {
+                return Err(format!("{node} has {gone}, which is gone, in its context"));
+            }
+            for (name, key) in state.root().children().iter() {
+                let text = String::from_utf8_lossy(name);
+                if text.starts_with(CART) {
+                    return Err(format!("{node} has {text}, which nobody writes"));
+                }
+                let is_reserved = dd_gossip::is_reserved(name);
+                if !is_reserved && key.children().get(DEADLINE).is_some() {
+                    return Err(format!("{node} has a word about the end of {text}"));
+                }
+            }
+        }
+        self.check_owned()
+    }
+
+    /// Checks that exactly the running members have their owned keys.
+    fn check_owned(&self) -> Result<(), String> {
+        let Some(first) = self.replicas().next() else {
+            return Ok(());
+        };
+        for machine in &self.machines {
+            let key = [ONLINE, machine.name.as_str().as_bytes(), b"/here"].concat();
+            let is_there = first
+                .state()
+                .root()
+                .get(&[Name::new(key.as_slice())])
+                .is_some();
+            let runs = machine
+                .replica()
+                .is_some_and(|replica| !replica.is_reader());
+            if is_there != runs {
+                let name = &machine.name;
+                return Err(format!("{name} runs: {runs}, and has its key: {is_there}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that no read replica is being served under a member's name.
+    pub(super) fn check_readers(&self) -> Result<(), String> {
+        let readers = self.replicas().filter(|replica| replica.is_reader());
+        for reader in readers.filter(|reader| reader.is_caught_up()) {
+            let machine = self.machines.iter().find(|m| m.name == *reader.node());
+            if machine.is_some_and(|machine| machine.belongs) {
+                return Err(format!(
+                    "{} is a member, and is fed as a reader",
+                    reader.node()
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a member is only removed automatically once it has been replaced: the expected
+    /// number of other nodes must have been running for a while.
+    pub(super) fn weigh_removals(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
+        let now = self.now;
+        let removed = members.iter().filter(|m| m.state == MemberState::Removed);
+        for member in removed {
+            let Some(whom) = self.number(&member.node) else {
+                continue;
+            };
+            let life = (whom, member.generation);
+            if self.removed.contains_key(&life) {
+                continue;
+            }
+            self.removed.insert(life, now);
+            if !self.machines[whom].has_run {
+                continue;
+            }
+            let (by, whom) = (&self.machines[at].name, &member.node);
+            self.say(format!("{by} has removed {whom}"));
+            let others = self.machines.iter().filter(|other| other.name != *whom);
+            let steady = others.filter(|other| {
+                let store = other.process.as_ref().and_then(|p| p.store.as_ref());
+                let ran = other.ran.filter(|(_, end)| now.since(*end) < NOTICED);
+                let began = store
+                    .map(|store| store.began)
+                    .or(ran.map(|(began, _)| began));
+                began.is_some_and(|began| now.since(began) >= STEADY)
+            });
+            if steady.count() < self.setting.nodes.unwrap_or(usize::MAX) {
+                return Err(format!("{whom} is removed, and nobody has taken its place"));
+            }
+        }
+        Ok(())
+    }
+}

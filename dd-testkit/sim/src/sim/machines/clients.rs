@@ -1,0 +1,320 @@
+//! Simulated clients and the values they expect to read.
+//!
+//! Each write adds a unique number, as a set element or as a power of two in a counter, so that
+//! lost writes can be identified.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crdt_core::{Dot, OrSet, PnCounter};
+use dd_gossip::{Replica, Time, Transaction, UpdateError};
+
+use crate::sim::machines::history::Command;
+use crate::sim::machines::world::{DAY, World};
+
+pub(super) type Set = OrSet<u64>;
+
+/// Prefix of keys that have an idle timeout.
+pub(super) const CART: &str = "cart-";
+pub(super) const IDLE: Duration = Duration::from_secs(15);
+const COUNT: &str = "count-";
+/// Prefix of owned keys. Each node owns one.
+pub(super) const ONLINE: &[u8] = b"online-";
+/// Timing errors below this tolerance are ignored.
+const SLACK: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Clients {
+    keys: BTreeMap<String, Key>,
+    writes: u64,
+    /// The first deadline set on any key. A node that has not seen it assumes that no key expires.
+    first_word: Option<Dot>,
+    pub(super) regular: Vec<Regular>,
+}
+
+/// A command that is repeated periodically.
+pub(super) struct Regular {
+    pub(super) every: Duration,
+    pub(super) next: Time,
+    pub(super) at: usize,
+    pub(super) command: Command,
+}
+
+/// The clients' model of a key.
+#[derive(Default)]
+pub(super) struct Key {
+    writes: Vec<Write>,
+    /// The latest expiry record.
+    word: Option<Word>,
+    /// When the key was last modified through each node.
+    touched: BTreeMap<usize, Time>,
+    /// Whether the expected value is indeterminate.
+    pub(super) is_unsure: bool,
+}
+
+struct Write {
+    number: u64,
+    /// The nodes on which this write has been observed.
+    seen_at: BTreeSet<usize>,
+    /// When one of those nodes last wrote the key, which renews this write's idle timeout in a
+    /// cart.
+    kept: Time,
+    is_deleted: bool,
+    /// Whether this write must be present until the key expires.
+    counts: bool,
+}
+
+struct Word {
+    dot: Dot,
+    at: Time,
+    ends: Option<Time>,
+    /// Whether this record and all earlier ones were written with correct clocks.
+    is_timely: bool,
+}
+
+impl Key {
+    /// Returns the key's deadline, if any.
+    pub(super) fn ends(&self) -> Option<Time> {
+        self.word.as_ref()?.ends
+    }
+
+    /// Returns the numbers that must be present and the numbers that may be, or `None` if this is
+    /// indeterminate.
+    pub(super) fn expected(
+        &self,
+        name: &str,
+        now: Time,
+        is_anybody_away: bool,
+    ) -> Option<[BTreeSet<u64>; 2]> {
+        let last = self.writes.iter().map(|write| write.kept).max()?;
+        let (lasts, mut is_over) = match self.ends() {
+            Some(ends) => (now + SLACK < ends, ends + SLACK < now),
+            None => (true, false),
+        };
+        let is_cart = name.starts_with(CART);
+        // An absent member may still be keeping the cart alive.
+        is_over |= is_cart && !is_anybody_away && now.since(last) > IDLE + SLACK * 6;
+        let stands = |write: &&Write| !write.is_deleted && !is_over;
+        let is_due = |write: &&Write| {
+            write.counts && lasts && (!is_cart || now.since(write.kept) + SLACK < IDLE)
+        };
+        let all = self.writes.iter().filter(stands);
+        let due = all.clone().filter(is_due);
+        let numbers = [
+            due.map(|w| w.number).collect(),
+            all.map(|w| w.number).collect(),
+        ];
+        (!self.is_unsure).then_some(numbers)
+    }
+}
+
+/// Returns the write numbers that `replica` has under `key`.
+pub(super) fn shown(replica: &Replica, wall: u64, key: &str) -> BTreeSet<u64> {
+    let values = replica.values(wall);
+    if key.starts_with(COUNT) {
+        let sum = values.view::<PnCounter>(key.as_bytes()).value();
+        (0..64).filter(|bit| sum >> bit & 1 == 1).collect()
+    } else {
+        values.view::<Set>(key.as_bytes()).iter().collect()
+    }
+}
+
+impl Clients {
+    pub(super) fn keys(&self) -> impl Iterator<Item = (&String, &Key)> {
+        self.keys.iter()
+    }
+}
+
+impl World {
+    /// Sends `command` to node `at`, if that node is serving clients.
+    pub(super) fn command(&mut self, at: usize, command: Command) -> Result<(), String> {
+        let key = match command {
+            Command::Buy(tickets) => return self.buy(at, tickets),
+            Command::CountTickets => return self.count_tickets(at),
+            Command::Open(_) => format!("session-{}", self.clients.writes),
+            Command::Add(key) | Command::Set(key, _) | Command::Expire(key, _) => key.to_owned(),
+            Command::Persist(key) | Command::Count(key) | Command::Delete(key) => key.to_owned(),
+        };
+        self.send_command(at, key, command)
+    }
+
+    /// Like `command`, but for the key `name`.
+    pub(super) fn send_command(
+        &mut self,
+        at: usize,
+        name: String,
+        command: Command,
+    ) -> Result<(), String> {
+        use Command::{
+            Add, Buy, Count, CountTickets, Delete, Expire, Open, Persist, Set as Replace,
+        };
+        let command = match command {
+            Open(lasts) => Replace("", Some(lasts)),
+            _ => command,
+        };
+        let (now, wall) = (self.now, self.wall(at));
+        let is_sure_of_time = self.is_sure_of_time(at);
+        let members: Vec<usize> = (0..self.machines.len())
+            .filter(|other| *other != at && self.machines[*other].belongs)
+            .collect();
+        let machine = &mut self.machines[at];
+        let (ahead, is_awake) = (machine.ahead, machine.is_awake());
+        let Some(process) = machine.process.as_mut().filter(|_| is_awake) else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        let store = process.store.as_mut();
+        let Some(store) = store.filter(|store| !store.replica.is_reader()) else {
+            return Ok(());
+        };
+        self.clients.writes += 1;
+        let mut number = self.clients.writes;
+        let known = self.clients.keys.entry(name.clone()).or_default();
+        if let Count(_) = command {
+            number = known.writes.len() as u64;
+        }
+        let before = shown(&store.replica, wall, &name);
+        let key = name.as_bytes();
+        let has_end = store.replica.deadline(key).is_some();
+        let ends = |lasts: u64| wall + lasts * 1000;
+        let run = |tx: &mut Transaction<'_>| {
+            match command {
+                Add(_) | Open(_) => drop(tx.edit::<Set>(key).insert(&number)),
+                Replace(_, lasts) => {
+                    let mut set = tx.edit::<Set>(key);
+                    set.clear();
+                    set.insert(&number);
+                    tx.begin_life(key, lasts.map(ends));
+                }
+                Expire(_, lasts) => drop(tx.expire_at(key, Some(ends(lasts)))),
+                Persist(_) => drop(tx.expire_at(key, None)),
+                Count(_) => tx.edit::<PnCounter>(key).add(1_i64 << number),
+                Delete(_) => drop(tx.delete(key)),
+                Buy(_) | CountTickets => {}
+            }
+            Ok(())
+        };
+        let done = store.replica.update_keys::<_, UpdateError>(time, wall, run);
+        done.map_err(|error| format!("{command:?} was refused: {error}"))?;
+        let (id, context) = (store.replica.replica_id(), store.replica.context());
+        let dot = Dot::new(id, context.max(id));
+        // A node that has just started knows only its own clock. It adds to a value that it hides,
+        // and that value may have expired.
+        let is_hidden = store.replica.is_over(key, wall) && now.since(store.began) < SLACK * 3;
+
+        let removes = matches!(command, Replace(..) | Delete(_));
+        let writes = matches!(command, Add(_) | Replace(..) | Count(_));
+        // A process that has not compared clocks yet repeats the deadline it knows, while a newer
+        // expiry record may have been deleted.
+        let has_compared = !process.wires.is_empty() && now.since(store.began) >= SLACK * 3;
+        let knows_word = known
+            .word
+            .as_ref()
+            .is_none_or(|word| context.contains(word.dot));
+        known.is_unsure |= writes && !before.is_empty() && !has_compared && !knows_word;
+        known.touched.insert(at, now);
+        if removes {
+            let removed = known.writes.iter_mut();
+            let removed = removed.filter(|write| before.contains(&write.number));
+            removed.for_each(|write| write.is_deleted = true);
+        }
+        // Writing to an empty key starts a new lifetime.
+        let begins = writes && before.is_empty() && known.word.is_some();
+        let says = match command {
+            Replace(_, lasts) => Some(lasts),
+            Expire(_, lasts) if !before.is_empty() => Some(Some(lasts)),
+            Persist(_) if !before.is_empty() && has_end => Some(None),
+            Add(_) | Count(_) if begins => Some(None),
+            _ => None,
+        };
+        // A value that is not visible on this node may have expired already.
+        let ends = known.ends().filter(|_| says.is_some());
+        let had_ended = ends.is_some_and(|ends| ends < now + SLACK);
+        if let Some(lasts) = says {
+            // A record is timestamped after the one it replaces, so it inherits any clock error.
+            let is_timely = ahead.abs() < 1_000 && known.word.as_ref().is_none_or(|w| w.is_timely);
+            // A new lifetime only writes a "no TTL" record if a member is absent. Otherwise a
+            // record that is still in flight applies.
+            let is_away = || {
+                members
+                    .iter()
+                    .any(|other| !process.wires.contains_key(other))
+            };
+            if lasts.is_some() {
+                self.clients.first_word.get_or_insert(dot);
+            }
+            let first = self.clients.first_word;
+            let is_away = || is_away() && first.is_some_and(|first| context.contains(first));
+            let follows = known.word.as_ref().is_none_or(|word| {
+                let is_later = now.since(word.at) > SLACK && (!begins || is_away());
+                let is_later = is_later && word.is_timely && is_timely;
+                context.contains(word.dot) || is_later
+            });
+            known.is_unsure |= !follows || is_hidden || lasts.is_some() && !is_sure_of_time;
+            let ends = lasts.map(|lasts| now + Duration::from_secs(lasts));
+            known.word = Some(Word {
+                dot,
+                at: now,
+                ends,
+                is_timely,
+            });
+        }
+        if begins {
+            known
+                .writes
+                .iter_mut()
+                .for_each(|write| write.counts = false);
+        }
+        for write in &mut known.writes {
+            if before.contains(&write.number) {
+                write.seen_at.insert(at);
+            }
+            // This holds even if the node has since lost the write.
+            let is_seen = write.seen_at.contains(&at);
+            if writes && is_seen {
+                write.counts &= !name.starts_with(CART) || now.since(write.kept) + SLACK < IDLE;
+                write.kept = now;
+            }
+            write.counts &= before.contains(&write.number) || !had_ended;
+            // An expiry command only applies to values that its client could see.
+            write.counts &= is_seen || !matches!(command, Expire(..) | Persist(_));
+        }
+        if writes {
+            known.writes.push(Write {
+                number,
+                seen_at: [at].into(),
+                kept: now,
+                is_deleted: false,
+                counts: true,
+            });
+        }
+        self.turn(at)
+    }
+
+    /// Returns true if node `at` can determine the time. With only two clocks that disagree, it
+    /// cannot tell which is right.
+    fn is_sure_of_time(&self, at: usize) -> bool {
+        let is_right = |at: usize| self.machines[at].ahead.abs() < 1_000;
+        let process = self.machines[at].process.as_ref();
+        let others = process.map_or(0, |process| process.wires.len());
+        others != 1 || (0..self.machines.len()).all(is_right)
+    }
+
+    /// Stops checking the keys that node `at` modified if it was removed and returns too late,
+    /// because its unreplicated writes may be lost.
+    pub(super) fn forgive_if_late(&mut self, at: usize) {
+        let removed = self.removed.iter().filter(|((whom, _), _)| *whom == at);
+        let since = removed.map(|(_, since)| self.now.since(*since)).min();
+        if since >= Some(self.setting.shorten(DAY)) {
+            self.forgive(at, Time::ZERO);
+        }
+    }
+
+    /// Stops checking the keys that node `at` modified at or after `since`, because it may have
+    /// lost those writes.
+    pub(super) fn forgive(&mut self, at: usize, since: Time) {
+        for key in self.clients.keys.values_mut() {
+            key.is_unsure |= key.touched.get(&at).is_some_and(|then| *then >= since);
+        }
+    }
+}

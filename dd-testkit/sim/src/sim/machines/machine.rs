@@ -1,0 +1,335 @@
+//! A simulated machine with a clock, a data directory and a node process.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dd_gossip::{
+    Member, Membership, NodeId, ReaderMembership, Replica, Swim, SwimTiming, Time, membership_frame,
+};
+use dd_testkit::FaultyDisk;
+
+use crate::sim::machines::history::Node;
+use crate::sim::machines::store::{Store, WRITE};
+use crate::sim::machines::wires::Input;
+use crate::sim::machines::world::{DAY, World};
+
+/// SWIM timing for a LAN, with fewer probes to make simulated hours cheaper.
+const PROBES: SwimTiming = SwimTiming {
+    probe: Duration::from_secs(4),
+    answer: Duration::from_millis(300),
+    suspect: Duration::from_secs(5),
+    gossip: Duration::from_secs(10),
+    remove_after: DAY,
+};
+/// Initial wall clock time, in milliseconds.
+const START: u64 = 1_700_000_000_000;
+
+pub(super) struct Machine {
+    pub(super) name: NodeId,
+    /// Offset of the wall clock from true time, in milliseconds.
+    pub(super) ahead: i64,
+    pub(super) process: Option<Process>,
+    /// Set while the process is paused.
+    pub(super) still: Option<Still>,
+    /// Input that is queued until the process resumes.
+    pub(super) inbox: Vec<Input>,
+    /// When the process's next timer fires.
+    pub(super) due: Time,
+    /// Whether the node should be running at the end of the history.
+    pub(super) belongs: bool,
+    /// The highest wall clock reading at any process start.
+    started: u64,
+    /// Whether the data directory has recorded that start.
+    pub(super) keeps_start: bool,
+    /// Whether the node has ever had a store.
+    pub(super) has_run: bool,
+    /// When the node's previous store started and stopped.
+    pub(super) ran: Option<(Time, Time)>,
+    pub(super) files: FaultyDisk,
+    pub(super) members: Vec<Member>,
+}
+
+/// Describes a process pause.
+#[derive(Clone, Copy)]
+pub(super) struct Still {
+    pub(super) since: Time,
+    /// Whether the monotonic clock is stopped too.
+    pub(super) sleeps: bool,
+}
+
+pub(super) struct Process {
+    began: Time,
+    /// Total time that the monotonic clock missed while suspended.
+    pub(super) uncounted: Duration,
+    /// When the driver loop last ran, in process time.
+    last_turn: Time,
+    pub(super) membership: Box<dyn Membership>,
+    pub(super) store: Option<Store>,
+    /// When the store's next timer fires, in process time.
+    store_due: Option<Time>,
+    /// The connection number for each connected node.
+    pub(super) wires: BTreeMap<usize, u64>,
+    /// The last membership version that was handled.
+    version: Option<u64>,
+    has_store: bool,
+    pub(super) founds: bool,
+}
+
+/// The role in which a process starts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Begin {
+    /// Bootstraps the cluster.
+    Founder,
+    Member,
+    Reader,
+    /// Joins the cluster but never opens a store.
+    Joiner,
+}
+
+impl Machine {
+    pub(super) fn new(node: Node) -> Self {
+        let name = format!("{node:?}").to_lowercase();
+        Self {
+            name: name.parse().expect("a letter names a node"),
+            ahead: 0,
+            process: None,
+            still: None,
+            inbox: Vec::new(),
+            due: Time::ZERO,
+            belongs: false,
+            started: 0,
+            keeps_start: false,
+            has_run: false,
+            ran: None,
+            files: FaultyDisk::new(),
+            members: Vec::new(),
+        }
+    }
+
+    /// Returns true if the process is running and not paused.
+    pub(super) fn is_awake(&self) -> bool {
+        self.process.is_some() && self.still.is_none()
+    }
+
+    /// Kills the process, and deletes the data directory if `is_wiped` is set.
+    pub(super) fn kill(&mut self, now: Time, is_wiped: bool) {
+        let store = self.process.take().and_then(|process| process.store);
+        self.ran = store.map(|store| (store.began, now)).or(self.ran);
+        self.still = None;
+        self.inbox.clear();
+        if is_wiped {
+            (self.files, self.members) = (FaultyDisk::new(), Vec::new());
+            self.keeps_start = false;
+        }
+    }
+
+    /// Returns true if the machine holds no cluster state.
+    pub(super) fn has_nothing(&self) -> bool {
+        self.members.is_empty() && self.replica().is_none()
+    }
+
+    pub(super) fn replica(&self) -> Option<&Replica> {
+        let store = self.process.as_ref()?.store.as_ref()?;
+        Some(&store.replica)
+    }
+}
+
+impl Process {
+    /// Converts `now` to the process's monotonic time.
+    pub(super) fn time(&self, now: Time) -> Time {
+        Time::from_start(now.since(self.began).saturating_sub(self.uncounted))
+    }
+
+    fn due(&self) -> Option<Time> {
+        let dues = [self.membership.poll_timeout(), self.store_due];
+        let due = dues.into_iter().flatten().min()?;
+        Some(self.began + self.uncounted + due.since_start())
+    }
+
+    fn note_store_due(&mut self) {
+        self.store_due = self.store.as_ref().map(Store::due);
+    }
+}
+
+impl World {
+    pub(super) fn wall(&self, at: usize) -> u64 {
+        let wall = START + self.now.since_start().as_millis() as u64;
+        wall.saturating_add_signed(self.machines[at].ahead)
+    }
+
+    /// Starts a process in the same way as `Cluster::join`.
+    pub(super) fn start(&mut self, at: usize, begin: Begin) -> Result<(), String> {
+        self.end(at)?;
+        let (wall, random) = (self.wall(at), self.rng.next_u64());
+        let region = self.region(at);
+        let machine = &mut self.machines[at];
+        let (name, address) = (machine.name.clone(), format!("{}:7400", machine.name));
+        self.has_gone_back |= wall < machine.started && !machine.keeps_start;
+        if wall > machine.started {
+            (machine.started, machine.keeps_start) = (wall, false);
+        }
+        let membership: Box<dyn Membership> = if begin == Begin::Reader {
+            let reader = ReaderMembership::new(name, address, random);
+            Box::new(reader.in_region(region))
+        } else {
+            let generation = wall << 16 | random & 0xffff;
+            let founds = begin == Begin::Founder;
+            let timing = SwimTiming {
+                remove_after: self.setting.shorten(DAY),
+                ..PROBES
+            };
+            let mut swim = Swim::new(name.clone(), address, generation, founds, timing, random);
+            swim = swim.in_region(region);
+            if let Some(nodes) = self.setting.nodes {
+                swim = swim.of_nodes(nodes);
+            }
+            let was_member = |member: &Member| member.node == name && member.state.is_member();
+            if machine.members.iter().any(was_member) {
+                swim = swim.resume(&machine.members);
+            }
+            Box::new(swim)
+        };
+        machine.process = Some(Process {
+            began: self.now,
+            uncounted: Duration::ZERO,
+            last_turn: Time::ZERO,
+            membership,
+            store: None,
+            store_due: None,
+            wires: BTreeMap::new(),
+            version: None,
+            has_store: begin != Begin::Joiner,
+            founds: begin == Begin::Founder,
+        });
+        self.turn(at)?;
+        self.look_at_wires()
+    }
+
+    /// Returns the time up to which the machine's writes are certain to be on disk, and on any
+    /// reachable nodes.
+    pub(super) fn written_until(&self, at: usize) -> Time {
+        let machine = &self.machines[at];
+        let ended = machine.ran.filter(|_| machine.process.is_none());
+        let last = machine.still.map(|still| still.since);
+        let last = last.or(ended.map(|(_, end)| end)).unwrap_or(self.now);
+        last.before(WRITE * 2)
+    }
+
+    /// Stops checking keys written by an isolated process with a wrong clock. Its deadlines are
+    /// never corrected if it exits before reaching a peer.
+    pub(super) fn forgive_deadlines(&mut self, at: usize) {
+        let machine = &self.machines[at];
+        let is_wrong = machine.ahead.abs() >= 1_000;
+        let process = machine.process.as_ref().filter(|_| is_wrong);
+        if let Some(process) = process.filter(|process| process.wires.is_empty()) {
+            self.forgive(at, process.began);
+        }
+    }
+
+    /// Stops the process, if any, and closes its connections. A paused process cannot flush to disk
+    /// first.
+    pub(super) fn end(&mut self, at: usize) -> Result<(), String> {
+        if self.machines[at].is_awake() {
+            self.write(at)?;
+        } else if self.machines[at].process.is_some() {
+            self.forgive(at, self.written_until(at));
+        }
+        self.forgive_deadlines(at);
+        self.machines[at].kill(self.now, false);
+        for other in 0..self.machines.len() {
+            self.end_wire(at, other)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one iteration of the driver loop, in the same order as the real driver. Does nothing
+    /// while the process is paused.
+    pub(super) fn turn(&mut self, at: usize) -> Result<(), String> {
+        self.turn_after(at, true)
+    }
+
+    /// Like `turn`, after an input. `was_for_store` is false if the input only concerned
+    /// membership.
+    pub(super) fn turn_after(&mut self, at: usize, was_for_store: bool) -> Result<(), String> {
+        let machine = &mut self.machines[at];
+        let is_awake = machine.is_awake();
+        let Some(process) = machine.process.as_mut().filter(|_| is_awake) else {
+            return Ok(());
+        };
+        let time = process.time(self.now);
+        if time < std::mem::replace(&mut process.last_turn, time) {
+            return Err(format!("time goes back for {}", machine.name));
+        }
+        let has_changed = self.turn_of_members(at)?;
+        let process = self.machines[at].process.as_ref();
+        let store_due = process.and_then(|process| process.store_due);
+        let is_due = store_due.is_some_and(|due| due <= time);
+        if was_for_store || has_changed || is_due {
+            self.turn_of_store(at, is_due)?;
+            if let Some(process) = &mut self.machines[at].process {
+                process.note_store_due();
+            }
+        }
+        let machine = &mut self.machines[at];
+        let due = machine.process.as_ref().and_then(Process::due);
+        let soon = self.now + Duration::from_micros(1);
+        machine.due = due.map_or(Time::from_start(Duration::MAX), |due| due.max(soon));
+        Ok(())
+    }
+
+    /// Drives the membership protocol and returns true if the member list changed.
+    fn turn_of_members(&mut self, at: usize) -> Result<bool, String> {
+        let now = self.now;
+        let Some(process) = &mut self.machines[at].process else {
+            return Ok(false);
+        };
+        let time = process.time(now);
+        if process
+            .membership
+            .poll_timeout()
+            .is_some_and(|due| due <= time)
+        {
+            process.membership.handle_timeout(time);
+        }
+        let version = process.membership.version();
+        let has_changed = process.version.replace(version) != Some(version);
+        let messages = std::iter::from_fn(|| process.membership.poll_message());
+        let messages: Vec<_> = messages.collect();
+        let unwanted = std::iter::from_fn(|| process.membership.poll_unwanted());
+        let unwanted: Vec<NodeId> = unwanted.collect();
+        for message in messages {
+            if let Some(to) = self.number(&message.to) {
+                self.send(at, to, membership_frame(&message.bytes), message.lossy);
+            }
+        }
+        for node in unwanted {
+            if let Some(other) = self.number(&node) {
+                self.end_wire(at, other)?;
+            }
+        }
+        if has_changed {
+            self.members_changed(at)?;
+        }
+        Ok(has_changed)
+    }
+
+    fn members_changed(&mut self, at: usize) -> Result<(), String> {
+        let now = self.now;
+        let Some(process) = &mut self.machines[at].process else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        let members = process.membership.members();
+        match &mut process.store {
+            Some(store) => {
+                store.replica.set_members(time, &members);
+                store.write_at.get_or_insert(time + WRITE);
+            }
+            None if process.has_store && process.membership.has_joined() => {
+                self.start_store(at, &members)?;
+            }
+            None => {}
+        }
+        self.weigh_removals(at, &members)
+    }
+}

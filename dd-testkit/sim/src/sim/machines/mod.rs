@@ -1,0 +1,91 @@
+//! Simulates operational faults: wrong clocks, paused processes, restarts from a data directory,
+//! and removed members that return, over spans of days.
+//!
+//! Merging is tested elsewhere. This module checks the decisions that replicas make on their own:
+//! that a key has expired, that a member is gone, or that a tombstone or context entry is no longer
+//! needed. None of these may discard data that is still needed.
+//!
+//! The replica, membership and storage code is real, and each machine mimics the store's driver, in
+//! the same order. Clients write distinguishable values. At the end, all machines are running and
+//! connected. Every write that was not deleted and has not expired must then be present, and after
+//! a few hours nothing else may remain.
+
+mod checks;
+mod clients;
+mod history;
+mod machine;
+mod random;
+mod sales;
+mod store;
+mod wires;
+mod world;
+
+pub use history::{Command, HISTORIES, History, Node, Step};
+
+use dd_testkit::Rng;
+
+use crate::sim::{Failure, Tally};
+use random::Use;
+use world::{Setting, World};
+
+/// Runs `history` and checks the final state.
+///
+/// # Errors
+///
+/// Returns a description of the failure, with a log of the preceding steps.
+pub fn play(history: &History) -> Result<Tally, String> {
+    let setting = Setting {
+        nodes: history.nodes,
+        ..Setting::default()
+    };
+    World::new(0, setting).play(history.steps)
+}
+
+/// Runs the random history for `seed`.
+///
+/// # Errors
+///
+/// Returns a [`Failure`] with a minimized failing history.
+pub fn run(seed: u64) -> Result<Tally, Failure> {
+    run_with(seed, Use::Sessions)
+}
+
+/// Runs a random history in which clients buy tickets from a [budget](dd_gossip::Budget).
+///
+/// # Errors
+///
+/// Returns a [`Failure`] with a minimized failing history.
+pub fn run_sale(seed: u64) -> Result<Tally, Failure> {
+    run_with(seed, Use::Tickets)
+}
+
+fn run_with(seed: u64, clients: Use) -> Result<Tally, Failure> {
+    let mut rng = Rng::new(seed);
+    let tickets = matches!(clients, Use::Tickets).then(|| sales::supply(&mut rng));
+    let setting = Setting {
+        tickets,
+        nodes: rng.chance(50).then_some(3),
+        are_in_regions: rng.chance(20),
+        reads_first: rng.chance(50),
+    };
+    let mut steps = random::steps(&mut rng, clients);
+    let play = |steps: &[Step]| World::new(seed, setting).play(steps);
+    let mut what = match play(&steps) {
+        Ok(tally) => return Ok(tally),
+        Err(what) => what,
+    };
+    let mut size = steps.len().div_ceil(2);
+    while size > 0 {
+        let mut at = 0;
+        while at < steps.len() {
+            let end = (at + size).min(steps.len());
+            let fewer = [&steps[..at], &steps[end..]].concat();
+            match play(&fewer) {
+                Err(error) => (steps, what) = (fewer, error),
+                Ok(_) => at = end,
+            }
+        }
+        size /= 2;
+    }
+    Err(Failure { seed, what })
+}

@@ -1,0 +1,205 @@
+//! Generates random histories from a few client commands and faults. Many end with a node
+//! returning.
+
+use dd_testkit::Rng;
+
+use crate::sim::machines::history::{Command, Node, Step};
+use crate::sim::machines::world::HASTE;
+
+/// Fault durations in seconds. The longest exceeds the time within which a removed member may
+/// return.
+const LASTS: [u64; 7] = [2, 5, 15, 60, 120, 250, 400];
+
+/// Generates the steps of a random history.
+pub(super) fn steps(rng: &mut Rng, clients: Use) -> Vec<Step> {
+    let first = [Use::Sessions, Use::Carts, Use::Counters][rng.below(3)];
+    let haste = match clients {
+        Use::Tickets => HASTE as usize,
+        _ => 1,
+    };
+    let mut plan = Plan {
+        length: [60, 200, 400][rng.below(3)] / haste,
+        lasts: LASTS.map(|lasts| lasts.div_ceil(haste as u64)),
+        nodes: if rng.chance(25) { 4 } else { 3 },
+        uses: match clients {
+            Use::Tickets => vec![Use::Tickets],
+            _ => vec![first, Use::Sessions][..1 + rng.below(2)].to_vec(),
+        },
+        loses_folders: rng.chance(30),
+        has_wrong_clock: false,
+        rng,
+        steps: Vec::new(),
+    };
+    if plan.nodes > 3 {
+        let at = plan.rng.below(30) as u64;
+        plan.add(at, Step::Start(Node::D));
+    }
+    if plan.rng.chance(15) {
+        plan.add(0, Step::StartReader(Node::E));
+    }
+    for kind in plan.uses.clone() {
+        plan.add_clients(kind);
+    }
+    for _ in 0..plan.rng.below(6) {
+        plan.add_fault();
+    }
+    plan.finish()
+}
+
+/// A client workload.
+#[derive(Clone, Copy)]
+pub(super) enum Use {
+    Sessions,
+    Carts,
+    Counters,
+    Tickets,
+}
+
+/// A history under construction, with each step's time in seconds.
+struct Plan<'r> {
+    rng: &'r mut Rng,
+    length: usize,
+    lasts: [u64; LASTS.len()],
+    nodes: usize,
+    uses: Vec<Use>,
+    /// Whether nodes lose their data directories. If so, clocks stay correct, because a node that
+    /// loses both would start with an earlier incarnation.
+    loses_folders: bool,
+    has_wrong_clock: bool,
+    steps: Vec<(u64, Step)>,
+}
+
+impl Plan<'_> {
+    fn add(&mut self, at: u64, step: Step) {
+        self.steps.push((at, step));
+    }
+
+    fn some_time(&mut self) -> u64 {
+        self.rng.below(self.length) as u64
+    }
+
+    fn some_node(&mut self) -> Node {
+        Node::ALL[self.rng.below(self.nodes)]
+    }
+
+    fn command(&mut self, kind: Use) -> Command {
+        let lasts = [30, 120, 900, 7_200][self.rng.below(4)];
+        match (kind, self.rng.below(8)) {
+            (Use::Tickets, 0) => Command::CountTickets,
+            (Use::Tickets, n) => Command::Buy(n as u64),
+            (Use::Carts, _) => Command::Add("cart-1"),
+            (Use::Counters, 0) => Command::Delete("count-1"),
+            (Use::Counters, _) => Command::Count("count-1"),
+            (Use::Sessions, 0..=2) => Command::Expire("session", lasts),
+            (Use::Sessions, 3) => Command::Persist("session"),
+            (Use::Sessions, 4..=5) => Command::Add("session"),
+            (Use::Sessions, 6) => Command::Set("session", Some(lasts)),
+            (Use::Sessions, _) => Command::Delete("session"),
+        }
+    }
+
+    fn add_clients(&mut self, kind: Use) {
+        let (mut at, node) = (self.rng.below(20) as u64, self.some_node());
+        match kind {
+            Use::Sessions => {
+                let lasts = [None, Some(60), Some(900), Some(7_200)][self.rng.below(4)];
+                self.add(at, Step::At(node, Command::Set("session", lasts)));
+            }
+            Use::Carts => {
+                let every = 3 + self.rng.below(4) as u64;
+                let command = self.command(kind);
+                return self.add(at, Step::Every(every, node, command));
+            }
+            Use::Tickets => {
+                self.add(0, Step::At(node, Command::CountTickets));
+                let command = Command::Buy(1 + self.rng.below(3) as u64);
+                let every = 1 + self.rng.below(6) as u64;
+                self.add(1, Step::Every(every, node, command));
+            }
+            Use::Counters => {}
+        }
+        for _ in 0..self.rng.below(7) {
+            at += self.rng.below(self.length / 4) as u64;
+            let (node, command) = (self.some_node(), self.command(kind));
+            self.add(at, Step::At(node, command));
+        }
+    }
+
+    /// Partitions `node` for a while. Its clients may keep sending commands.
+    fn add_absence(&mut self, at: u64, node: Node, cut: Step) {
+        let lasts = self.lasts[self.rng.below(LASTS.len())];
+        self.add(at, cut);
+        self.add(at + lasts, Step::Heal);
+        for kind in self.uses.clone() {
+            let (later, command) = (self.rng.below(lasts as usize) as u64, self.command(kind));
+            self.add(at + later, Step::At(node, command));
+        }
+    }
+
+    fn add_fault(&mut self) {
+        let (at, node) = (self.some_time(), self.some_node());
+        let end = at + self.lasts[self.rng.below(LASTS.len())];
+        let other = Node::ALL[(node as usize + 1 + self.rng.below(2)) % 3];
+        let kinds = if self.loses_folders { 3 } else { 2 };
+        let ends = [Step::Stop(node), Step::Kill(node), Step::Wipe(node)][self.rng.below(kinds)];
+        match self.rng.below(11) {
+            0..=1 => {
+                self.add(at, ends);
+                self.add(end, Step::Start(node));
+            }
+            2 => {
+                let others = Node::ALL.into_iter().take(3);
+                for other in others.filter(|other| *other != node) {
+                    let later = self.rng.below(4) as u64;
+                    self.add(at + later, Step::Stop(other));
+                    self.add(at + 4 + later, Step::Start(other));
+                }
+            }
+            3..=4 => {
+                let still = [Step::Pause(node), Step::Sleep(node)][self.rng.below(2)];
+                self.add(at, still);
+                self.add(end, Step::Resume(node));
+            }
+            5 => {
+                let cut = [Step::Cut(node), Step::Part(node, other)][self.rng.below(2)];
+                self.add_absence(at, node, cut);
+            }
+            6..=7 => {
+                self.add_absence(at, node, Step::Cut(node));
+                let later = self.rng.below(20) as u64;
+                self.add(at + later, Step::Remove(other, node));
+            }
+            8..=9 if !self.loses_folders && !std::mem::replace(&mut self.has_wrong_clock, true) => {
+                let ahead = [-100_000, -3_000, 3_000, 200_000][self.rng.below(4)];
+                self.add(at, Step::Clock(node, ahead));
+                if self.rng.chance(70) {
+                    self.steps.insert(0, (at, ends));
+                    self.add(at + 1, Step::Start(node));
+                }
+                if self.rng.chance(50) {
+                    self.add(end, Step::Clock(node, 0));
+                }
+            }
+            _ if self.nodes == 3 => {
+                for n in 0..1 + self.rng.below(4) as u64 {
+                    let lives = [5, 35, 900, 5_000][self.rng.below(4)];
+                    self.add(at + 20 * n, Step::FailToStart(Node::D, lives));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn finish(mut self) -> Vec<Step> {
+        self.steps.sort_by_key(|(at, _)| *at);
+        let (mut now, mut steps) = (0, Vec::new());
+        for (at, step) in self.steps {
+            if at > now {
+                steps.push(Step::Pass(at - now));
+                now = at;
+            }
+            steps.push(step);
+        }
+        steps
+    }
+}

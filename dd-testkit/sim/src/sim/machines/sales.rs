@@ -1,0 +1,286 @@
+//! A ticket sale, in which clients on every node buy units of a [budget](dd_gossip::Budget).
+//! Tickets must never be oversold, and at the end no buyer may be turned away while tickets remain.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dd_gossip::{Budget, Count, CountError, Ended, Hand, Replica, Supply, Time, UpdateError};
+use dd_testkit::Rng;
+
+use crate::sim::machines::store::Store;
+use crate::sim::machines::world::World;
+
+/// Number of tickets per history, or per time window.
+const TICKETS: u64 = 20;
+/// Length of a window, in milliseconds.
+const WINDOW: u64 = 10_000;
+/// Time allowed at the end for selling the remaining tickets.
+const SELLS_OUT: Duration = Duration::from_secs(5 * 60);
+/// Timeout for a count. A count waits for removed nodes, so this exceeds the time within which they
+/// may return.
+const COUNTS: Duration = Duration::from_secs(90);
+/// Number of counts or windows within which everything must sell, if buying is possible at all.
+/// More attempts would hide lost units by replenishing them.
+const TRIES: usize = 2;
+/// Number of rounds in which buyers request tickets on every node. All rounds fit in one window.
+const ROUNDS: usize = 16;
+const ROUND: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Sales {
+    /// Tickets sold per window. A fixed stock has a single window.
+    sold: BTreeMap<u64, u64>,
+    /// Whether a client has started a count, which opens the sale.
+    is_on: bool,
+}
+
+/// One process's sales state.
+pub(super) struct Counter {
+    hand: Hand,
+    count: Option<Count>,
+    buyers: u64,
+    /// The number of the claim that the buyers are waiting for.
+    claim: Option<u64>,
+    /// Number of finished claims at the last check.
+    ended: u64,
+}
+
+impl Counter {
+    pub(super) fn new(supply: Supply) -> Self {
+        Self {
+            hand: Hand::new(budget(supply)),
+            count: None,
+            buyers: 0,
+            claim: None,
+            ended: 0,
+        }
+    }
+
+    pub(super) fn due(&self) -> Option<Time> {
+        self.hand.poll_timeout()
+    }
+}
+
+/// Picks the ticket supply for a random history.
+pub(super) fn supply(rng: &mut Rng) -> Supply {
+    let every = |forgives| Supply::Every {
+        millis: WINDOW,
+        limit: TICKETS,
+        forgives,
+    };
+    match rng.below(4) {
+        0..=1 => Supply::Stock,
+        kind => every(kind == 2),
+    }
+}
+
+fn budget(supply: Supply) -> Budget {
+    let key = b"tickets".to_vec();
+    Budget { key, supply }
+}
+
+/// Returns a variant of the budget that does not grant units again after most nodes have forgotten
+/// them.
+fn strict(supply: Supply) -> Budget {
+    budget(match supply {
+        Supply::Every { millis, limit, .. } => Supply::Every {
+            millis,
+            limit,
+            forgives: false,
+        },
+        Supply::Stock => Supply::Stock,
+    })
+}
+
+/// Returns the window in which `replica` is selling, or `None` if it may resell units that most
+/// nodes have forgotten.
+fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
+    let Supply::Every { millis, .. } = supply else {
+        return Some(0);
+    };
+    strict(supply).left(replica, time)?;
+    Some(replica.members_wall(time)? / millis)
+}
+
+impl World {
+    /// Adds `tickets` buyers on node `at`.
+    pub(super) fn buy(&mut self, at: usize, tickets: u64) -> Result<(), String> {
+        if let Some(store) = self.open_store(at) {
+            store.tickets.buyers += tickets;
+        }
+        self.turn(at)
+    }
+
+    /// Opens the sale and, for a fixed stock, starts counting the remaining tickets on node `at`.
+    pub(super) fn count_tickets(&mut self, at: usize) -> Result<(), String> {
+        self.sales.is_on = true;
+        let (now, wall, supply) = (self.now, self.wall(at), self.setting.tickets);
+        let Some(supply) = supply.filter(|supply| *supply == Supply::Stock) else {
+            return Ok(());
+        };
+        let time = self.machines[at].process.as_ref().map(|p| p.time(now));
+        if let (Some(time), Some(store)) = (time, self.open_store(at)) {
+            if let Some(former) = store.tickets.count.take() {
+                former.end(&mut store.replica);
+            }
+            let count = Count::begin(&mut store.replica, time, wall, budget(supply));
+            store.tickets.count = Some(count.map_err(|error| error.to_string())?);
+        }
+        self.turn(at)
+    }
+
+    /// Records whether a removal by node `at` creates two majorities, which voids the budget's
+    /// guarantees.
+    ///
+    /// This happens if `at` cannot reach a majority, or if the unreachable nodes form a majority of
+    /// the members that one of them knows.
+    pub(super) fn weigh_removal(&mut self, at: usize) {
+        let is_there = |other: &usize| self.machines[*other].is_awake() && self.reach(at, *other);
+        let sides = |by: usize| {
+            let members = self.machines[by].process.as_ref()?.membership.members();
+            let members = members.iter().filter(|member| member.state.is_member());
+            let members = members.filter_map(|member| self.number(&member.node));
+            let (here, away): (Vec<_>, Vec<_>) = members.partition(is_there);
+            Some((here.len(), away.len()))
+        };
+        let others = (0..self.machines.len()).filter(|other| !self.reach(at, *other));
+        let has_two_majorities = sides(at).is_some_and(|(here, away)| here <= away)
+            || others.filter_map(sides).any(|(here, away)| here < away);
+        self.tally.two_majorities |= u64::from(has_two_majorities);
+    }
+
+    /// Advances the count, the claims and the sales on node `at`.
+    pub(super) fn sell(&mut self, at: usize, time: Time) -> Result<(), String> {
+        let wall = self.wall(at);
+        let Some(supply) = self.setting.tickets.filter(|_| self.sales.is_on) else {
+            return Ok(());
+        };
+        let sold_before = self.sales.sold.get(&0).copied().unwrap_or(0);
+        let Some(store) = self.open_store(at) else {
+            return Ok(());
+        };
+        let (replica, sale) = (&mut store.replica, &mut store.tickets);
+        let refused = |error: UpdateError| format!("a sale is refused: {error}");
+        if let Some(count) = sale.count.take_if(|count| count.is_known(replica)) {
+            let left = TICKETS.saturating_sub(sold_before);
+            match count.fill(replica, time, wall, left) {
+                Ok(()) | Err(CountError::Overtaken | CountError::Repaired) => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
+        sale.hand.poll(replica, time, wall).map_err(refused)?;
+        let mut sold = 0;
+        while sale.buyers > 0 {
+            if sale.hand.spend(replica, time, 1) {
+                (sale.buyers, sold, sale.claim) = (sale.buyers - 1, sold + 1, None);
+                continue;
+            }
+            let (ended, how) = sale.hand.ended();
+            if sale.claim.is_some_and(|claim| ended < claim) {
+                break;
+            }
+            if sale.claim.is_some() && how != Some(Ended::Void) {
+                // The buyers are turned away: either no tickets are left or no majority responded.
+                (sale.buyers, sale.claim) = (0, None);
+                break;
+            }
+            let goes_on = sale.hand.claim(replica, time, wall, 1);
+            if !goes_on.map_err(refused)? {
+                (sale.buyers, sale.claim) = (0, None);
+            } else if sale.hand.units(replica, time) == 0 {
+                sale.claim = sale.claim.or(Some(ended + 1));
+                break;
+            }
+        }
+        // New units only arrive when a claim finishes.
+        let (ended, _) = sale.hand.ended();
+        if sold == 0 && std::mem::replace(&mut sale.ended, ended) == ended {
+            return Ok(());
+        }
+        if let Some(window) = window(replica, time, supply) {
+            *self.sales.sold.entry(window).or_default() += sold;
+        }
+        self.check_sales(supply)
+    }
+
+    /// Checks that sold and leased tickets together do not exceed the supply.
+    fn check_sales(&self, supply: Supply) -> Result<(), String> {
+        let mut sold = self.sales.sold.clone();
+        let awake = self.machines.iter().filter(|machine| machine.is_awake());
+        for process in awake.filter_map(|machine| machine.process.as_ref()) {
+            let Some(Store {
+                replica, tickets, ..
+            }) = &process.store
+            else {
+                continue;
+            };
+            let time = process.time(self.now);
+            let in_hand = tickets.hand.units(replica, time);
+            if let Some(window) = window(replica, time, supply).filter(|_| in_hand > 0) {
+                *sold.entry(window).or_default() += in_hand;
+            }
+        }
+        match sold.values().max() {
+            Some(sold) if *sold > TICKETS && self.tally.two_majorities == 0 => {
+                Err(format!("{sold} of {TICKETS} tickets are sold, or in hand"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks that the rest of the stock, or one whole window, can be sold.
+    pub(super) fn sell_out(&mut self) -> Result<(), String> {
+        if !self.sales.is_on || self.tally.two_majorities > 0 {
+            return Ok(());
+        }
+        let until = self.now + SELLS_OUT;
+        let (mut sold, mut failed) = (0, 0);
+        while self.now < until && failed < TRIES {
+            let window = self.begin_to_sell()?;
+            for _ in 0..ROUNDS {
+                for at in 0..self.machines.len() {
+                    self.buy(at, 3)?;
+                }
+                self.pass(ROUND)?;
+                sold = self.sales.sold.get(&window).copied().unwrap_or(0);
+                if sold == TICKETS {
+                    return Ok(());
+                }
+            }
+            // The attempt does not count if buying was impossible, because a removed node may still
+            // return or a majority lost its state.
+            failed += usize::from(self.is_selling(0));
+        }
+        Err(format!("only {sold} of {TICKETS} tickets can be sold"))
+    }
+
+    /// Returns true if node `at` knows how many tickets are left.
+    fn is_selling(&self, at: usize) -> bool {
+        let (process, supply) = (self.machines[at].process.as_ref(), self.setting.tickets);
+        let left = process.zip(supply).and_then(|(process, supply)| {
+            let replica = &process.store.as_ref()?.replica;
+            strict(supply).left(replica, process.time(self.now))
+        });
+        left.is_some()
+    }
+
+    /// Counts the stock or waits for the next window. Returns the window's number.
+    fn begin_to_sell(&mut self) -> Result<u64, String> {
+        if self.setting.tickets != Some(Supply::Stock) {
+            let rest = WINDOW - self.wall(0) % WINDOW;
+            // The window starts slightly later on some clocks.
+            self.pass(Duration::from_millis(rest) + ROUND)?;
+            return Ok(self.wall(0) / WINDOW);
+        }
+        self.count_tickets(0)?;
+        let until = self.now + COUNTS;
+        let is_counting = |world: &mut Self| {
+            let store = world.open_store(0);
+            store.is_some_and(|store| store.tickets.count.is_some())
+        };
+        while self.now < until && is_counting(self) {
+            self.pass(ROUND)?;
+        }
+        Ok(0)
+    }
+}

@@ -1,0 +1,241 @@
+//! A process's replica and files, driven in the same way as by the real store.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dd_gossip::{
+    ClusterId, Config, Damage, DiskLog, Event, Member, NodeId, Replica, Supply, Time, UpdateError,
+};
+use dd_testkit::FaultyDisk;
+
+use crate::sim::machines::clients::{CART, IDLE, ONLINE, Set};
+use crate::sim::machines::sales::Counter;
+use crate::sim::machines::world::World;
+
+/// Delay between a change and writing it to disk.
+pub(super) const WRITE: Duration = Duration::from_secs(1);
+
+pub(super) struct Store {
+    pub(super) replica: Replica,
+    log: DiskLog<FaultyDisk>,
+    pub(super) write_at: Option<Time>,
+    pub(super) began: Time,
+    damage: Option<Damage>,
+    pub(super) tickets: Counter,
+}
+
+impl Store {
+    /// Returns when the next timer fires, in process time.
+    pub(super) fn due(&self) -> Time {
+        let dues = [self.write_at, self.tickets.due()];
+        let dues = dues.into_iter().flatten();
+        dues.fold(self.replica.poll_timeout(), Time::min)
+    }
+}
+
+impl World {
+    /// Starts the store of a process that has joined, in the same way as `DistributedData::start`.
+    pub(super) fn start_store(&mut self, at: usize, members: &[Member]) -> Result<(), String> {
+        let (now, wall) = (self.now, self.wall(at));
+        let setting = self.setting;
+        let (nonce, seed) = (self.rng.next_u64(), self.rng.next_u64());
+        let names: Vec<NodeId> = self.machines.iter().map(|m| m.name.clone()).collect();
+        let machine = &mut self.machines[at];
+        let (name, files) = (machine.name.clone(), machine.files.clone());
+        let Some(process) = &mut machine.process else {
+            return Ok(());
+        };
+        let (time, is_reader) = (process.time(now), process.membership.is_reader());
+        let cluster = "sim"
+            .parse::<ClusterId>()
+            .map_err(|error| format!("{error}"))?;
+        // A read replica has a separate data directory, which starts empty here.
+        let files = if is_reader { FaultyDisk::new() } else { files };
+        let opened = DiskLog::open(files, &cluster, &name, seed);
+        let mut opened = opened.map_err(|error| format!("the disk of {name}: {error}"))?;
+        let written = opened.log.forget_vote();
+        written.map_err(|error| format!("the disk of {name}: {error}"))?;
+        let others = members.iter().filter(|member| member.state.is_member());
+        let others = others.map(|member| member.node.clone());
+        let config = Config {
+            peers: if is_reader {
+                Vec::new()
+            } else {
+                others.collect()
+            },
+            bootstrap: process.founds && opened.restored.is_none(),
+            timing: setting.timing(),
+            ..Config::new(
+                cluster,
+                name.clone(),
+                name.incarnation(wall, seed as u16),
+                nonce,
+            )
+        };
+        let mut replica = match opened.restored {
+            restored if is_reader => Replica::reader(config, restored, time),
+            Some(restored) => Replica::resume(config, restored, time),
+            None => Replica::new(config, time),
+        };
+        let mut log = opened.log;
+        log.adopt(&replica.disk_snapshot());
+        replica.handle_kept(time, &log.kept());
+        replica.set_members(time, members);
+        for other in process.wires.keys() {
+            replica.handle_connected(time, &names[*other]);
+        }
+        if !is_reader {
+            let written = replica
+                .own(time, ONLINE)
+                .and_then(|()| replica.expire_idle(time, wall, CART.as_bytes(), Some(IDLE)))
+                .and_then(|()| {
+                    let key = [ONLINE, name.as_str().as_bytes(), b"/here"].concat();
+                    replica.update::<Set, _, UpdateError>(time, wall, &key, |set| {
+                        set.insert(&nonce);
+                        Ok(())
+                    })
+                });
+            written.map_err(|error| error.to_string())?;
+        }
+        machine.has_run = true;
+        process.store = Some(Store {
+            replica,
+            log,
+            write_at: Some(time + WRITE),
+            began: now,
+            damage: None,
+            tickets: Counter::new(setting.tickets.unwrap_or(Supply::Stock)),
+        });
+        Ok(())
+    }
+
+    /// Returns the store of node `at` if it is serving clients.
+    pub(super) fn open_store(&mut self, at: usize) -> Option<&mut Store> {
+        let machine = &mut self.machines[at];
+        let is_awake = machine.is_awake();
+        let process = machine.process.as_mut().filter(|_| is_awake)?;
+        let store = process.store.as_mut();
+        store.filter(|store| !store.replica.is_reader())
+    }
+
+    /// Runs the store's part of the driver loop. `is_due` is true if a timer has fired.
+    pub(super) fn turn_of_store(&mut self, at: usize, is_due: bool) -> Result<(), String> {
+        let (now, wall) = (self.now, self.wall(at));
+        let Some(process) = &mut self.machines[at].process else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        let Some(store) = &mut process.store else {
+            return Ok(());
+        };
+        store.replica.set_wall(time, wall);
+        if is_due {
+            store.replica.handle_timeout(time);
+        }
+        process.membership.set_current(store.replica.is_current());
+        while let Some(event) = store.replica.poll_event() {
+            if let Event::Damaged(damage) = event {
+                store.damage = Some(damage);
+            }
+        }
+        self.sell(at, time)?;
+        let process = self.machines[at].process.as_mut();
+        let Some(store) = process.and_then(|process| process.store.as_mut()) else {
+            return Ok(());
+        };
+        let has_news = store.write_at.is_none() && !store.log.has(&store.replica.disk_snapshot());
+        if has_news {
+            store.write_at = Some(time + WRITE);
+        }
+        let is_due = store.write_at.is_some_and(|due| due <= time);
+        let mends = store.damage.is_some() && store.replica.can_catch_up();
+        if mends {
+            self.reset(at)?;
+        }
+        self.transmit(at);
+        if is_due {
+            self.write(at)?;
+        }
+        Ok(())
+    }
+
+    fn transmit(&mut self, at: usize) {
+        let now = self.now;
+        let mut frames: Vec<(NodeId, Bytes)> = Vec::new();
+        if let Some(process) = &mut self.machines[at].process {
+            let time = process.time(now);
+            let Some(store) = &mut process.store else {
+                return;
+            };
+            let ready: Vec<NodeId> = store.replica.ready_peers().cloned().collect();
+            for peer in ready {
+                while let Some(frame) = store.replica.poll_transmit(time, &peer) {
+                    frames.push((peer.clone(), frame));
+                }
+            }
+        }
+        for (peer, frame) in frames {
+            if let Some(to) = self.number(&peer) {
+                self.send(at, to, frame, false);
+            }
+        }
+    }
+
+    /// Commits the state of node `at` to disk, like the real disk writer thread.
+    pub(super) fn write(&mut self, at: usize) -> Result<(), String> {
+        let now = self.now;
+        let machine = &mut self.machines[at];
+        let Some(process) = &mut machine.process else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        let Some(store) = &mut process.store else {
+            return Ok(());
+        };
+        store.write_at = None;
+        let snapshot = store.replica.disk_snapshot();
+        if !store.replica.is_caught_up() && !store.log.is_contained_in(&snapshot) {
+            store.write_at = Some(time + WRITE);
+            return Ok(());
+        }
+        if !store.replica.is_reader() {
+            machine.members = process
+                .membership
+                .members()
+                .iter()
+                .map(Member::kept)
+                .collect();
+        }
+        let written = store.log.commit(&snapshot);
+        let written = written.map_err(|error| format!("the disk of {}: {error}", machine.name))?;
+        store.replica.handle_kept(time, &written);
+        machine.keeps_start |= !store.replica.is_reader();
+        Ok(())
+    }
+
+    /// Resets a replica that has reported damage, like the real driver.
+    fn reset(&mut self, at: usize) -> Result<(), String> {
+        let (now, wall, nonce) = (self.now, self.wall(at), self.rng.next_u64());
+        let names: Vec<NodeId> = self.machines.iter().map(|m| m.name.clone()).collect();
+        let name = &names[at];
+        let Some(process) = &mut self.machines[at].process else {
+            return Ok(());
+        };
+        let (time, members) = (process.time(now), process.membership.members());
+        let Some(store) = &mut process.store else {
+            return Ok(());
+        };
+        let damage = store.damage.take();
+        let incarnation = name.incarnation(wall, nonce as u16);
+        store.replica = store.replica.reset(incarnation, nonce, time);
+        store.replica.set_wall(time, wall);
+        store.replica.set_members(time, &members);
+        for other in process.wires.keys() {
+            store.replica.handle_connected(time, &names[*other]);
+        }
+        self.say(format!("{name} begins anew: {damage:?}"));
+        self.tally.made_anew += 1;
+        self.forgive_if_late(at);
+        Ok(())
+    }
+}

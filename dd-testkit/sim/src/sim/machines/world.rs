@@ -1,0 +1,327 @@
+//! The event loop that advances time and executes the steps of a history.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dd_gossip::{Supply, Time, Timing};
+use dd_testkit::Rng;
+
+use crate::sim::Tally;
+use crate::sim::machines::clients::{Clients, Regular};
+use crate::sim::machines::history::{Node, Step};
+use crate::sim::machines::machine::{Begin, Machine, Still};
+use crate::sim::machines::sales::Sales;
+use crate::sim::machines::wires::{Frame, Wire};
+use crate::trace::Trace;
+
+/// How long a removed member may return, and how long tombstones are kept for an absent one. A real
+/// cluster uses one day.
+pub(super) const DAY: Duration = Duration::from_secs(5 * 60);
+/// Factor by which days, faults and quiet periods are shortened in ticket sales. A claim takes only
+/// milliseconds, and that is when it can go wrong.
+pub(super) const HASTE: u32 = 8;
+/// Interval between reachability checks.
+const LOOK: Duration = Duration::from_secs(1);
+/// Initial cluster size (`FIRST`), and the time allowed for the cluster to form (`BEGINNING`).
+const FIRST: usize = 3;
+const BEGINNING: Duration = Duration::from_secs(20);
+
+/// The configuration of a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Setting {
+    /// The configured cluster size, if any.
+    pub(super) nodes: Option<usize>,
+    /// Whether machines alternate between two regions.
+    pub(super) are_in_regions: bool,
+    /// Whether a resumed process reads some frames before its timers fire. Usually the timers come
+    /// first.
+    pub(super) reads_first: bool,
+    /// The ticket supply, if this run is a ticket sale.
+    pub(super) tickets: Option<Supply>,
+}
+
+impl Setting {
+    /// Scales a day or a quiet period to its length in this run.
+    pub(super) fn shorten(&self, time: Duration) -> Duration {
+        time / self.tickets.map_or(1, |_| HASTE)
+    }
+
+    /// Returns the timing configuration of the stores.
+    pub(super) fn timing(&self) -> Timing {
+        let usual = Timing {
+            away: self.shorten(DAY),
+            ..Timing::default()
+        };
+        if self.tickets.is_none() {
+            return usual;
+        }
+        // Otherwise half of all frames would compare states that are already equal.
+        Timing {
+            exchange: usual.exchange * 4,
+            relay: usual.relay * 2,
+            seal: self.shorten(usual.seal),
+            ..usual
+        }
+    }
+}
+
+pub(super) struct World {
+    pub(super) rng: Rng,
+    pub(super) now: Time,
+    pub(super) machines: Vec<Machine>,
+    pub(super) setting: Setting,
+    /// Frames in flight, keyed by arrival time and send order.
+    pub(super) frames: BTreeMap<(Time, u64), Frame>,
+    pub(super) order: u64,
+    pub(super) carried: u64,
+    /// Open connections, keyed by their pair of machines.
+    pub(super) wires: BTreeMap<(usize, usize), Wire>,
+    look_at: Time,
+    /// Machines that are partitioned from the rest.
+    pub(super) apart: BTreeSet<usize>,
+    /// Pairs of machines whose link is broken.
+    pub(super) parted: BTreeSet<(usize, usize)>,
+    pub(super) clients: Clients,
+    pub(super) sales: Sales,
+    /// Whether all nodes lost their data directories at once, so that a new cluster would have to
+    /// be bootstrapped.
+    pub(super) is_lost: bool,
+    /// Whether a node restarted with an earlier incarnation, because it had run with a fast clock
+    /// and had no record of that on disk. The later incarnation then stays in contexts.
+    pub(super) has_gone_back: bool,
+    /// Removal times, keyed by node and generation.
+    pub(super) removed: BTreeMap<(usize, u64), Time>,
+    pub(super) tally: Tally,
+    /// A hash of all delivered frames.
+    pub(super) trace: Trace,
+    said: Vec<String>,
+}
+
+impl World {
+    pub(super) fn new(seed: u64, setting: Setting) -> Self {
+        Self {
+            rng: Rng::new(seed),
+            now: Time::ZERO,
+            machines: Node::ALL.into_iter().map(Machine::new).collect(),
+            setting,
+            frames: BTreeMap::new(),
+            order: 0,
+            carried: 0,
+            wires: BTreeMap::new(),
+            look_at: Time::ZERO,
+            apart: BTreeSet::new(),
+            parted: BTreeSet::new(),
+            clients: Clients::default(),
+            sales: Sales::default(),
+            is_lost: false,
+            has_gone_back: false,
+            removed: BTreeMap::new(),
+            tally: Tally::default(),
+            trace: Trace::default(),
+            said: Vec::new(),
+        }
+    }
+
+    /// Appends a line to the log that is shown on failure.
+    pub(super) fn say(&mut self, what: String) {
+        let seconds = self.now.since_start().as_secs_f32();
+        self.said.push(format!("{seconds:9.1}  {what}"));
+    }
+
+    /// Runs `steps` and checks the final state.
+    pub(super) fn play(mut self, steps: &[Step]) -> Result<Tally, String> {
+        let done = self.play_on(steps);
+        done.map_err(|what| format!("{}\n=> {what}", self.said.join("\n")))?;
+        Ok(Tally {
+            runs: 1,
+            frames: self.carried,
+            simulated_seconds: self.now.since_start().as_secs(),
+            trace: self.trace.hash(),
+            ..self.tally
+        })
+    }
+
+    fn play_on(&mut self, steps: &[Step]) -> Result<(), String> {
+        for at in 0..FIRST {
+            let begin = if at == 0 {
+                Begin::Founder
+            } else {
+                Begin::Member
+            };
+            self.machines[at].belongs = true;
+            self.start(at, begin)?;
+        }
+        self.pass(self.setting.shorten(BEGINNING))?;
+        for step in steps {
+            if !matches!(step, Step::Pass(_)) {
+                self.say(format!("{step:?}"));
+            }
+            self.step(*step)?;
+        }
+        self.finish()
+    }
+
+    pub(super) fn step(&mut self, step: Step) -> Result<(), String> {
+        let now = self.now;
+        match step {
+            Step::Pass(seconds) => self.pass(Duration::from_secs(seconds)),
+            Step::At(node, command) => self.command(node as usize, command),
+            Step::Every(seconds, node, command) => {
+                let every = Duration::from_secs(seconds);
+                let (next, at) = (now + every, node as usize);
+                self.clients.regular.push(Regular {
+                    every,
+                    next,
+                    at,
+                    command,
+                });
+                Ok(())
+            }
+            Step::Start(node) => {
+                self.machines[node as usize].belongs = true;
+                self.start(node as usize, Begin::Member)
+            }
+            Step::StartReader(node) => self.start(node as usize, Begin::Reader),
+            Step::FailToStart(node, millis) => {
+                self.start(node as usize, Begin::Joiner)?;
+                self.pass(Duration::from_millis(millis))?;
+                self.end(node as usize)
+            }
+            Step::Stop(node) => self.end(node as usize),
+            Step::Kill(node) | Step::Wipe(node) => {
+                let (at, is_wiped) = (node as usize, matches!(step, Step::Wipe(_)));
+                self.tally.crashes += 1;
+                // The last second of writes is not on disk yet. A wipe also loses all writes made
+                // while partitioned.
+                let is_alone = !self.apart.is_empty() || !self.parted.is_empty();
+                let since = if is_wiped && is_alone {
+                    Time::ZERO
+                } else {
+                    self.written_until(at)
+                };
+                if is_wiped || self.machines[at].process.is_some() {
+                    self.forgive(at, since);
+                }
+                self.forgive_deadlines(at);
+                self.machines[at].kill(now, is_wiped);
+                let mut machines = self.machines.iter();
+                self.is_lost |= machines.all(Machine::has_nothing);
+                Ok(())
+            }
+            Step::Pause(node) | Step::Sleep(node) => {
+                let sleeps = matches!(step, Step::Sleep(_));
+                let machine = &mut self.machines[node as usize];
+                let runs = machine.is_awake();
+                machine.still = machine
+                    .still
+                    .or(runs.then_some(Still { since: now, sleeps }));
+                Ok(())
+            }
+            Step::Resume(node) => self.resume(node as usize),
+            Step::Clock(node, seconds) => {
+                self.tally.clock_jumps += 1;
+                self.machines[node as usize].ahead = seconds * 1000;
+                self.turn(node as usize)
+            }
+            Step::Cut(node) => {
+                self.apart.insert(node as usize);
+                self.look_at_wires()
+            }
+            Step::Part(a, b) => {
+                let pair = (a.min(b) as usize, a.max(b) as usize);
+                self.parted.insert(pair);
+                self.look_at_wires()
+            }
+            Step::Heal => self.heal(),
+            Step::Remove(node, whom) => self.remove(node as usize, whom as usize),
+        }
+    }
+
+    pub(super) fn heal(&mut self) -> Result<(), String> {
+        self.apart.clear();
+        self.parted.clear();
+        self.look_at_wires()
+    }
+
+    pub(super) fn resume(&mut self, at: usize) -> Result<(), String> {
+        let machine = &mut self.machines[at];
+        let Some(still) = machine.still.take() else {
+            return Ok(());
+        };
+        if let Some(process) = machine.process.as_mut().filter(|_| still.sleeps) {
+            process.uncounted += self.now.since(still.since);
+        }
+        self.go_on(at)
+    }
+
+    /// Has node `at` remove `whom` from the cluster.
+    pub(super) fn remove(&mut self, at: usize, whom: usize) -> Result<(), String> {
+        self.weigh_removal(at);
+        let (now, name) = (self.now, self.machines[whom].name.clone());
+        let machine = &mut self.machines[at];
+        let is_awake = machine.is_awake();
+        let Some(process) = machine.process.as_mut().filter(|_| is_awake) else {
+            return Ok(());
+        };
+        let time = process.time(now);
+        if process.membership.remove(time, &name) {
+            self.tally.removals += 1;
+            let members = process.membership.members();
+            let lives = members.into_iter().filter(|member| member.node == name);
+            let lives = lives.map(|member| ((whom, member.generation), now));
+            self.removed.extend(lives);
+        }
+        self.turn(at)
+    }
+
+    /// Advances time by `lasts`, processing events in order.
+    pub(super) fn pass(&mut self, lasts: Duration) -> Result<(), String> {
+        let until = self.now + lasts;
+        loop {
+            let frame = self.frames.first_key_value().map(|((at, _), _)| *at);
+            let awake = self.machines.iter().enumerate();
+            let awake = awake.filter(|(_, machine)| machine.is_awake());
+            let machine = awake.map(|(at, machine)| (machine.due, at)).min();
+            let client = self.clients.regular.iter().map(|regular| regular.next);
+            let client = client.min();
+            let dues = [
+                frame,
+                machine.map(|(due, _)| due),
+                client,
+                Some(self.look_at),
+            ];
+            let next = dues.into_iter().flatten().min().unwrap_or(until);
+            if next > until {
+                self.now = until;
+                return Ok(());
+            }
+            self.now = self.now.max(next);
+            if frame == Some(next) {
+                if let Some((_, frame)) = self.frames.pop_first() {
+                    self.arrive(frame)?;
+                }
+            } else if client == Some(next) {
+                self.send_regular_commands()?;
+            } else if self.look_at == next {
+                self.look_at = self.now + LOOK;
+                self.look_at_wires()?;
+                self.check_readers()?;
+            } else if let Some((_, at)) = machine {
+                self.turn_after(at, false)?;
+            }
+        }
+    }
+
+    fn send_regular_commands(&mut self) -> Result<(), String> {
+        let now = self.now;
+        let mut due = Vec::new();
+        for regular in &mut self.clients.regular {
+            if regular.next <= now {
+                regular.next = now + regular.every;
+                due.push((regular.at, regular.command));
+            }
+        }
+        due.into_iter()
+            .try_for_each(|(at, command)| self.command(at, command))
+    }
+}

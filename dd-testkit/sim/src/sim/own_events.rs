@@ -1,0 +1,120 @@
+//! Discovers the events that a replica created by inspecting its state. This is used for automatic
+//! actions, and for calls whose effects are easiest to read from the state. Also handles replica
+//! resets.
+
+use std::collections::BTreeMap;
+
+use crdt_core::kernel::{DotStore, ValueRef};
+use crdt_core::{Context, Dot, Path, ReplicaId, Seqs};
+
+use crate::oracle::{Event, Kind};
+use crate::sim::op::runs_of;
+use crate::sim::world::World;
+
+impl World {
+    /// Records in the oracle the events that replica `at` created since the state `before`, and
+    /// returns them with their paths. They are assumed to follow any events received in between.
+    ///
+    /// An event that is missing from the state was overwritten by a later one before it could be
+    /// observed.
+    pub(super) fn record_made(
+        &mut self,
+        at: usize,
+        before: &DotStore,
+    ) -> Result<Vec<(Dot, Path, Kind)>, String> {
+        let Some(replica) = &self.nodes[at].replica else {
+            return Ok(Vec::new());
+        };
+        let (id, state) = (replica.replica_id(), replica.state());
+        let known = before.context().max(id);
+        if state.context().max(id) <= known {
+            return Ok(Vec::new());
+        }
+        let is_new = |dot: Dot| dot.replica == id && dot.seq > known;
+        let mut made: BTreeMap<u64, (Path, Kind)> = BTreeMap::new();
+        let mut heirs: BTreeMap<u64, Vec<(ReplicaId, u64)>> = BTreeMap::new();
+        for (path, tombstone) in state
+            .tombstones()
+            .filter(|(_, tombstone)| is_new(tombstone.dot))
+        {
+            made.insert(tombstone.dot.seq, (path.clone(), Kind::Remove));
+        }
+        state.root().visit(&mut Vec::new(), &mut |path, entry| {
+            if !is_new(entry.dot) {
+                return;
+            }
+            let kind = match entry.value {
+                ValueRef::Run(run) => {
+                    let place = before.root().get(path);
+                    let former = place.and_then(|place| place.run(id));
+                    let former = former.filter(|(_, former)| former.start == run.start);
+                    let mut former = former.map_or(0, |(_, former)| former.amount());
+                    let mut tombstones = state.tombstones_at(path).into_iter();
+                    if let Some(heir) = tombstones.find(|r| r.dot == entry.dot && r.is_heirs()) {
+                        former = heir.cuts.iter().map(|(_, cut)| cut.total).sum();
+                        heirs.insert(entry.dot.seq, runs_of(id.node(), place));
+                    }
+                    Kind::Count {
+                        n: run.amount() - former,
+                        start: run.start,
+                    }
+                }
+                ValueRef::Unit | ValueRef::Bytes(_) => Kind::Write,
+            };
+            made.insert(entry.dot.seq, (path.into(), kind));
+        });
+        self.note_seals(at, state.context())?;
+        let full = self.unsealed(state.context())?;
+        for (seq, (path, kind)) in &made {
+            let mut seen = full.clone();
+            seen.set(id, Seqs::up_to(seq - 1));
+            let (path, kind) = (path.clone(), *kind);
+            let (dot, event) = (Dot::new(id, *seq), Event { path, kind, seen });
+            match heirs.get(seq) {
+                Some(runs) => {
+                    self.tally.inherited += 1;
+                    self.oracle.record_heir(dot, event, runs);
+                }
+                None => self.oracle.record(dot, event),
+            }
+        }
+        let made = made.into_iter();
+        let made = made.map(|(seq, (path, kind))| (Dot::new(id, seq), path, kind));
+        Ok(made.collect())
+    }
+
+    /// Resets a replica that has reported damage, as soon as it has a peer to catch up from.
+    pub(super) fn repair(&mut self, at: usize, damaged: bool) -> Result<(), String> {
+        let now = self.now;
+        let others = (0..self.nodes.len()).filter(|other| *other != at);
+        let connected = others
+            .filter(|other| self.network.link(at, *other).connection != 0)
+            .count();
+        if damaged && self.members.is_some() && self.tally.removals == 0 {
+            let what = "loses what it wrote, and nobody had removed a node";
+            return Err(format!("at {now:?} node {at} {what}"));
+        }
+        self.nodes[at].damaged |= damaged;
+        if !self.nodes[at].damaged || connected == 0 {
+            return Ok(());
+        }
+        let Some(replica) = self.nodes[at].replica.take() else {
+            return Ok(());
+        };
+        self.count(&replica);
+        self.tally.made_anew += 1;
+        let nonce = self.rng.next_u64();
+        self.nodes[at].incarnation += 1;
+        let id = self.id(at, self.nodes[at].incarnation);
+        let node = &mut self.nodes[at];
+        node.replica = Some(replica.reset(id, nonce, now));
+        (node.checked, node.full) = (Context::new(), Context::new());
+        (node.timer, node.forgotten, node.damaged) = (None, 0, false);
+        self.process_ended();
+        // The reset replica starts with the keys that its process owns.
+        self.tally.owned_put_right += self.record_made(at, &DotStore::new())?.len() as u64;
+        self.tell_again(at)?;
+        self.tell_regions(at);
+        self.pump(at, "it was made anew")
+    }
+}

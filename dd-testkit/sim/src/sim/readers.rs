@@ -1,0 +1,236 @@
+//! A read replica that follows one node after another, enabled in some runs. It is not a member, so
+//! nothing may wait for it, but it must still match the oracle.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use crdt_core::{Context, ReplicaId};
+use dd_gossip::{Config, Event, Member, MemberState, NodeId, Replica, Time};
+use dd_testkit::Rng;
+
+use crate::oracle::Oracle;
+use crate::sim::world::World;
+
+/// Maximum number of frames in flight per direction.
+const WINDOW: usize = 8;
+/// Time allowed for the read replica to catch up after faults stop. A read replica that is ahead of
+/// its source first waits for a minute.
+const PATIENCE: Duration = Duration::from_secs(200);
+
+pub(super) struct Reader {
+    rng: Rng,
+    node: NodeId,
+    replica: Replica,
+    incarnation: u64,
+    /// The source node and its incarnation.
+    source: Option<(usize, ReplicaId)>,
+    to_reader: VecDeque<Bytes>,
+    to_source: VecDeque<Bytes>,
+    checked: Context,
+}
+
+impl Reader {
+    pub(super) fn new(seed: u64) -> Self {
+        let node: NodeId = "reader".parse().expect("letters are a name");
+        let mut reader = Self {
+            rng: Rng::new(!seed),
+            replica: Replica::reader(config(&node, 1), None, Time::ZERO),
+            node,
+            incarnation: 1,
+            source: None,
+            to_reader: VecDeque::new(),
+            to_source: VecDeque::new(),
+            checked: Context::new(),
+        };
+        reader.tell_members(Time::ZERO, None);
+        reader
+    }
+
+    fn tell_members(&mut self, now: Time, source: Option<&NodeId>) {
+        let up = |node: &NodeId| Member::new(node.clone(), String::new(), 0, MemberState::Up);
+        let members: Vec<Member> = source.into_iter().chain([&self.node]).map(up).collect();
+        self.replica.set_members(now, &members);
+    }
+}
+
+fn config(node: &NodeId, incarnation: u64) -> Config {
+    let cluster = "sim".parse().expect("letters are a name");
+    let replica = ReplicaId::new(u64::MAX, incarnation);
+    Config::new(cluster, node.clone(), replica, u64::MAX - incarnation)
+}
+
+impl World {
+    /// Drives the read replica, occasionally switching its source or resetting it.
+    pub(super) fn read_on(&mut self) -> Result<(), String> {
+        let Some(mut reader) = self.reader.take() else {
+            return Ok(());
+        };
+        let result = self.read_with(&mut reader);
+        self.reader = Some(reader);
+        result
+    }
+
+    fn read_with(&mut self, reader: &mut Reader) -> Result<(), String> {
+        match reader.rng.below(100) {
+            0..8 => {
+                let to = reader.rng.below(self.nodes.len());
+                self.choose_source(reader, Some(to))?;
+            }
+            8..11 => self.choose_source(reader, None)?,
+            11 => {
+                self.choose_source(reader, None)?;
+                self.begin_reader_anew(reader);
+            }
+            _ => {}
+        }
+        for _ in 0..reader.rng.below(30) {
+            self.carry_for_reader(reader)?;
+        }
+        Ok(())
+    }
+
+    fn begin_reader_anew(&mut self, reader: &mut Reader) {
+        reader.incarnation += 1;
+        let config = config(&reader.node, reader.incarnation);
+        reader.replica = reader.replica.reset(config.replica, config.nonce, self.now);
+        reader.checked = Context::new();
+        reader.tell_members(self.now, None);
+        self.tally.readers_made_anew += 1;
+    }
+
+    /// Disconnects from the current source and connects to `to`, if given.
+    fn choose_source(&mut self, reader: &mut Reader, to: Option<usize>) -> Result<(), String> {
+        let now = self.now;
+        if let Some((at, process)) = reader.source.take() {
+            let id = self.nodes[at].id.clone();
+            reader.replica.handle_disconnected(now, &id);
+            if let Some(source) = self.running(at, process) {
+                source.handle_disconnected(now, &reader.node);
+                self.pump(at, "a reader that goes")?;
+            }
+        }
+        (reader.to_reader, reader.to_source) = Default::default();
+        let Some(at) = to.filter(|at| self.nodes[*at].replica.is_some()) else {
+            reader.tell_members(now, None);
+            return Ok(());
+        };
+        let id = self.nodes[at].id.clone();
+        reader.tell_members(now, Some(&id));
+        reader.replica.handle_connected(now, &id);
+        if let Some(source) = &mut self.nodes[at].replica {
+            source.handle_connected(now, &reader.node);
+            reader.source = Some((at, source.replica_id()));
+        }
+        self.pump(at, "a reader that comes")
+    }
+
+    fn running(&mut self, at: usize, process: ReplicaId) -> Option<&mut Replica> {
+        let replica = self.nodes[at].replica.as_mut();
+        replica.filter(|replica| replica.replica_id() == process)
+    }
+
+    /// Queues outgoing frames and delivers at most one in each direction.
+    fn carry_for_reader(&mut self, reader: &mut Reader) -> Result<(), String> {
+        let now = self.now;
+        if reader.replica.poll_timeout() <= now {
+            reader.replica.handle_timeout(now);
+        }
+        let Some((at, process)) = reader.source else {
+            return self.check_reader(reader);
+        };
+        let id = self.nodes[at].id.clone();
+        let name = reader.node.clone();
+        let Some(source) = self.running(at, process) else {
+            return self.choose_source(reader, None);
+        };
+        while reader.to_reader.len() < WINDOW
+            && let Some(frame) = source.poll_transmit(now, &name)
+        {
+            reader.to_reader.push_back(frame);
+        }
+        if let Some(frame) = reader.to_source.pop_front() {
+            let handled = source.handle_frame(now, &name, &frame);
+            handled.map_err(|error| format!("node {at} refused a frame of the reader: {error}"))?;
+            self.pump(at, "a frame of the reader")?;
+        }
+        if let Some(frame) = reader.to_reader.pop_front() {
+            let handled = reader.replica.handle_frame(now, &id, &frame);
+            handled.map_err(|error| format!("the reader refused a frame of {id}: {error}"))?;
+        }
+        while reader.to_source.len() < WINDOW
+            && let Some(frame) = reader.replica.poll_transmit(now, &id)
+        {
+            reader.to_source.push_back(frame);
+        }
+        let events: Vec<Event> = std::iter::from_fn(|| reader.replica.poll_event()).collect();
+        for event in events {
+            match event {
+                Event::Damaged(_) => {
+                    self.choose_source(reader, None)?;
+                    self.begin_reader_anew(reader);
+                    return Ok(());
+                }
+                Event::Diverged(peer) => return Err(format!("the reader finds {peer} diverged")),
+                _ => {}
+            }
+        }
+        self.check_reader(reader)
+    }
+
+    fn check_reader(&mut self, reader: &mut Reader) -> Result<(), String> {
+        let state = reader.replica.state();
+        if *state.context() == reader.checked {
+            return Ok(());
+        }
+        self.tally.reader_checks += 1;
+        let full = self.unsealed(state.context())?;
+        let (actual, expected) = (Oracle::actual(state.root()), self.oracle.expected(&full));
+        if actual != expected {
+            let difference = actual.difference(&expected);
+            return Err(format!(
+                "at {:?} the reader is not what it should be:\n{difference}",
+                self.now
+            ));
+        }
+        reader.checked = state.context().clone();
+        Ok(())
+    }
+
+    /// Checks that the read replica converges with the members.
+    pub(super) fn await_reader(&mut self) -> Result<(), String> {
+        let Some(mut reader) = self.reader.take() else {
+            return Ok(());
+        };
+        let deadline = self.now + PATIENCE;
+        let mut result = Ok(());
+        while result.is_ok() && !self.has_all(&reader) {
+            if self.now > deadline {
+                result = Err(format!(
+                    "the reader lacks something {PATIENCE:?} after healing: {:?}",
+                    reader.replica.status()
+                ));
+                break;
+            }
+            if reader.source.is_none() {
+                let first = self.nodes.iter().position(|node| node.replica.is_some());
+                result = self.choose_source(&mut reader, first);
+            }
+            for _ in 0..100 {
+                result = result.and_then(|()| self.carry_for_reader(&mut reader));
+            }
+            result = result.and_then(|()| self.pass(Duration::from_millis(100)));
+        }
+        result = result.and_then(|()| self.choose_source(&mut reader, None));
+        self.reader = Some(reader);
+        result
+    }
+
+    fn has_all(&self, reader: &Reader) -> bool {
+        let first = self.nodes.iter().find_map(|node| node.replica.as_ref());
+        first.is_none_or(|first| {
+            let (theirs, ours) = (first.state(), reader.replica.state());
+            theirs.context() == ours.context() && theirs.root() == ours.root()
+        })
+    }
+}

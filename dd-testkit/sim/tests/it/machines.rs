@@ -1,0 +1,34 @@
+//! Runs histories in which a node could act too early.
+
+use dd_sim::sim::machines::{HISTORIES, play, run, run_sale};
+
+#[test]
+fn nothing_is_lost_by_what_a_node_decides_alone() {
+    let wrong = HISTORIES.iter().filter_map(|history| {
+        let outcome = play(history);
+        let goes_wrong = outcome.is_err();
+        let text = outcome.err().unwrap_or_default();
+        (goes_wrong != history.goes_wrong).then(|| format!("{}:\n{text}", history.name))
+    });
+    let wrong: Vec<String> = wrong.collect();
+    assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));
+}
+
+#[test]
+fn a_seed_gives_the_same_history_each_time() {
+    for seed in 0..3 {
+        assert_eq!(run(seed), run(seed));
+        assert_eq!(run_sale(seed), run_sale(seed));
+    }
+}
+
+#[test]
+fn no_more_tickets_are_sold_than_there_are() {
+    // The extra seeds cover, in order: all data directories are lost; one node loses its data
+    // directory and has a wrong clock; a node is killed before it persists a start with a wrong
+    // clock.
+    for seed in (0..20).chain([4329, 4379, 63889]) {
+        let outcome = run_sale(seed);
+        assert!(outcome.is_ok(), "{}", outcome.unwrap_err());
+    }
+}

@@ -1,0 +1,11 @@
+//! Runs the simulators on fixed seeds and histories, and tests the oracle.
+#![expect(
+    clippy::unwrap_used,
+    reason = "helpers of tests fail the test that called them"
+)]
+
+mod exhaust;
+mod machines;
+mod oracle;
+mod readers;
+mod simulator;

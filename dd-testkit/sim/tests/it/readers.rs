@@ -1,0 +1,24 @@
+//! Tests read replicas over high-latency links in virtual time.
+
+use std::time::Duration;
+
+use dd_sim::readers;
+
+#[test]
+fn a_write_reaches_all_as_fast_as_packets_travel() {
+    let delays = (Duration::from_millis(20), Duration::from_millis(150));
+    let spread = readers::spread(4, 20, 4, delays).unwrap();
+    // One hop to another member and one to its read replica. A push may also wait for an earlier
+    // push that it depends on.
+    let slowest = spread.times.last().unwrap();
+    assert!(*slowest <= 3 * delays.1, "{slowest:?}");
+    assert_eq!(spread.copies, 1.0);
+    assert!(spread.ready < Duration::from_secs(5), "{:?}", spread.ready);
+}
+
+#[test]
+fn readers_feed_those_for_whom_members_have_no_room() {
+    let delays = (Duration::from_millis(1), Duration::from_millis(10));
+    let spread = readers::spread(1, 50, 1, delays).unwrap();
+    assert_eq!((spread.depth, spread.copies), (1, 1.0));
+}

@@ -1,0 +1,93 @@
+//! Tests the simulator's determinism and coverage.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+
+use dd_sim::sim::{Options, Tally, run};
+
+/// Detects nondeterminism across machines or runs, such as hash map iteration order. Any change to
+/// the traffic also changes these hashes, and they must then be updated.
+#[test]
+fn the_trace_of_a_seed_is_always_the_same() {
+    // The last four seeds cover dynamic membership, mixed versions, both together, and regions.
+    let traces =
+        [0, 1, 2, 8, 77, 4096, 6, 4, 14, 7].map(|seed| match run(seed, Options::default()) {
+            Ok(tally) => format!("{seed}: {:016x}", tally.trace),
+            Err(failure) => panic!("{failure}"),
+        });
+    let expected = [
+        "0: c9de7e368428488d",
+        "1: d8d8e13f682deb7a",
+        "2: 07f8f728cf2b757e",
+        "8: 39f4cf52070165e1",
+        "77: 9ac948a686f79e2a",
+        "4096: c4f2da86aac3ffdb",
+        "6: 47b3a9ee44211456",
+        "4: 56368d2f39adbf14",
+        "14: 33339ad0ec65f930",
+        "7: fd785ebc8c361cf8",
+    ];
+    assert_eq!(traces, expected);
+}
+
+/// Runs `seeds` in parallel, with one thread per core.
+fn run_all(seeds: &[u64]) -> Vec<(u64, Tally)> {
+    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let work = || {
+        while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
+            match run(*seed, Options::default()) {
+                Ok(tally) => done.lock().unwrap().push((*seed, tally)),
+                Err(failure) => panic!("{failure}"),
+            }
+        }
+    };
+    thread::scope(|scope| {
+        let cores = thread::available_parallelism().map_or(1, |cores| cores.get());
+        (0..cores).for_each(|_| drop(scope.spawn(work)));
+    });
+    done.into_inner().unwrap()
+}
+
+/// Each optional feature is exercised, and only by the seeds that select it.
+#[test]
+fn every_kind_of_run_comes_in_its_turn() {
+    let seeds: Vec<u64> = (0..96).collect();
+    let (mut all, mut with_deadlines) = (Tally::default(), 0);
+    for (seed, tally) in run_all(&seeds) {
+        assert!(tally.deadlines == 0 || seed % 4 == 3, "seed {seed}");
+        assert!(tally.later_values == 0 || seed % 5 == 4, "seed {seed}");
+        assert_eq!(tally.joins > 0, seed % 8 == 6, "seed {seed}");
+        assert!(tally.gateways == 0 || seed % 9 == 7, "seed {seed}");
+        with_deadlines += u64::from(tally.deadlines > 0);
+        all.add(&tally);
+    }
+    // Some of the 24 runs with expiry may finish before setting a deadline.
+    assert!(
+        with_deadlines > 16 && all.deadlines > 40 && all.ended > 10,
+        "{with_deadlines} {all:?}"
+    );
+    assert!(all.later_values > 15, "{all:?}");
+    assert!(all.later_frames_passed_over > 2, "{all:?}");
+    assert!(all.joins > 20 && all.leaves > 2, "{all:?}");
+    assert!(all.members_down > 5 && all.removals > 0, "{all:?}");
+    // Partitions that last longer than a removed member may return.
+    assert!(all.long_cuts > 3, "{all:?}");
+    assert!(all.owned_writes > 20 && all.owned_deleted > 5, "{all:?}");
+    assert!(all.owned_put_right > 5, "{all:?}");
+    assert!(all.gateways > 10, "{all:?}");
+    // New incarnations inherit the counter runs of earlier ones.
+    assert!(all.inherited > 5, "{all:?}");
+    // Frames from the hostile peer are rejected without changing any state.
+    let (refused, frames) = (all.hostile_frames_refused, all.hostile_frames);
+    assert!(refused > 200 && frames > refused, "{refused} of {frames}");
+}
+
+/// With these seeds, a node is removed and sealed while another node on its side of the partition
+/// has seen more of its events. This is rare. If the traces change, search for new seeds with `seed
+/// % 8 == 6`.
+#[test]
+fn who_holds_more_than_was_sealed_does_not_keep_what_that_removed() {
+    let made_anew = run_all(&[8_270, 8_310]).into_iter();
+    assert!(made_anew.map(|(_, tally)| tally.made_anew).sum::<u64>() > 0);
+}
