@@ -10,10 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use dd_testkit::process::Process;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use xtask::process::Process;
 
 /// Executable names under which Chromium may be installed.
 const BROWSERS: [&str; 4] = [

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use dd_testkit::process::Process;
 use serde_json::{Value, json};
 
 use xtask::cargo::{self, FEATURES, root};
-use xtask::process::Process;
 
 use crate::browser::{self, Browser, Person, Tab};
 

@@ -9,12 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use dd_testkit::{Relay, free_address};
 use dd_transport_quic::CertificateFolder;
 use tempfile::TempDir;
 
 use crate::cargo::{Profile, build};
-use crate::free_address;
-use crate::relay::Relay;
 
 pub use node::{Addresses, Node, OnChange};
 pub use patience::{LOOK, PATIENCE, Patience};

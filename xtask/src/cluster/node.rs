@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use dd_testkit::process::{Process, node_command, signal};
 
 use super::{Patience, Settings, Transcript, clipped};
-use crate::process::{Process, node_command, signal};
 
 /// Probe interval in milliseconds. A fifth of the default, so that failures are detected quickly.
 const PROBE: &str = "200";

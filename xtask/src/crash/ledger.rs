@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use xtask::Rng;
+use dd_testkit::Rng;
 
 use super::steps::{PERSISTED, Step};
 use super::tally::Found;

@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use dd_testkit::Rng;
 use tempfile::TempDir;
-use xtask::Rng;
 use xtask::cluster::{Cluster, NAMES, PATIENCE, Settings, Transcript};
 
 use ledger::Ledger;

@@ -10,10 +10,10 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use dd_testkit::process::signal;
 
 use super::Stage;
 use xtask::cluster::{Cluster, NAMES, Patience, Settings};
-use xtask::process::signal;
 
 const A: usize = 0;
 const B: usize = 1;

@@ -15,10 +15,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use dd_testkit::free_address;
 
 use xtask::cargo::{Profile, build};
 use xtask::cluster::{Addresses, Cluster, NAMES, Node, Settings, Transcript, clipped};
-use xtask::free_address;
 
 /// Run scenarios based on production bugs and hard cases, each with its own node processes, and
 /// check the outcome

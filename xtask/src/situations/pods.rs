@@ -10,10 +10,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use dd_testkit::process::{node_command, signal};
+use dd_testkit::{Rng, free_address};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
-use xtask::process::{node_command, signal};
-use xtask::{Rng, free_address};
 
 use super::Stage;
 use xtask::cluster::{LOOK, Node, PATIENCE, Patience, Settings};

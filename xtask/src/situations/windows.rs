@@ -6,10 +6,10 @@ use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
+use dd_testkit::redis::Client;
 
 use super::Stage;
 use xtask::cluster::{Cluster, Patience, Settings};
-use xtask::redis::Client;
 
 /// How long the rate limiters run.
 const LASTS: Duration = Duration::from_secs(120);

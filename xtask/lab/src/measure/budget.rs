@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use dd_testkit::Relay;
+use dd_testkit::process::{Process, signal};
 use xtask::cargo::{Profile, build};
-use xtask::process::{Process, signal};
 
 use super::chart::Chart;
 use super::report::{About, Column, Output, Report, cells, number, text};

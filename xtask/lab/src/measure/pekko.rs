@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use xtask::process::Process;
+use dd_testkit::process::Process;
 
 use super::chart::Chart;
 use super::original::Original;
