@@ -1,5 +1,7 @@
 //! Error types of the store, grouped by the operation that returns them.
 
+use std::time::SystemTime;
+
 use crdt_core::PayloadError;
 use dd_gossip::{AddressError, ConfigError, MemberState, NodeId, UpdateError};
 
@@ -615,4 +617,38 @@ pub enum StopError {
          node has them"
     )]
     Panicked,
+}
+
+/// The reason why a spend failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SpendError {
+    /// Not enough units are left.
+    #[error("not enough units are left")]
+    Spent {
+        /// For [`Budgets::every`](crate::Budgets::every), when more units become available, on the clock of
+        /// [`Store::now`](crate::Store::now).
+        until: Option<SystemTime>,
+    },
+    /// This node has leased too few units and cannot reach a majority.
+    #[error(
+        "this node has no units left, and no majority of the nodes is reachable: retry on another \
+         node, or later"
+    )]
+    CutOff,
+    /// The number of remaining units is unknown.
+    #[error(
+        "the number of remaining units is unknown: `count` the stock. A budget that refills per \
+         time window has units again after at most two windows"
+    )]
+    Uncounted,
+    /// The store rejected the write or has stopped.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl From<UpdateError> for SpendError {
+    fn from(error: UpdateError) -> Self {
+        Self::Store(error.into())
+    }
 }

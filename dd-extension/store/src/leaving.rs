@@ -1,8 +1,8 @@
 //! Leaving the cluster without losing data.
 
+use crate::api::Store;
+use crate::api::quorum::BarrierError;
 use crate::cluster::Cluster;
-use crate::store::Store;
-use crate::store::quorum::BarrierError;
 
 impl Cluster {
     /// Like [`leave`](Self::leave), but only if another member confirms that it has all the data in

@@ -1,5 +1,16 @@
 //! The store implementation behind `dd-extension`. Depend on that crate instead, which re-exports
 //! this API.
+//!
+//! The main modules, each of which depends only on those below it:
+//!
+//! * `lifecycle` starts and stops the store.
+//! * `driver` is the task that connects the replica to its transport, clock and subscribers.
+//! * `status` reports on the store: status, problems and metrics.
+//! * `disk` persists it: the writer thread, backups and restores.
+//! * `api` has the [`Store`] handle with its reads, writes, barriers and subscriptions.
+//! * `state` is what the handles, the driver and the disk writer share.
+//! * `cluster` joins a cluster and tracks its members.
+//! * `data_dir` manages the files in a node's data directory.
 
 // Needed for the large `json!` object that serializes the status.
 #![recursion_limit = "256"]
@@ -8,74 +19,77 @@
 mod log;
 
 // Declared first so that the documentation of `Store` starts with its core methods.
-mod store;
+mod api;
 
-mod backup;
 mod closer;
 #[cfg_attr(
     not(feature = "quic"),
     allow(dead_code, reason = "a part of it is for clusters over QUIC")
 )]
 mod cluster;
+mod config;
+mod coop;
+mod data_dir;
+mod disk;
 mod driver;
 mod error;
-mod file_system;
-mod folder;
 #[doc(hidden)]
 pub mod host;
 mod json;
+mod key;
 mod leaving;
 mod lifecycle;
 #[cfg(feature = "listen")]
 mod listen;
-#[cfg(feature = "metrics")]
-pub mod metrics;
-mod restore;
 #[cfg(feature = "listen")]
 mod secrets;
-#[cfg(feature = "status-page")]
-#[doc(hidden)]
-pub mod show;
-mod turns;
-mod verify;
+mod state;
+mod status;
 mod wall_clock;
 
 #[doc(hidden)]
-pub use backup::BackupFolder;
+pub use disk::backup::BackupFolder;
 #[doc(hidden)]
 pub use log::joined;
+#[cfg(feature = "status-page")]
+#[doc(hidden)]
+pub use status::show;
 
+pub use api::budgets::{Budgets, CountBudgetError, OpenBudgets};
+pub use api::quorum::{BarrierError, MAX_DEADLINE, Token};
+pub use api::snapshot::{Change, Snapshot};
+pub use api::subscription::{Subscription, SubscriptionAll};
+pub use api::transaction::Transaction;
+pub use api::update_at::UpdateAt;
+pub use api::{Store, by_bytes};
 pub use closer::Closer;
 pub use cluster::Cluster;
 pub use cluster::certificate::CertificateState;
 pub use cluster::members::{MemberChange, MemberChanges};
 #[cfg(feature = "quic")]
 pub use cluster::quic::config::ClusterConfig;
+pub use config::{ACCEPTED, CHUNK, Durability, StoreConfig};
+pub use disk::merge_aside::{MergeAsideError, MergedAside};
+pub use disk::restore::{restore, restore_for_cluster};
+pub use disk::restore_keys::{Former, Reverted};
+pub use disk::verify::{DataReport, verify};
 pub use error::{
     FileDamage, FolderError, JoinError, NotStarted, PersistError, RemoveError, RenewError,
-    RestoreError, RestoreKeysError, StartError, StopError, StoreError, TryUpdateError, VerifyError,
+    RestoreError, RestoreKeysError, SpendError, StartError, StopError, StoreError, TryUpdateError,
+    VerifyError,
 };
+pub use key::{Key, Keys, OwnedKeys};
 pub use lifecycle::DistributedData;
-pub use restore::{restore, restore_for_cluster};
-pub use store::budgets::{Budgets, CountBudgetError, OpenBudgets, SpendError};
-pub use store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
-pub use store::disk::DiskStatus;
-pub use store::key::{Key, Keys, OwnedKeys};
-pub use store::member_log::MemberEvent;
-pub use store::memory::MaxMemory;
-pub use store::merge_aside::{MergeAsideError, MergedAside};
-pub use store::problems::{Problem, ProblemKind, Severity};
-pub use store::profile::NodeProfile;
-pub use store::quorum::{BarrierCounts, BarrierError, MAX_DEADLINE, Token};
-pub use store::restore_keys::{Former, Reverted};
-pub use store::snapshot::{Change, Snapshot};
-pub use store::status::{Agreement, Repair, StoreStatus};
-pub use store::subscribers::MAX_DUE;
-pub use store::subscription::{Subscription, SubscriptionAll};
-pub use store::transaction::Transaction;
-pub use store::update_at::UpdateAt;
-pub use store::{Store, by_bytes};
-pub use verify::{DataReport, verify};
+pub use state::diagnostics::{BarrierCounts, Repair};
+pub use state::disk::DiskStatus;
+pub use state::member_log::MemberEvent;
+pub use state::memory::MaxMemory;
+pub use state::subscribers::MAX_DUE;
+#[cfg(feature = "metrics")]
+pub use status::metrics;
+pub use status::problems::{Problem, ProblemKind, Severity};
+pub use status::profile::NodeProfile;
+pub use status::{Agreement, StoreStatus};
 
 pub use crdt_core::codec::DecodeError;
 pub use dd_gossip::{

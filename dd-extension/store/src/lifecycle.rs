@@ -11,18 +11,18 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::api::Store;
 use crate::cluster::network::Wire;
 use crate::cluster::{Cluster, ClusterRef};
+use crate::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
+use crate::data_dir::{DataFolder, stamp};
+use crate::disk::writer::{DiskThread, DiskWriter};
 use crate::driver::Driver;
-use crate::driver::disk_writer::{DiskThread, DiskWriter};
 use crate::error::{NotStarted, StartError, StopError};
-use crate::folder::{DataFolder, stamp};
 use crate::host;
-use crate::store::Store;
-use crate::store::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
-use crate::store::disk::Disk;
-use crate::store::hands::tend;
-use crate::store::shared::{Inner, Order};
+use crate::state::disk::Disk;
+use crate::state::leases::tend;
+use crate::state::{Inner, Order};
 use crate::wall_clock::{is_paused, wall};
 
 /// Owns the process's store. Put it in a `static` to access the store from anywhere.

@@ -12,7 +12,7 @@ use futures_core::Stream;
 use tokio::sync::watch;
 
 use crate::closer::{Closer, End};
-use crate::turns::Turns;
+use crate::coop::Turns;
 
 /// A member that was added, changed or forgotten.
 #[derive(Clone, Debug, PartialEq, Eq)]

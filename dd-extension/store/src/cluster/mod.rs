@@ -29,8 +29,8 @@ use crate::cluster::members::MemberChanges;
 use crate::cluster::network::{Parts, Shared, Slot, Wire};
 #[cfg(feature = "quic")]
 use crate::cluster::quic::Rejoin;
+use crate::data_dir::DataFolder;
 use crate::error::{FolderError, JoinError, RemoveError, StartError};
-use crate::folder::DataFolder;
 use crate::host;
 
 /// Timeout for closing connections.

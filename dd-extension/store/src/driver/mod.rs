@@ -1,6 +1,5 @@
 //! The driver task, which connects the sans-I/O replica to its transport, clock and subscribers.
 
-pub(crate) mod disk_writer;
 mod repair;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,11 +18,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::network::{Wire, WireEvent};
+use crate::config::CHUNK;
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
-use crate::store::config::CHUNK;
-use crate::store::key_text::key_text;
-use crate::store::shared::{Inner, MAX_CONFLICTS, MAX_REFUSALS, Order};
+use crate::key::text::key_text;
+use crate::state::{Inner, MAX_CONFLICTS, MAX_REFUSALS, Order};
 use crate::wall_clock::{is_paused, wall};
 
 /// Maximum number of queued inputs to handle before yielding.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::driver::Driver;
 use crate::host;
-use crate::store::status::Repair;
+use crate::state::diagnostics::Repair;
 use crate::wall_clock::wall;
 
 /// Minimum interval between repairs. Damage that recurs sooner has a cause that a reset can't fix.

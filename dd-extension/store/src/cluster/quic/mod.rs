@@ -23,8 +23,8 @@ use crate::cluster::certificate::Validity;
 use crate::cluster::incarnation;
 use crate::cluster::network::Parts;
 use crate::cluster::quic::config::ClusterConfig;
+use crate::data_dir::DataFolder;
 use crate::error::{JoinError, RenewError};
-use crate::folder::DataFolder;
 use crate::host;
 
 /// How long [`Cluster::bootstrap`] waits for an existing cluster to respond at the seeds.

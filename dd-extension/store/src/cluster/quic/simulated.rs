@@ -7,8 +7,8 @@ use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
 
 use super::{Begins, Members, SAY, is_joined};
 use crate::cluster::Cluster;
+use crate::data_dir::DataFolder;
 use crate::error::JoinError;
-use crate::folder::DataFolder;
 
 impl Cluster {
     /// Like [`join_or_bootstrap`](Self::join_or_bootstrap), over a transport whose addresses are

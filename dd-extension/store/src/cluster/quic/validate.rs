@@ -7,8 +7,8 @@ use dd_transport_quic::{BindError, QuicTransport};
 
 use crate::ClusterConfig;
 use crate::cluster::quic::advertise;
+use crate::data_dir::{DataFolder, read_members};
 use crate::error::{FolderError, JoinError};
-use crate::folder::{DataFolder, read_members};
 
 impl ClusterConfig {
     /// Checks everything that does not need an identity.

@@ -1,0 +1,196 @@
+//! Listing, reading and deleting all keys under a prefix.
+
+use std::vec::IntoIter;
+
+use crdt_core::kernel::NodeRef;
+use crdt_core::{Crdt, Name, Shape};
+use dd_gossip::View;
+
+use crate::api::snapshot::Snapshot;
+use crate::key::{Key, Keys};
+use crate::wall_clock::wall;
+use crate::{Store, StoreError};
+
+/// Number of keys per page. A lock is held for only one page at a time.
+const PAGE: usize = 1000;
+/// Number of keys deleted per batch. A batch blocks other writers for a few milliseconds.
+const DELETES: usize = 512;
+
+impl Store {
+    /// Iterates in order over the keys in `keys` that have a value of type `T`, with their values.
+    ///
+    /// All values come from one consistent snapshot. This does not block other callers, and is much
+    /// faster than calling [`read`](Self::read) for each key.
+    ///
+    /// ```
+    /// # use dd_extension::{Keys, Store, StoreError, types::PnCounter};
+    /// const USAGE: Keys<PnCounter> = Keys::with_prefix("usage/");
+    ///
+    /// fn total(store: &Store) -> Result<i128, StoreError> {
+    ///     Ok(store.read_all(&USAGE)?.map(|(_, usage)| usage.view().value()).sum())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn read_all<T: Crdt>(
+        &self,
+        keys: &Keys<T>,
+    ) -> Result<impl Iterator<Item = (Key<T>, Snapshot<T>)> + use<T>, StoreError> {
+        self.check()?;
+        Ok(Values {
+            view: self.by_bytes().view(),
+            wall: wall(),
+            keys: keys.clone(),
+            shape: Shape::of::<T>(),
+            page: Vec::new().into_iter(),
+            last: None,
+        })
+    }
+
+    /// Deletes all keys in `keys`, whatever their type, and returns how many there were.
+    ///
+    /// Each key is deleted as by [`delete`](Self::delete). The operation is not atomic: other
+    /// writers run between batches and may see only some of the keys deleted.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or rejects a delete. Some keys may already
+    /// have been deleted.
+    pub fn delete_all<T>(&self, keys: &Keys<T>) -> Result<usize, StoreError> {
+        let (mut deleted, mut last): (_, Option<Name>) = (0, None);
+        loop {
+            self.check()?;
+            let list =
+                |prefix: &[u8], after: Option<&[u8]>, limit| self.0.keys(prefix, after, limit);
+            let page = keys.page(list, last.as_deref(), DELETES);
+            if page.is_empty() {
+                return Ok(deleted);
+            }
+            let (now, wall) = (self.0.now(), wall());
+            let mut replica = self.0.replica.write();
+            // Publish a stale view so that reads don't wait while large values are deleted.
+            let shown = replica.show();
+            deleted += replica.delete_keys(now, wall, &page)?;
+            drop(shown);
+            self.0.wake_after(&replica);
+            last = page.last().cloned();
+        }
+    }
+
+    /// Iterates in order over all keys that start with `prefix`.
+    ///
+    /// Keys are fetched a thousand at a time. Keys created or deleted during the iteration may or
+    /// may not be included.
+    ///
+    /// ```
+    /// # async fn f(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {
+    /// for key in store.all_keys("cart/") {
+    ///     println!("{}", key?);
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Any item can be a [`StoreError`], which ends the iteration.
+    pub fn all_keys(
+        &self,
+        prefix: &str,
+    ) -> impl Iterator<Item = Result<String, StoreError>> + use<> {
+        self.pages(Keys::<()>::of(prefix))
+    }
+
+    /// Like [`all_keys`](Self::all_keys), but returns typed keys.
+    ///
+    /// # Errors
+    ///
+    /// See [`all_keys`](Self::all_keys).
+    pub fn all_keys_of<T>(
+        &self,
+        family: &Keys<T>,
+    ) -> impl Iterator<Item = Result<Key<T>, StoreError>> + use<T> {
+        let keys = self.pages(family.clone());
+        keys.map(|key| key.map(Key::of))
+    }
+
+    fn pages<T>(&self, family: Keys<T>) -> Pages<T> {
+        Pages {
+            store: self.clone(),
+            family,
+            page: Vec::new().into_iter(),
+            last: None,
+            is_over: false,
+        }
+    }
+}
+
+struct Pages<T> {
+    store: Store,
+    family: Keys<T>,
+    page: IntoIter<String>,
+    /// The last key fetched so far.
+    last: Option<String>,
+    is_over: bool,
+}
+
+impl<T> Iterator for Pages<T> {
+    type Item = Result<String, StoreError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if let Some(key) = self.page.next() {
+            return Some(Ok(key));
+        }
+        if self.is_over {
+            return None;
+        }
+        match self.store.names(&self.family, self.last.as_deref(), PAGE) {
+            Ok(page) => {
+                self.is_over = page.len() < PAGE;
+                self.last = page.last().cloned();
+                self.page = page.into_iter();
+                self.page.next().map(Ok)
+            }
+            Err(error) => {
+                self.is_over = true;
+                Some(Err(error))
+            }
+        }
+    }
+}
+
+/// An iterator over the values under a prefix, from one snapshot.
+struct Values<T> {
+    view: View,
+    wall: u64,
+    keys: Keys<T>,
+    shape: Shape,
+    page: IntoIter<Name>,
+    last: Option<Name>,
+}
+
+impl<T: Crdt> Iterator for Values<T> {
+    type Item = (Key<T>, Snapshot<T>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            let Some(name) = self.page.next() else {
+                let list = |prefix: &[u8], after: Option<&[u8]>, limit| {
+                    self.view.keys(prefix, after, limit)
+                };
+                let page = self.keys.page(list, self.last.as_deref(), PAGE);
+                self.last = Some(page.last()?.clone());
+                self.page = page.into_iter();
+                continue;
+            };
+            // Skip keys that are not UTF-8, which the typed API cannot have written.
+            let value = self.view.value(&name, &self.shape, self.wall);
+            if let (Some(value), Ok(key)) = (value, str::from_utf8(&name)) {
+                let value = Snapshot::new(Some(NodeRef::to_node(value)));
+                return Some((Key::of(key), value));
+            }
+        }
+    }
+}

@@ -1,0 +1,493 @@
+//! Raw access to a store with byte-string keys, for protocol servers such as the Redis server.
+//!
+//! ```
+//! # use dd_extension::types::LwwRegister;
+//! # use dd_extension::{Store, by_bytes::Writing, UpdateError};
+//! fn set(store: &Store, key: &[u8], value: &[u8]) -> Result<(), UpdateError> {
+//!     let write = |w: Writing<'_, '_>| {
+//!         w.transaction.edit::<LwwRegister<Vec<u8>>>(key).set(value);
+//!         Ok(())
+//!     };
+//!     store.by_bytes().write(Default::default(), write, |_| {})
+//! }
+//!
+//! fn get(store: &Store, key: &[u8]) -> Option<Vec<u8>> {
+//!     let (view, now) = (store.by_bytes().view(), dd_extension::by_bytes::wall());
+//!     view.values(now).view::<LwwRegister<Vec<u8>>>(key).get().ok()?
+//! }
+//! ```
+
+use std::collections::BTreeSet;
+use std::future::{Future, poll_fn};
+use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
+use std::task::Poll;
+use std::time::Duration;
+
+use crdt_core::kernel::Node;
+use crdt_core::{Context, Name, Shape};
+use dd_gossip::{Changed, Member, MemberState, Replica, Transaction, UpdateError, View};
+use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, TryLockError};
+
+pub use dd_gossip::{Budget, MAX_UNITS, Supply};
+
+use crate::StoreError;
+use crate::api::Store;
+use crate::error::SpendError;
+pub use crate::key::text::{key_of_text, key_text};
+#[cfg(feature = "listen")]
+pub use crate::listen::{RESERVED_FILES, is_reserved, listen};
+#[cfg(feature = "listen")]
+pub use crate::secrets::{AcceptedSecret, Secrets};
+pub use crate::state::diagnostics::{Contribution, Number};
+use crate::state::disk::DiskStatus;
+use crate::state::memory::resident;
+use crate::state::subscribers::Mark;
+pub use crate::wall_clock::wall;
+
+impl Store {
+    /// Returns a handle to the raw API, which uses byte-string keys.
+    pub fn by_bytes(&self) -> ByteStore {
+        ByteStore(self.clone())
+    }
+}
+
+/// A store handle that uses byte-string keys. Cloning is cheap.
+#[derive(Clone, Debug)]
+pub struct ByteStore(Store);
+
+/// Options for [`ByteStore::write`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteOptions {
+    /// Makes all changed keys visible atomically on other nodes. Limits the write to
+    /// [`MAX_LINK_PATHS`](crdt_core::kernel::MAX_LINK_PATHS) keys.
+    pub together: bool,
+    /// Marks the write as potentially slow. Readers see the previous state while it runs.
+    pub long: bool,
+}
+
+/// A write in progress.
+#[derive(Debug)]
+pub struct Writing<'w, 't> {
+    /// The transaction that collects the changes.
+    pub transaction: &'w mut Transaction<'t>,
+    /// The wall-clock time in Unix milliseconds.
+    pub wall: u64,
+    /// Whether this is the only node in the cluster.
+    pub is_alone: bool,
+}
+
+/// A shared permit to write. See [`ByteStore::write_permit`].
+#[derive(Debug)]
+#[must_use = "the permit is released when it is dropped"]
+pub struct WritePermit(
+    #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockReadGuard<()>,
+);
+
+/// An exclusive permit to write. See [`ByteStore::exclusive_permit`].
+#[derive(Debug)]
+#[must_use = "the permit is released when it is dropped"]
+pub struct ExclusivePermit(
+    #[expect(dead_code, reason = "held until it is dropped")] OwnedRwLockWriteGuard<()>,
+);
+
+/// Deprecated alias of [`WritePermit`].
+#[deprecated(note = "now `WritePermit`")]
+pub type Turn = WritePermit;
+
+/// Deprecated alias of [`AcceptedSecret`].
+#[cfg(feature = "listen")]
+#[deprecated(note = "now `AcceptedSecret`")]
+pub type Pass = AcceptedSecret;
+
+/// Deprecated alias of [`ExclusivePermit`].
+#[deprecated(note = "now `ExclusivePermit`")]
+pub type Alone = ExclusivePermit;
+
+impl ByteStore {
+    /// Takes an O(1) snapshot of the store, which can be read without blocking other callers.
+    pub fn view(&self) -> View {
+        self.0.0.look(Replica::freeze, View::clone)
+    }
+
+    /// Returns the shape and tree of each value at `key`, like [`Store::shapes`] and
+    /// [`Store::tree`].
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store is stopped or `key` is invalid.
+    pub fn trees(&self, key: &[u8]) -> Result<Vec<(Shape, Node)>, StoreError> {
+        self.0.check_with(key)?;
+        let store = &self.0.0;
+        let shapes = store.replica.read().shapes(key).into_iter();
+        // An expired key stays in the replica for a while, but must be hidden.
+        let trees = shapes.filter_map(|shape| {
+            let tree = store.value(key, &shape)?;
+            Some((shape, tree))
+        });
+        Ok(trees.collect())
+    }
+
+    /// Spends `units` of `budget`, like [`OpenBudgets::spend`](crate::OpenBudgets::spend).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`SpendError`] if the units can't be obtained. Nothing is spent in that case.
+    pub async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
+        self.0.spend(budget, units).await
+    }
+
+    /// Spends `units` from this node's lease. Returns false if the lease has too few, in which case
+    /// [`spend`](Self::spend) can claim more.
+    pub fn try_spend(&self, budget: &Budget, units: u64) -> bool {
+        self.0.0.try_spend(budget, units)
+    }
+
+    /// Returns the number of units that are leased to this node or unclaimed, and the time left in
+    /// the current window. A stock has no window.
+    pub fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
+        self.0.0.left(budget)
+    }
+
+    /// Checks that all members have enough memory for a write that grows the store.
+    /// [`write`](Self::write) doesn't check this, because it can't distinguish such a write from a
+    /// delete.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::OutOfMemory`] if a member has reached its memory limit.
+    pub fn check_memory(&self) -> Result<(), StoreError> {
+        self.0.0.check_memory(self.0.0.now())
+    }
+
+    /// Returns the process's resident memory in bytes, if the operating system reports it.
+    pub fn memory(&self) -> Option<u64> {
+        resident()
+    }
+
+    /// Returns the bytes that count towards the memory limit. Without a limit, this equals
+    /// [`memory`](Self::memory).
+    pub fn memory_in_use(&self) -> Option<u64> {
+        self.0.0.memory.in_use()
+    }
+
+    /// Returns the process's memory limit in bytes, if it has one.
+    pub fn memory_limit(&self) -> Option<u64> {
+        self.0.0.memory.limit()
+    }
+
+    /// Returns the process's peak memory use in bytes, if the operating system reports it.
+    pub fn memory_peak(&self) -> Option<u64> {
+        self.0.0.memory.peak()
+    }
+
+    /// Runs `write` atomically. `then` runs before the next write, so a server can publish changes
+    /// in order.
+    ///
+    /// # Errors
+    ///
+    /// Returns the closure's error or an [`UpdateError`]. Nothing is written in either case.
+    pub fn write<R, E: From<UpdateError>>(
+        &self,
+        options: WriteOptions,
+        write: impl FnOnce(Writing<'_, '_>) -> Result<R, E>,
+        then: impl FnOnce(&Result<R, E>),
+    ) -> Result<R, E> {
+        let store = &self.0.0;
+        let (now, wall) = (store.now(), wall());
+        let mut replica = store.replica.write();
+        let shown = options.long.then(|| replica.show());
+        let is_alone = replica.is_alone();
+        let run = |transaction: &mut Transaction<'_>| {
+            let done = write(Writing {
+                transaction: &mut *transaction,
+                wall,
+                is_alone,
+            });
+            if !is_alone {
+                store.backlog.add(transaction.events());
+            }
+            done
+        };
+        // In a single-node cluster, no peer can observe a partial write.
+        let result = if options.together && !is_alone {
+            replica.transaction(now, wall, run)
+        } else {
+            replica.update_keys(now, wall, run)
+        };
+        then(&result);
+        // Once the stale view is gone, any later subscriber sees these changes in its initial
+        // values.
+        drop(shown);
+        if store.subscribers.is_empty() {
+            replica.forget_changes();
+        }
+        store.wake_after(&replica);
+        result
+    }
+
+    /// Applies backpressure: after many [writes](Self::write), waits for the store to send its
+    /// pending pushes. This never waits for another node.
+    ///
+    /// Call it before writing more for a client, so that clients can't outpace replication.
+    pub async fn pace_writes(&self) {
+        self.0.0.backlog.wait(&self.0.0.work).await;
+    }
+
+    /// Acquires a write permit, waiting while another task holds an [exclusive
+    /// permit](Self::exclusive_permit). Writing without a permit during that time would block a
+    /// runtime thread.
+    pub async fn write_permit(&self) -> WritePermit {
+        WritePermit(Arc::clone(&self.0.0.pause).read_owned().await)
+    }
+
+    /// Tries to acquire a write permit without waiting.
+    ///
+    /// # Errors
+    ///
+    /// Fails if another task holds an exclusive permit.
+    pub fn try_write_permit(&self) -> Result<WritePermit, TryLockError> {
+        let permit = Arc::clone(&self.0.0.pause).try_read_owned();
+        permit.map(WritePermit)
+    }
+
+    /// Acquires an exclusive permit, waiting until all other permits are released. Use it for a
+    /// slow write that runs outside the runtime's threads.
+    pub async fn exclusive_permit(&self) -> ExclusivePermit {
+        ExclusivePermit(Arc::clone(&self.0.0.pause).write_owned().await)
+    }
+
+    /// Deprecated alias of [`write_permit`](Self::write_permit).
+    #[deprecated(note = "now `write_permit`")]
+    pub async fn turn(&self) -> WritePermit {
+        self.write_permit().await
+    }
+
+    /// Deprecated alias of [`try_write_permit`](Self::try_write_permit).
+    ///
+    /// # Errors
+    ///
+    /// Fails if another task holds an exclusive permit.
+    #[deprecated(note = "now `try_write_permit`")]
+    pub fn try_turn(&self) -> Result<WritePermit, TryLockError> {
+        self.try_write_permit()
+    }
+
+    /// Deprecated alias of [`exclusive_permit`](Self::exclusive_permit).
+    #[deprecated(note = "now `exclusive_permit`")]
+    pub async fn alone(&self) -> ExclusivePermit {
+        self.exclusive_permit().await
+    }
+
+    /// Watches for future changes to keys that start with `prefix`.
+    pub fn changes(&self, prefix: &[u8]) -> KeyChanges {
+        let prefix = Name::new(prefix);
+        KeyChanges {
+            store: self.0.clone(),
+            mark: self.0.0.subscribers.add_to_prefix(prefix.clone()),
+            prefix: Some(prefix),
+        }
+    }
+
+    /// Creates a watcher to which keys are [added](KeyChanges::add) individually.
+    pub fn changes_of_some(&self) -> KeyChanges {
+        KeyChanges {
+            store: self.0.clone(),
+            mark: Arc::default(),
+            prefix: None,
+        }
+    }
+
+    /// Returns whether this is the only node in the cluster.
+    pub fn is_alone(&self) -> bool {
+        self.0.0.replica.read().is_alone()
+    }
+
+    /// Returns the number of other nodes in the cluster.
+    pub fn other_nodes(&self) -> usize {
+        self.0.0.replica.read().nodes().saturating_sub(1)
+    }
+
+    /// Returns whether a long sync is applied only in part, and how often that has begun.
+    pub fn syncing(&self) -> (bool, u64) {
+        self.0.0.replica.read().syncing()
+    }
+
+    /// Returns the number of keys that this node has seen expire since it started.
+    pub fn expired_keys(&self) -> u64 {
+        self.0.0.replica.read().counts().keys_expired
+    }
+
+    /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
+    /// the number of read replicas that it feeds.
+    pub fn followers(&self) -> usize {
+        let store = &self.0.0;
+        if store.replica.read().is_reader() {
+            let readers = store.readers.lock();
+            return readers
+                .iter()
+                .filter(|reader| reader.source == store.node)
+                .count();
+        }
+        let members = store.members.lock();
+        let is_there = |other: &&Member| other.node != store.node && other.state.is_alive();
+        members.iter().filter(is_there).count()
+    }
+
+    /// Returns whether this [read replica](crate::Cluster::read) has a source, or `None` on a
+    /// member.
+    pub fn is_fed(&self) -> Option<bool> {
+        let store = &self.0.0;
+        let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
+        let is_reader = store.replica.read().is_reader();
+        is_reader.then(|| store.members.lock().iter().any(is_source))
+    }
+
+    /// Returns the number of other nodes known to have all local writes.
+    pub fn confirmed_now(&self) -> usize {
+        let mut replica = self.0.0.replica.write();
+        let Ok(confirm) = replica.begin_confirm(1) else {
+            return 0;
+        };
+        let holders = replica.confirmed_by(confirm).len();
+        replica.end_confirm(confirm);
+        holders.saturating_sub(1)
+    }
+
+    /// Returns the number of keys that have an expiry time.
+    pub fn ending_keys(&self) -> usize {
+        self.0.0.replica.read().ending_keys()
+    }
+
+    /// Publishes `number` in the status and metrics until the caller drops it.
+    pub fn contribute(&self, what: Contribution, number: &Arc<impl Number>) {
+        let number: Weak<dyn Number> = Arc::downgrade(number) as _;
+        self.0.0.contributed.lock().insert(what, number);
+    }
+
+    /// Publishes the expiry time of the Redis server's certificate in the metrics.
+    #[deprecated(note = "now `contribute(Contribution::RedisCertificateEnds, …)`")]
+    pub fn show_certificate_end(&self, ends: &Arc<AtomicU64>) {
+        self.contribute(Contribution::RedisCertificateEnds, ends);
+    }
+
+    /// Publishes the number of connected Redis clients in the status.
+    #[deprecated(note = "now `contribute(Contribution::RedisClients, …)`")]
+    pub fn show_clients(&self, clients: &Arc<AtomicUsize>) {
+        self.contribute(Contribution::RedisClients, clients);
+    }
+
+    /// Returns whether the store is stopped.
+    pub fn is_stopped(&self) -> bool {
+        self.0.0.is_stopped()
+    }
+
+    /// Returns the causal context: the set of events that this node has seen.
+    pub fn context(&self) -> Context {
+        self.0.0.replica.read().context().clone()
+    }
+
+    /// Returns the keys starting with `prefix` that have events missing from `told`.
+    ///
+    /// Returns `None` if `told` is missing removals that were already garbage-collected, or a
+    /// removal that has no key.
+    pub fn changed_since(&self, told: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
+        let state = self.0.0.replica.read().state();
+        if state.is_behind_floor(told) {
+            return None;
+        }
+        let (mut changed, mut all, mut looks) = (BTreeSet::new(), false, usize::MAX);
+        let from = Bound::Included(std::slice::from_ref(prefix));
+        state.each_lacking(
+            told,
+            ..,
+            from,
+            &mut looks,
+            &mut |path, _| match path.first() {
+                Some(key) if key.starts_with(prefix) => _ = changed.insert(key.clone()),
+                Some(_) => {}
+                None => all = true,
+            },
+        );
+        (!all).then_some(changed)
+    }
+
+    /// Returns the keys starting with `prefix` that have expired but are not deleted yet, for
+    /// example because a member is down. They read as empty, but
+    /// [`changed_since`](Self::changed_since) doesn't report their expiry.
+    pub fn ended_keys(&self, prefix: &Name) -> Vec<Name> {
+        let replica = self.0.0.replica.read();
+        let ended = replica.ended_keys().filter(|key| key.starts_with(prefix));
+        ended.cloned().collect()
+    }
+
+    /// Returns only the disk part of [`Store::status`], for frequent polling. Returns `None` if the
+    /// node has no data directory.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store is stopped.
+    pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
+        self.0.check()?;
+        let store = &self.0.0;
+        Ok(DiskStatus::of(store, &store.replica.read()))
+    }
+
+    /// Waits until the store is stopped.
+    pub fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let store = self.0.clone();
+        async move {
+            // The `ready` channel is also notified when the store stops.
+            let mut ready = store.0.ready.subscribe();
+            while !store.0.is_stopped() && ready.changed().await.is_ok() {}
+        }
+    }
+}
+
+/// A watcher that accumulates changed keys until they are taken.
+#[derive(Debug)]
+pub struct KeyChanges {
+    store: Store,
+    mark: Arc<Mark>,
+    /// `None` if keys are added individually.
+    prefix: Option<Name>,
+}
+
+impl KeyChanges {
+    /// Waits until there are changes to [take](Self::take). Returns false if the store is stopped.
+    pub async fn wait(&self) -> bool {
+        poll_fn(|cx| match self.mark.poll_news(cx) {
+            // `take` also clears the stop notification, so check the flag too.
+            Poll::Pending if !self.store.0.is_stopped() => Poll::Pending,
+            _ => Poll::Ready(()),
+        })
+        .await;
+        !self.store.0.is_stopped()
+    }
+
+    /// Takes the accumulated changes, with the number of times that each key changed.
+    pub fn take(&self) -> Changed {
+        self.mark.take()
+    }
+
+    /// Starts watching `key`. Don't add the same key twice.
+    pub fn add(&self, key: &[u8]) {
+        let mark = Arc::clone(&self.mark);
+        self.store.0.subscribers.mark_key(Name::new(key), mark);
+    }
+
+    /// Stops watching a `key` that was [added](Self::add).
+    pub fn remove(&self, key: &[u8]) {
+        self.store.0.subscribers.remove_from_key(key, &self.mark);
+    }
+}
+
+impl Drop for KeyChanges {
+    fn drop(&mut self) {
+        if let Some(prefix) = &self.prefix {
+            let subscribers = &self.store.0.subscribers;
+            subscribers.remove_from_prefix(prefix, &self.mark);
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Key expiry: absolute deadlines (TTL) and idle timeouts.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crate::api::Store;
+use crate::api::transaction::Transaction;
+use crate::error::StoreError;
+use crate::key::{Key, Keys};
+use crate::wall_clock::wall;
+
+/// Converts `at` to Unix milliseconds, rounding up so that a key never expires early.
+fn millis(at: SystemTime) -> u64 {
+    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+impl Transaction<'_> {
+    /// Like [`Store::expire_at`], but atomic with the transaction's writes, so that no node ever
+    /// has the value without its deadline.
+    ///
+    /// Returns true if the key has a value, including one written earlier in this transaction.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use dd_extension::{Keys, Store, types::LwwRegister};
+    ///
+    /// const TOKENS: Keys<LwwRegister<String>> = Keys::with_prefix("token/");
+    ///
+    /// # fn example(store: Store) -> Result<(), Box<dyn std::error::Error>> {
+    /// let token = TOKENS.key("ann");
+    /// let end = store.now() + Duration::from_secs(3600);
+    /// store.update_together(|tx| {
+    ///     tx.edit(&token).set("secret");
+    ///     tx.expire_at(&token, Some(end));
+    /// })?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn expire_at<T>(&mut self, key: &Key<T>, at: Option<SystemTime>) -> bool {
+        self.changes.expire_at(key.as_bytes(), at.map(millis))
+    }
+}
+
+impl Store {
+    /// Sets the time at which the value at `key` expires, or clears the deadline if `at` is `None`.
+    /// Returns true if the key has a value.
+    ///
+    /// Later writes do not change the deadline. Deleting the key or emptying its value clears it,
+    /// and a value written afterwards has no deadline.
+    ///
+    /// Once the deadline passes, the key reads as empty and is not listed, subscribers see its
+    /// value disappear, and an [`update`](Self::update) starts from the empty value. Members use
+    /// the cluster clock, which is the median of their clocks. A concurrent update does not keep
+    /// the value alive, even if it arrives hours later. A later deadline does, whichever node set
+    /// it.
+    ///
+    /// This is a separate write that applies to an existing value. If the process exits between
+    /// writing the value and this call, the value has no deadline on any node that it reached. Use
+    /// [`Transaction::expire_at`] to set both atomically. For sessions, consider an [idle
+    /// timeout](Self::expire_idle), which is set once per prefix and covers all writes.
+    ///
+    /// The most recently set deadline wins, as in an [`LwwRegister`](crate::types::LwwRegister). A
+    /// deadline costs one event and about 50 bytes per key.
+    ///
+    /// ```no_run
+    /// use std::time::Duration;
+    /// use dd_extension::{Keys, Store, types::LwwRegister};
+    ///
+    /// const TOKENS: Keys<LwwRegister<String>> = Keys::with_prefix("token/");
+    ///
+    /// # fn example(store: Store) -> Result<(), Box<dyn std::error::Error>> {
+    /// let token = TOKENS.key("ann");
+    /// store.update(&token, |token| token.set("secret"))?;
+    /// store.expire_at(&token, Some(store.now() + Duration::from_secs(3600)))?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write.
+    pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
+        self.check()?;
+        let (now, deadline) = (self.0.now(), at.map(millis));
+        let mut replica = self.0.replica.write();
+        let there = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
+        drop(replica);
+        self.0.work.notify_one();
+        Ok(there)
+    }
+
+    /// Returns the time at which the value at `key` expires, if it has a deadline.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn deadline<T>(&self, key: &Key<T>) -> Result<Option<SystemTime>, StoreError> {
+        self.check_with(key.as_bytes())?;
+        let deadline = self.0.replica.read().deadline(key.as_bytes());
+        let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
+        Ok(deadline.and_then(time))
+    }
+
+    /// Expires each key in `keys` once it has not been written for `lasts`. `None` removes the
+    /// timeout.
+    ///
+    /// The timeout is replicated, so it only needs to be set on one node. If several prefixes match
+    /// a key, the longest applies.
+    ///
+    /// The timeout must be at least one second ([`MIN_IDLE`](crate::MIN_IDLE)). It is rounded up to
+    /// milliseconds and capped at 100 years ([`MAX_IDLE`](crate::MAX_IDLE)). It is only a lower
+    /// bound: nodes check for idle keys once a second, and each node waits an extra second for
+    /// every live node ahead of it, to let that node delete the key first.
+    ///
+    /// Each node measures from when it saw the last change, so replication delays and restarts can
+    /// make a key expire late, but never early. Only nodes in contact with a majority expire keys.
+    /// Expiry is an ordinary delete, so concurrent writes survive. A write that changes nothing
+    /// creates no event and does not reset the timer. To keep a key alive, insert an element again
+    /// or set a register again.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if:
+    ///
+    /// * the prefix is not 1 to 255 bytes long ([`MAX_FAMILY`](crate::MAX_FAMILY)) or starts with a
+    ///   zero byte,
+    /// * `keys` selects [only part of a prefix](StoreError::PartOfFamily),
+    /// * 256 other prefixes already have an idle timeout
+    ///   ([`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES)), or
+    /// * the timeout is too short ([`UpdateError::Idle`](crate::UpdateError::Idle)).
+    pub fn expire_idle<T>(
+        &self,
+        keys: &Keys<T>,
+        lasts: Option<Duration>,
+    ) -> Result<(), StoreError> {
+        self.check()?;
+        if !keys.suffix().is_empty() {
+            return Err(StoreError::PartOfFamily);
+        }
+        let (now, prefix) = (self.0.now(), keys.prefix().as_bytes());
+        self.0
+            .replica
+            .write()
+            .expire_idle(now, wall(), prefix, lasts)?;
+        self.0.work.notify_one();
+        Ok(())
+    }
+}

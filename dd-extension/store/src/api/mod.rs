@@ -1,0 +1,19 @@
+//! The [`Store`] handle and the operations that applications call on it.
+//!
+//! The `disk` and `status` modules add the methods for persistence and diagnostics.
+
+// Declared first so that the documentation of `Store` starts with its core methods.
+mod store;
+
+mod all_keys;
+pub(crate) mod budgets;
+pub mod by_bytes;
+pub(crate) mod expiry;
+pub(crate) mod quorum;
+pub(crate) mod reentrancy;
+pub(crate) mod snapshot;
+pub(crate) mod subscription;
+pub(crate) mod transaction;
+pub(crate) mod update_at;
+
+pub use store::Store;

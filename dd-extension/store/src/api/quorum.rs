@@ -1,0 +1,418 @@
+//! Barriers: waiting for a write quorum after writes, or a read quorum before reads.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crdt_core::Context;
+use crdt_core::codec::{DecodeError, Reader, Writer};
+use dd_gossip::{Consistency, NodeId, Replica, Time, TooManyBarriers};
+
+use crate::api::Store;
+use crate::error::{StoreError, listed};
+use crate::state::Inner;
+use crate::state::barriers::{Barrier, Deadline};
+
+/// The reason why a barrier failed. Earlier writes are kept and continue to replicate, and reads
+/// return this node's local state.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BarrierError {
+    /// The barrier timed out.
+    #[error(
+        "{needed} of {nodes} nodes are needed, but only {}{} answered in time. Writes are kept \
+         and continue to replicate",
+        .answered.len(),
+        in_brackets(.answered)
+    )]
+    TimedOut {
+        /// Number of nodes required.
+        needed: usize,
+        /// Number of nodes in the cluster.
+        nodes: usize,
+        /// The nodes that responded.
+        answered: Vec<NodeId>,
+    },
+    /// The barrier requires more nodes than the cluster has.
+    #[error("{needed} nodes were requested, but the cluster has only {nodes}: request fewer")]
+    TooFewNodes {
+        /// Number of nodes required.
+        needed: usize,
+        /// Number of nodes in the cluster.
+        nodes: usize,
+    },
+    /// This node is a [read replica](crate::Cluster::read).
+    #[error(
+        "a read replica does not take part in quorums: get a `token` from a member after reading \
+         or writing there, and wait for it here with `caught_up_to`"
+    )]
+    Reader,
+    /// Too many barriers are already waiting.
+    #[error(transparent)]
+    TooMany(#[from] TooManyBarriers),
+    /// The store has stopped, or was called from inside a store closure.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+fn in_brackets(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return String::new();
+    }
+    format!(" ({})", listed(nodes))
+}
+
+/// A node's causal context, which another node can wait for with [`Store::caught_up_to`].
+///
+/// The string form is suitable for an HTTP header or cookie:
+///
+/// ```
+/// use dd_extension::{BarrierError, Store, StoreError, Token};
+///
+/// /// Call after each response. The client sends the result in its next request's header.
+/// fn seen(store: &Store) -> Result<String, StoreError> {
+///     Ok(store.token()?.to_string())
+/// }
+///
+/// /// Call before handling a request, on any node. Ignores invalid tokens.
+/// async fn catch_up(store: &Store, seen: &str) -> Result<(), BarrierError> {
+///     match seen.parse::<Token>() {
+///         Ok(token) => store.caught_up_to(&token).await,
+///         Err(_) => Ok(()),
+///     }
+/// }
+/// ```
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Token(Context);
+
+impl Token {
+    /// Encodes the token. It takes about 20 bytes for each process that has ever written.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        let mut w = Writer::new();
+        self.0.encode(&mut w);
+        w.finish()
+    }
+
+    /// Decodes a token produced by [`to_bytes`](Self::to_bytes).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`DecodeError`] if `bytes` is not a valid token.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let context = Context::decode(&mut r)?;
+        r.finish()?;
+        Ok(Self(context))
+    }
+}
+
+/// Formats the encoded token as hexadecimal, two digits per byte.
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut bytes = self.to_bytes().into_iter();
+        bytes.try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+impl FromStr for Token {
+    type Err = DecodeError;
+
+    fn from_str(text: &str) -> Result<Self, DecodeError> {
+        let byte = |pair: &[u8]| {
+            let is_byte = pair.len() == 2 && pair.iter().all(u8::is_ascii_hexdigit);
+            let text = std::str::from_utf8(pair).ok().filter(|_| is_byte)?;
+            u8::from_str_radix(text, 16).ok()
+        };
+        let bytes = text.as_bytes().chunks(2).map(byte);
+        let bytes = bytes.collect::<Option<Vec<u8>>>();
+        Self::from_bytes(&bytes.ok_or(DecodeError::Invalid("hexadecimal digits"))?)
+    }
+}
+
+impl From<Context> for Token {
+    fn from(context: Context) -> Self {
+        Self(context)
+    }
+}
+
+impl From<Token> for Context {
+    fn from(token: Token) -> Self {
+        token.0
+    }
+}
+
+/// A guard for a pending barrier. Dropping it ends the barrier.
+struct Waiting<'s> {
+    store: &'s Inner,
+    barrier: Barrier,
+    deadline: Deadline,
+    since: Time,
+    is_reached: AtomicBool,
+}
+
+impl<'s> Waiting<'s> {
+    async fn begin(
+        store: &'s Inner,
+        begin: impl FnOnce(&mut Replica) -> Result<Barrier, TooManyBarriers>,
+        within: Duration,
+    ) -> Result<Self, TooManyBarriers> {
+        let turn = store.pause.read().await;
+        let barrier = begin(&mut store.replica.write())?;
+        drop(turn);
+        let since = store.now();
+        let deadline = since + within.min(MAX_DEADLINE);
+        let deadline = store.deadlines.add(deadline);
+        store.work.notify_one();
+        Ok(Self {
+            store,
+            barrier,
+            deadline,
+            since,
+            is_reached: AtomicBool::new(false),
+        })
+    }
+
+    async fn refresh(store: &'s Inner) -> Result<Self, TooManyBarriers> {
+        let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
+        Self::begin(store, begin, store.deadline).await
+    }
+
+    /// Waits until the required number of nodes have responded. See [`reached`](Self::reached).
+    async fn answered(&self, needed: impl Fn(usize) -> usize) -> Result<(), BarrierError> {
+        let answered = |replica: &Replica| self.barrier.answered(replica);
+        self.reached(needed, answered).await
+    }
+
+    /// Waits until `counted` returns enough nodes. `needed` derives the required number from the
+    /// member count, which can change during the wait.
+    async fn reached(
+        &self,
+        needed: impl Fn(usize) -> usize,
+        counted: impl Fn(&Replica) -> Vec<NodeId>,
+    ) -> Result<(), BarrierError> {
+        loop {
+            let mut progress = std::pin::pin!(self.store.progress.notified());
+            progress.as_mut().enable();
+            let turn = self.store.pause.read().await;
+            let is_late = self.store.deadlines.has_passed(self.deadline);
+            let (answered, nodes) = {
+                let replica = self.store.replica.read();
+                (counted(&replica), replica.nodes())
+            };
+            drop(turn);
+            let needed = needed(nodes);
+            if answered.len() >= needed {
+                self.is_reached.store(true, Ordering::Relaxed);
+                return Ok(());
+            }
+            if self.store.is_stopped() {
+                return Err(StoreError::Stopped.into());
+            }
+            if is_late {
+                return Err(BarrierError::TimedOut {
+                    needed,
+                    nodes,
+                    answered,
+                });
+            }
+            progress.await;
+        }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.store.deadlines.remove(self.deadline);
+        if let Ok(_turn) = self.store.pause.try_read() {
+            self.barrier.end(&mut self.store.replica.write());
+        } else {
+            // Cancelled while a long operation holds the replica. Let the driver end the barrier
+            // later.
+            self.store.given_up.lock().push(self.barrier);
+            self.store.work.notify_one();
+        }
+        let mut counts = self.store.barriers.lock();
+        if *self.is_reached.get_mut() {
+            counts.reached += 1;
+        } else {
+            counts.missed += 1;
+        }
+        counts.waited += self.store.now().since(self.since);
+    }
+}
+
+impl Store {
+    /// Waits until all earlier local writes are on the number of nodes that `consistency` requires,
+    /// including this node. One barrier covers any number of writes.
+    ///
+    /// If one other node is required, its acknowledgement suffices, and may have arrived already.
+    /// If more are required, the nodes that acknowledged are queried again, to establish that they
+    /// all had the writes at the same moment.
+    ///
+    /// A majority refers to the current members, even if they change during the wait. Nodes that
+    /// joined on the minority side of a partition have no vote and cannot turn it into a majority:
+    /// the nodes that hold the writes and have had a vote must be at least as many as the members
+    /// without the writes.
+    ///
+    /// A node counts only while the process that acknowledged is running. Without persistence, a
+    /// write held by a majority is lost if all of those processes exit before it replicates
+    /// further. With [`Durability::Acknowledged`](crate::Durability::Acknowledged), a node counts
+    /// once the write is on its disk.
+    ///
+    /// Times out after [`StoreConfig::deadline`](crate::StoreConfig::deadline). For a shorter wait,
+    /// wrap the call in your own timeout. Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BarrierError`] if the quorum is not reached. The writes are not rolled back.
+    pub async fn confirmed(&self, consistency: Consistency) -> Result<(), BarrierError> {
+        self.check()?;
+        self.check_level(consistency).await?;
+        let begin =
+            |replica: &mut Replica| replica.begin_confirm_at(consistency).map(Barrier::Confirm);
+        let waiting = Waiting::begin(&self.0, begin, self.0.deadline).await?;
+        waiting.answered(|nodes| consistency.needed(nodes)).await
+    }
+
+    /// Like [`confirmed`](Self::confirmed), but waits for `needed` nodes with a timeout of
+    /// `within`.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BarrierError`] if the quorum is not reached.
+    pub async fn confirmed_by(&self, needed: usize, within: Duration) -> Result<(), BarrierError> {
+        let begin = |replica: &mut Replica| replica.begin_confirm(needed).map(Barrier::Confirm);
+        let waiting = Waiting::begin(&self.0, begin, within).await?;
+        waiting.answered(|_| needed).await
+    }
+
+    /// Queries the number of nodes that `consistency` requires, including this node, and waits
+    /// until this node has all the data that they had at that point.
+    ///
+    /// Subsequent reads see at least that data. If writes are [`confirmed`](Self::confirmed) by a
+    /// majority on any node, a later majority refresh on any node makes them visible there.
+    ///
+    /// A restarted node counts only after it has caught up with a majority of the other nodes that
+    /// count, or with all other nodes. The initial processes of a new cluster count once each has
+    /// met all the others. A node that [bootstrapped](crate::Cluster::bootstrap) the cluster counts
+    /// immediately.
+    ///
+    /// Costs one request and one response of about 30 bytes for each other node that is up, shared
+    /// among concurrent callers. Times out like [`confirmed`](Self::confirmed). Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BarrierError`] if the quorum is not reached.
+    pub async fn refreshed(&self, consistency: Consistency) -> Result<(), BarrierError> {
+        self.check()?;
+        if consistency == Consistency::Local {
+            return Ok(());
+        }
+        self.check_level(consistency).await?;
+        let waiting = Waiting::refresh(&self.0).await?;
+        waiting.answered(|nodes| consistency.needed(nodes)).await
+    }
+
+    /// Waits until another member has confirmed all of this node's data, including writes from
+    /// before its last restart.
+    ///
+    /// Call this before [`Cluster::leave`](crate::Cluster::leave) to check whether leaving would
+    /// lose data, or use [`Cluster::try_leave`](crate::Cluster::try_leave).
+    ///
+    /// Returns immediately on a read replica, on an empty node, and on the only member of a
+    /// cluster. Times out after [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    /// Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`]
+    /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
+    pub async fn handed_over(&self) -> Result<(), BarrierError> {
+        let turn = self.0.pause.read().await;
+        let events = self.token()?.0;
+        drop(turn);
+        let holders = |replica: &Replica| {
+            let is_safe = replica.is_reader()
+                || replica.nodes() == 1
+                || events.is_empty()
+                || replica.is_held_by_member(&events);
+            is_safe
+                .then(|| replica.node().clone())
+                .into_iter()
+                .collect()
+        };
+        let end = self.0.now() + self.0.deadline.min(MAX_DEADLINE);
+        loop {
+            // Peers do not acknowledge events that they receive from third nodes, so keep polling
+            // them.
+            let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
+            let waiting = Waiting::begin(&self.0, begin, HAND_OVER_POLL).await?;
+            match waiting.reached(|_| 1, &holders).await {
+                Err(BarrierError::TimedOut { .. }) if self.0.now() < end => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Returns this node's context, to pass to [`caught_up_to`](Self::caught_up_to) on another
+    /// node.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn token(&self) -> Result<Token, StoreError> {
+        self.check()?;
+        Ok(Token(self.0.replica.read().context().clone()))
+    }
+
+    /// Waits until this node has all the data that another node had when it created `token`.
+    ///
+    /// This gives read-your-writes consistency to a client that carries the token from node to
+    /// node. Times out like [`confirmed`](Self::confirmed). Cancel-safe.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`BarrierError`] if this node does not catch up in time or the barrier cannot be
+    /// started.
+    pub async fn caught_up_to(&self, token: &Token) -> Result<(), BarrierError> {
+        self.check()?;
+        let here = |replica: &Replica| {
+            let seen = replica.has_seen(&token.0);
+            seen.then(|| replica.node().clone()).into_iter().collect()
+        };
+        let turn = self.0.pause.read().await;
+        let has_seen = self.0.replica.read().has_seen(&token.0);
+        drop(turn);
+        if !has_seen {
+            // A refresh asks the peers which events they have, and then fetches the missing ones.
+            return Waiting::refresh(&self.0).await?.reached(|_| 1, here).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if this node cannot reach `consistency` with the current members.
+    async fn check_level(&self, consistency: Consistency) -> Result<(), BarrierError> {
+        let turn = self.0.pause.read().await;
+        let (nodes, is_reader) = {
+            let replica = self.0.replica.read();
+            (replica.nodes(), replica.is_reader())
+        };
+        drop(turn);
+        if is_reader && consistency != Consistency::Local {
+            return Err(BarrierError::Reader);
+        }
+        let needed = consistency.needed(nodes);
+        if needed > nodes {
+            return Err(BarrierError::TooFewNodes { needed, nodes });
+        }
+        Ok(())
+    }
+}
+
+/// Maximum barrier timeout: 30 s.
+pub const MAX_DEADLINE: Duration = Duration::from_secs(30);
+
+/// Interval at which [`Store::handed_over`] asks the other members which events they have.
+const HAND_OVER_POLL: Duration = Duration::from_millis(500);

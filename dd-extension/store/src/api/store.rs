@@ -1,0 +1,497 @@
+//! The `Store` handle, through which applications read and write.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use crdt_core::kernel::Node;
+use crdt_core::{Crdt, LwwRegister, Name, Payload, ReplicaId, Shape};
+use dd_gossip::{MAX_FAMILY, NodeId};
+use tokio::sync::watch;
+
+use crate::api::reentrancy;
+use crate::api::snapshot::Snapshot;
+use crate::api::subscription::{Subscription, SubscriptionAll};
+use crate::error::{StoreError, TryUpdateError};
+use crate::key::{Key, Keys, OwnedKeys};
+use crate::state::{Inner, Order};
+use crate::wall_clock::{self, wall};
+
+/// A handle to this process's store. Clones refer to the same store.
+///
+/// It can be used from any thread, and its futures can be awaited on any executor, as long as the
+/// runtime that started the store is running.
+///
+/// Reads and updates are local and never wait for the network. Both wait for a running update
+/// closure, so keep closures short. During a large merge or delete, updates wait and value reads
+/// return the previous state. Calling a store from inside a closure fails with
+/// [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
+#[derive(Clone, Debug)]
+pub struct Store(
+    pub(crate) Arc<Inner>,
+    /// The store stops when the last clone of this sender is dropped.
+    pub(crate) watch::Sender<Order>,
+);
+
+impl Store {
+    /// Atomically updates the value at `key` on the local replica.
+    ///
+    /// Other nodes also see the update atomically, except that a node that is catching up may see
+    /// its elements one at a time. To avoid that, or to update several keys, use
+    /// [`update_together`](Self::update_together).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or rejects the write. Nothing is changed
+    /// in that case.
+    pub fn update<T: Crdt, R>(
+        &self,
+        key: &Key<T>,
+        update: impl FnOnce(&mut T::Edit<'_>) -> R,
+    ) -> Result<R, StoreError> {
+        let update = |edit: &mut T::Edit<'_>| Ok::<R, Infallible>(update(edit));
+        self.try_update(key, update).map_err(|error| match error {
+            TryUpdateError::Store(error) => error,
+            TryUpdateError::Closure(never) => match never {},
+        })
+    }
+
+    /// Passes the value at `key` to `read`. A missing key reads as the empty value.
+    ///
+    /// Only the parts that the closure accesses are decoded, and no lock is held while it runs.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn read<T: Crdt, R>(
+        &self,
+        key: &Key<T>,
+        read: impl FnOnce(T::View<'_>) -> R,
+    ) -> Result<R, StoreError> {
+        let snapshot = self.get(key)?;
+        Ok(reentrancy::run(|| read(snapshot.view())))
+    }
+
+    /// Deletes the values of all types that this replica has seen at `key`. Returns true if there
+    /// were any.
+    ///
+    /// Concurrent updates survive, and the key can be reused immediately. To delete all keys under
+    /// a prefix, use [`delete_all`](Self::delete_all).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or rejects the delete.
+    pub fn delete<T>(&self, key: &Key<T>) -> Result<bool, StoreError> {
+        self.check()?;
+        let (now, key) = (self.0.now(), key.as_bytes());
+        let mut replica = self.0.replica.write();
+        let removed = if replica.is_owned_by_another(key) {
+            replica.delete_keys(now, wall(), &[Name::new(key)])? > 0
+        } else {
+            replica.delete(now, key)?
+        };
+        self.0.wake_after(&replica);
+        Ok(removed)
+    }
+
+    /// Subscribes to `key`. The subscription yields the current value, and then its changes.
+    ///
+    /// It always delivers the newest value and may skip intermediate ones. Changes are coalesced if
+    /// they arrive between polls, or together in one frame or transaction.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn subscribe<T: Crdt>(&self, key: &Key<T>) -> Result<Subscription<T>, StoreError> {
+        self.check_with(key.as_bytes())?;
+        Ok(Subscription::new(&self.0, key.clone()))
+    }
+
+    /// Waits until the value at `key` satisfies `is_wanted`, and returns it.
+    ///
+    /// Returns immediately if it already does. There is no built-in timeout, so wrap the call in
+    /// your own. Cancel-safe.
+    ///
+    /// ```
+    /// # use dd_extension::{Key, Store, StoreError, types::PnCounter};
+    /// # const HITS: Key<PnCounter> = Key::new("hits");
+    /// # async fn example(store: Store) -> Result<(), StoreError> {
+    /// let hits = store.wait_for(&HITS, |hits| hits.value() >= 100).await?;
+    /// println!("{}", hits.view().value());
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`subscribe`](Self::subscribe), and with [`StoreError::Stopped`] if the store
+    /// stops during the wait.
+    pub async fn wait_for<T: Crdt>(
+        &self,
+        key: &Key<T>,
+        mut is_wanted: impl FnMut(T::View<'_>) -> bool,
+    ) -> Result<Snapshot<T>, StoreError> {
+        let mut changes = self.subscribe(key)?;
+        while let Some(change) = changes.next().await {
+            if reentrancy::run(|| is_wanted(change.after())) {
+                return Ok(change.after);
+            }
+        }
+        Err(StoreError::Stopped)
+    }
+
+    /// Subscribes to all keys in `keys`. Like [`subscribe`](Self::subscribe), this yields the
+    /// current values first, and then the changes, one key at a time.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn subscribe_all<T: Crdt>(&self, keys: &Keys<T>) -> Result<SubscriptionAll<T>, StoreError> {
+        self.check()?;
+        Ok(SubscriptionAll::new(&self.0, keys.clone()))
+    }
+
+    /// Returns the value of the register at `key`, or `None` if it is not set.
+    ///
+    /// ```
+    /// # use dd_extension::{Key, Store, StoreError, types::LwwRegister};
+    /// const MOTD: Key<LwwRegister<String>> = Key::new("motd");
+    ///
+    /// fn greet(store: &Store) -> Result<String, StoreError> {
+    ///     Ok(store.value(&MOTD)?.unwrap_or_default())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`get`](Self::get), and with [`StoreError::Payload`] if the value was written as
+    /// another type.
+    pub fn value<V: Payload>(&self, key: &Key<LwwRegister<V>>) -> Result<Option<V>, StoreError> {
+        Ok(self.get(key)?.view().get()?)
+    }
+
+    /// Returns an owned snapshot of the value at `key`, in O(1).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn get<T: Crdt>(&self, key: &Key<T>) -> Result<Snapshot<T>, StoreError> {
+        self.check_with(key.as_bytes())?;
+        Ok(Snapshot::new(
+            self.0.value(key.as_bytes(), &Shape::of::<T>()),
+        ))
+    }
+
+    /// Like [`update`](Self::update), but with a fallible closure. If it fails, nothing is changed.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TryUpdateError::Closure`] if the closure fails, and [`TryUpdateError::Store`] if
+    /// the store has stopped or rejects the write.
+    pub fn try_update<T: Crdt, R, E>(
+        &self,
+        key: &Key<T>,
+        update: impl FnOnce(&mut T::Edit<'_>) -> Result<R, E>,
+    ) -> Result<R, TryUpdateError<E>> {
+        self.check()?;
+        let (now, wall) = (self.0.now(), wall());
+        self.0.check_memory(now)?;
+        reentrancy::run(|| {
+            let mut replica = self.0.replica.write();
+            let result =
+                replica.update::<T, R, TryUpdateError<E>>(now, wall, key.as_bytes(), |edit| {
+                    update(edit).map_err(TryUpdateError::Closure)
+                });
+            self.0.wake_after(&replica);
+            result
+        })
+    }
+
+    /// Returns this node's key for `rest` under the owned prefix `keys`.
+    ///
+    /// Only this process should write the key. Writes by other nodes are reverted, but a
+    /// [delete](Self::delete) takes effect. A key that names a node that is not a member remains
+    /// until it is deleted.
+    ///
+    /// The first call for a prefix registers it on all nodes, which costs one event. Later calls
+    /// are cheap. A prefix cannot be unregistered.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if:
+    ///
+    /// * the prefix is not 1 to 255 bytes long ([`MAX_FAMILY`](crate::MAX_FAMILY)) or starts with a
+    ///   zero byte,
+    /// * 256 prefixes are already registered
+    ///   ([`UpdateError::TooManyFamilies`](crate::UpdateError)), or
+    /// * the key, including the prefix and node name, exceeds 1024 bytes
+    ///   ([`MAX_KEY`](crate::MAX_KEY)).
+    pub fn own<T>(
+        &self,
+        keys: &OwnedKeys<T>,
+        rest: impl std::fmt::Display,
+    ) -> Result<Key<T>, StoreError> {
+        self.check()?;
+        let (now, prefix) = (self.0.now(), keys.prefix().as_bytes());
+        let key = keys.of(&self.0.node, rest);
+        // An overlong prefix gets a more specific error below.
+        if prefix.len() <= MAX_FAMILY {
+            dd_gossip::check_key(key.as_bytes())?;
+        }
+        self.0.replica.write().own(now, prefix)?;
+        self.0.work.notify_one();
+        Ok(key)
+    }
+
+    /// Returns a page of up to `limit` keys that start with `prefix` and sort after `after`, in
+    /// order.
+    ///
+    /// A lock is held for only one page, so keys created or deleted between pages may or may not be
+    /// included. Use [`all_keys`](Self::all_keys) to iterate over all pages.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<String>, StoreError> {
+        self.names(&Keys::<()>::of(prefix), after, limit)
+    }
+
+    /// Like [`keys`](Self::keys), but returns typed keys. Keys that only hold values of other types
+    /// are included, and read as empty.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn keys_of<T>(
+        &self,
+        family: &Keys<T>,
+        after: Option<&Key<T>>,
+        limit: usize,
+    ) -> Result<Vec<Key<T>>, StoreError> {
+        let page = self.names(family, after.map(Key::as_str), limit)?;
+        Ok(page.into_iter().map(Key::of).collect())
+    }
+
+    /// Returns the shapes of the values at `key`.
+    ///
+    /// More than one shape means that nodes disagreed about the key's type. No data is lost: each
+    /// type reads its own value.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
+        self.check_with(key.as_bytes())?;
+        Ok(self.0.replica.read().shapes(key.as_bytes()))
+    }
+
+    /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See
+    /// [`kernel`](crdt_core::kernel).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
+    /// inside a store closure.
+    pub fn tree(&self, key: &str, shape: &Shape) -> Result<Option<Node>, StoreError> {
+        self.check_with(key.as_bytes())?;
+        Ok(self.0.value(key.as_bytes(), shape))
+    }
+
+    /// Returns the current time for use in [deadlines](Self::expire_at). This is the system time,
+    /// but follows tokio's clock in tests that pause it.
+    pub fn now(&self) -> SystemTime {
+        wall_clock::now()
+    }
+
+    /// Returns this node's name.
+    pub fn node(&self) -> &NodeId {
+        &self.0.node
+    }
+
+    /// Returns the replica ID under which this process writes. It changes after a
+    /// [repair](crate::Repair).
+    pub fn replica_id(&self) -> ReplicaId {
+        self.0.replica_id()
+    }
+
+    /// Waits for the initial catch-up, after which this node has all the data of the first peer
+    /// that responded.
+    ///
+    /// The store can be read and written before that. There is no built-in timeout, so wrap the
+    /// call in your own. Cancel-safe.
+    ///
+    /// When this returns depends on the other members that the node knew when the store started:
+    ///
+    /// * No other members, as after [`Cluster::bootstrap`](crate::Cluster::bootstrap) without
+    ///   [peers](crate::ClusterConfig::peer): it returns immediately, with an empty store.
+    /// * Other members, as after [`Cluster::join`](crate::Cluster::join): it returns once one of
+    ///   them has responded and its data, if any, has arrived. With a static peer list this also
+    ///   applies to the very first start, so the first node waits for the second.
+    /// * All other members are down: it waits until one of them returns, even if they are removed
+    ///   in the meantime. This can happen with a static peer list, or when a store is restarted on
+    ///   the same `Cluster`. A new process that uses seeds does not get this far, because `join`
+    ///   fails with [`JoinError::NoAnswer`](crate::JoinError::NoAnswer) and `bootstrap` starts
+    ///   empty.
+    /// * All other members are down, but this node has its data [on disk](crate::Cluster::data): it
+    ///   returns after a few seconds.
+    ///
+    /// After a replica is [reset](crate::Repair), this waits again. To also get all the data that a
+    /// majority has, call [`refreshed`](Self::refreshed) afterwards.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`StoreError::Stopped`] if the store has stopped.
+    pub async fn ready(&self) -> Result<(), StoreError> {
+        let mut ready = self.0.ready.subscribe();
+        loop {
+            if self.0.is_stopped() {
+                return Err(StoreError::Stopped);
+            }
+            if *ready.borrow_and_update() {
+                return Ok(());
+            }
+            if ready.changed().await.is_err() {
+                return Err(StoreError::Stopped);
+            }
+        }
+    }
+
+    /// Returns true if the catch-up that [`ready`](Self::ready) waits for is complete.
+    pub fn is_ready(&self) -> bool {
+        *self.0.ready.borrow()
+    }
+}
+
+impl Store {
+    pub(crate) fn check(&self) -> Result<(), StoreError> {
+        reentrancy::check_outside()?;
+        self.0.note_use();
+        if self.0.is_stopped() {
+            Err(StoreError::Stopped)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Marks the store as stopped, so that calls on all handles fail, and sends `order` to the
+    /// driver.
+    pub(crate) fn end(&self, order: Order) {
+        self.0.stopped.store(true, Ordering::Release);
+        // Wake tasks that wait for or serve the store now, without waiting for the handover to
+        // peers.
+        self.0.ready.send_modify(|_| {});
+        self.1.send_replace(order);
+    }
+
+    /// Like [`check`](Self::check), but also validates `key`.
+    pub(crate) fn check_with(&self, key: &[u8]) -> Result<(), StoreError> {
+        self.check()?;
+        Ok(dd_gossip::check_key(key)?)
+    }
+
+    pub(super) fn names<T>(
+        &self,
+        family: &Keys<T>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<String>, StoreError> {
+        self.check()?;
+        let list = |prefix: &[u8], after: Option<&[u8]>, limit| self.0.keys(prefix, after, limit);
+        let mut after = after.map(Name::from);
+        let mut page = Vec::new();
+        while page.len() < limit {
+            let names = family.page(list, after.as_deref(), limit - page.len());
+            let Some(last) = names.last() else { break };
+            after = Some(last.clone());
+            // Skip keys that are not UTF-8. The typed API can neither write nor read them.
+            let text = |name: Name| String::from_utf8(name.to_vec()).ok();
+            page.extend(names.into_iter().filter_map(text));
+        }
+        Ok(page)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicUsize};
+    use std::time::Duration;
+
+    use crdt_core::OrSet;
+    use dd_gossip::{Config, Replica, Time};
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::cluster::certificate::Certificate;
+
+    /// Number of elements in a set that takes a few tenths of a second to delete.
+    const LARGE: u64 = 100_000;
+    const SET: Key<OrSet<u64>> = Key::new("set");
+
+    fn store() -> Store {
+        let config = Config {
+            bootstrap: true,
+            ..Config::new(
+                "shop".parse().unwrap(),
+                "a".parse().unwrap(),
+                ReplicaId::new(1, 1),
+                1,
+            )
+        };
+        let replica = Replica::new(config, Time::ZERO);
+        let deadline = Duration::from_secs(3);
+        let inner = Inner::new(
+            replica,
+            deadline,
+            Instant::now(),
+            Certificate::default(),
+            None,
+            None,
+            None,
+        );
+        Store(Arc::new(inner), watch::Sender::new(Order::Run))
+    }
+
+    #[test]
+    fn readers_do_not_wait_for_the_delete_of_a_large_value() {
+        let store = store();
+        let fill = |set: &mut crdt_core::OrSetEdit<'_, u64>| {
+            (0..LARGE).for_each(|n| assert!(set.insert(&n)));
+        };
+        store.update(&SET, fill).unwrap();
+        let (answered, gone) = (AtomicUsize::new(0), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                // Every read must see either the whole set or nothing.
+                let mut seen = LARGE as usize;
+                while !gone.load(Ordering::Acquire) {
+                    let locked = store.0.replica.try_read().is_none();
+                    let now = store.read(&SET, |set| set.len()).unwrap();
+                    assert!(now == seen || now == 0);
+                    seen = now;
+                    let keys = store.keys("", None, 9).unwrap().len();
+                    assert!(keys == usize::from(now > 0) || keys == 0);
+                    if locked && now > 0 && store.0.replica.try_read().is_none() {
+                        answered.fetch_add(1, Ordering::Relaxed);
+                    }
+                }
+            });
+            assert!(store.delete(&SET).unwrap());
+            gone.store(true, Ordering::Release);
+        });
+        assert!(answered.into_inner() > 0, "all readers waited");
+        assert!(!store.get(&SET).unwrap().exists());
+    }
+}

@@ -1,0 +1,322 @@
+//! Level-triggered subscriptions, which neither lose the latest value nor queue up changes.
+//!
+//! A change only marks the key as dirty for its subscribers. When polled, a subscription yields the
+//! difference between the last delivered value and the current one. A slow subscriber therefore
+//! skips values, learns how many it skipped, and costs only a dirty mark.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::ops::Bound;
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+
+use crdt_core::{Crdt, Name, Shape};
+use futures_core::Stream;
+
+use crate::api::snapshot::{Change, Snapshot};
+use crate::closer::{Closer, End};
+use crate::coop::Turns;
+use crate::key::{Key, Keys};
+use crate::state::Inner;
+use crate::state::subscribers::Mark;
+
+/// Maximum number of keys read per step of a prefix scan, so that no lock is held for long.
+const PAGE: usize = 256;
+
+/// The change count assumed for a key after dirty tracking overflowed: the delivered change, plus
+/// at least one missed change.
+const UNCOUNTED: u64 = 2;
+
+/// Returns the store, unless it has stopped or been dropped.
+fn running(store: &Weak<Inner>) -> Option<Arc<Inner>> {
+    store.upgrade().filter(|store| !store.is_stopped())
+}
+
+/// A stream of changes to one key. See [`Store::subscribe`](crate::Store::subscribe). Drop it to
+/// unsubscribe.
+pub struct Subscription<T> {
+    store: Weak<Inner>,
+    key: Key<T>,
+    shape: Shape,
+    mark: Arc<Mark>,
+    told: Option<Snapshot<T>>,
+    end: End,
+    turns: Turns,
+}
+
+impl<T: Crdt> Subscription<T> {
+    pub(crate) fn new(store: &Arc<Inner>, key: Key<T>) -> Self {
+        let mark = store.subscribers.add_to_key(Name::new(key.as_bytes()));
+        let store = Arc::downgrade(store);
+        Self {
+            store,
+            key,
+            shape: Shape::of::<T>(),
+            mark,
+            told: None,
+            end: End::default(),
+            turns: Turns::default(),
+        }
+    }
+
+    /// Waits for the next change. The first call returns the current value.
+    ///
+    /// Changes that arrive together or between calls are coalesced; see [`Change::missed`]. Returns
+    /// `None` once the store has stopped or the subscription is [closed](Self::closer).
+    /// Cancel-safe. Also available through [`Stream`].
+    pub async fn next(&mut self) -> Option<Change<T>> {
+        poll_fn(|cx| self.poll_change(cx)).await
+    }
+
+    /// Returns a handle that closes the subscription from another task, for example at shutdown.
+    pub fn closer(&self) -> Closer {
+        self.end.closer()
+    }
+
+    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
+        loop {
+            // Check before waiting: a store that has already stopped would never wake us.
+            if self.end.has_come(cx) || running(&self.store).is_none() {
+                return Poll::Ready(None);
+            }
+            ready!(self.turns.poll_turn(cx));
+            if self.told.is_some() {
+                ready!(self.turns.waits(self.mark.poll_news(cx)));
+            }
+            let due = {
+                let mut due = self.mark.due.lock();
+                (std::mem::take(&mut due.keys), std::mem::take(&mut due.all))
+            };
+            let Some(store) = running(&self.store) else {
+                return Poll::Ready(None);
+            };
+            let after = Snapshot::new(store.value(self.key.as_bytes(), &self.shape));
+            let initial = self.told.is_none();
+            let before = self.told.clone().unwrap_or_else(|| Snapshot::new(None));
+            if initial || !before.same(&after) {
+                self.told = Some(after.clone());
+                let changes = due.0.values().sum::<u64>();
+                let missed = match (initial, due.1) {
+                    (true, _) => 0,
+                    (false, true) => UNCOUNTED - 1,
+                    (false, false) => changes.saturating_sub(1),
+                };
+                return Poll::Ready(Some(Change {
+                    before,
+                    after,
+                    missed,
+                    initial,
+                }));
+            }
+        }
+    }
+
+    /// Returns the subscribed key.
+    pub fn key(&self) -> &Key<T> {
+        &self.key
+    }
+}
+
+/// Yields the same items as [`next`](Subscription::next).
+impl<T: Crdt> Stream for Subscription<T> {
+    type Item = Change<T>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
+        self.get_mut().poll_change(cx)
+    }
+}
+
+/// A stream of changes to all keys under a prefix. See
+/// [`Store::subscribe_all`](crate::Store::subscribe_all).
+///
+/// Keeps an O(1) snapshot of the last delivered value of each key. Drop it to unsubscribe.
+pub struct SubscriptionAll<T> {
+    store: Weak<Inner>,
+    keys: Keys<T>,
+    shape: Shape,
+    mark: Arc<Mark>,
+    told: BTreeMap<Name, Snapshot<T>>,
+    waiting: BTreeMap<Name, u64>,
+    scan: Scan,
+    initial: bool,
+    end: End,
+    turns: Turns,
+}
+
+/// The phase of a full key scan, and the key to resume after (`None` to start from the first).
+#[derive(Debug)]
+enum Scan {
+    /// Scanning the keys in the store.
+    There(Option<Name>),
+    /// Scanning previously delivered keys, to find any that were deleted while all keys were dirty.
+    Told(Option<Name>),
+    Done,
+}
+
+impl<T: Crdt> SubscriptionAll<T> {
+    pub(crate) fn new(store: &Arc<Inner>, keys: Keys<T>) -> Self {
+        let mark = store.subscribers.add_to_family(&keys);
+        Self {
+            store: Arc::downgrade(store),
+            keys,
+            shape: Shape::of::<T>(),
+            mark,
+            told: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+            scan: Scan::There(None),
+            initial: true,
+            end: End::default(),
+            turns: Turns::default(),
+        }
+    }
+
+    /// Waits for the next change. The first calls return the current value of each key, in order.
+    ///
+    /// Changes to a key that arrive together or between deliveries are coalesced; see
+    /// [`Change::missed`]. Returns `None` once the store has stopped or the subscription is
+    /// [closed](Self::closer). Cancel-safe. Also available through [`Stream`].
+    pub async fn next(&mut self) -> Option<(Key<T>, Change<T>)> {
+        poll_fn(|cx| self.poll_change(cx)).await
+    }
+
+    /// Returns a handle that closes the subscription from another task, for example at shutdown.
+    pub fn closer(&self) -> Closer {
+        self.end.closer()
+    }
+
+    fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Key<T>, Change<T>)>> {
+        loop {
+            if self.end.has_come(cx) {
+                return Poll::Ready(None);
+            }
+            let Some(store) = running(&self.store) else {
+                return Poll::Ready(None);
+            };
+            ready!(self.turns.poll_turn(cx));
+            if let Some((name, changes)) = self.waiting.pop_first() {
+                if let Some(told) = self.tell(&store, name, changes) {
+                    return Poll::Ready(Some(told));
+                }
+            } else if !self.next_page(&store) && !self.take_due() {
+                ready!(self.turns.waits(self.mark.poll_news(cx)));
+            }
+        }
+    }
+
+    fn tell(&mut self, store: &Inner, name: Name, changes: u64) -> Option<(Key<T>, Change<T>)> {
+        // Clear the key's dirty mark: the value read below includes all changes marked so far.
+        let more = self.mark.due.lock().keys.remove(&name).unwrap_or_default();
+        let after = Snapshot::new(store.value(&name, &self.shape));
+        let before = self
+            .told
+            .get(&name)
+            .cloned()
+            .unwrap_or_else(|| Snapshot::new(None));
+        if before.same(&after) {
+            return None;
+        }
+        let key = Key::of(String::from_utf8(name.to_vec()).ok()?);
+        if after.exists() {
+            self.told.insert(name, after.clone());
+        } else {
+            self.told.remove(&name);
+        }
+        let initial = self.initial && !matches!(self.scan, Scan::Done);
+        let missed = if initial {
+            0
+        } else {
+            (changes + more).saturating_sub(1)
+        };
+        Some((
+            key,
+            Change {
+                before,
+                after,
+                missed,
+                initial,
+            },
+        ))
+    }
+
+    /// Advances the scan by one page. Returns false if no scan is in progress.
+    fn next_page(&mut self, store: &Inner) -> bool {
+        match std::mem::replace(&mut self.scan, Scan::Done) {
+            Scan::There(after) => {
+                let list =
+                    |prefix: &[u8], after: Option<&[u8]>, limit| store.keys(prefix, after, limit);
+                let page = self.keys.page(list, after.as_deref(), PAGE);
+                let changes = if self.initial { 1 } else { UNCOUNTED };
+                if let Some(last) = page.last() {
+                    self.scan = Scan::There(Some(last.clone()));
+                } else if !std::mem::take(&mut self.initial) {
+                    self.scan = Scan::Told(None);
+                }
+                self.waiting = page.into_iter().map(|name| (name, changes)).collect();
+                true
+            }
+            Scan::Told(after) => {
+                let after = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+                let told = self.told.range::<Name, _>((after, Bound::Unbounded));
+                let page: Vec<&Name> = told.map(|(name, _)| name).take(PAGE).collect();
+                if let Some(last) = page.last() {
+                    self.scan = Scan::Told(Some(Name::clone(last)));
+                }
+                let gone = |name: &&Name| store.value(name, &self.shape).is_none();
+                let gone = page.into_iter().filter(gone).cloned();
+                self.waiting = gone.map(|name| (name, UNCOUNTED)).collect();
+                true
+            }
+            Scan::Done => false,
+        }
+    }
+
+    fn take_due(&mut self) -> bool {
+        let mut due = self.mark.due.lock();
+        if std::mem::take(&mut due.all) {
+            self.scan = Scan::There(None);
+            return true;
+        }
+        self.waiting = std::mem::take(&mut due.keys);
+        !self.waiting.is_empty()
+    }
+}
+
+/// Yields the same items as [`next`](SubscriptionAll::next).
+impl<T: Crdt> Stream for SubscriptionAll<T> {
+    type Item = (Key<T>, Change<T>);
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_change(cx)
+    }
+}
+
+impl<T> Drop for Subscription<T> {
+    fn drop(&mut self) {
+        if let Some(store) = self.store.upgrade() {
+            let subscribers = &store.subscribers;
+            subscribers.remove_from_key(self.key.as_bytes(), &self.mark);
+        }
+    }
+}
+
+impl<T> Drop for SubscriptionAll<T> {
+    fn drop(&mut self) {
+        if let Some(store) = self.store.upgrade() {
+            let subscribers = &store.subscribers;
+            subscribers.remove_from_family(&self.keys, &self.mark);
+        }
+    }
+}
+
+impl<T> std::fmt::Debug for Subscription<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Subscription({})", self.key)
+    }
+}
+
+impl<T> std::fmt::Debug for SubscriptionAll<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "SubscriptionAll({}*)", self.keys.prefix())
+    }
+}

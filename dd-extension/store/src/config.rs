@@ -1,0 +1,157 @@
+//! Store configuration.
+
+use std::time::Duration;
+
+use crdt_core::Limits;
+use dd_gossip::{ConfigError, MAX_INTERVAL, MIN_INTERVAL, Timing};
+
+use crate::api::quorum::MAX_DEADLINE;
+use crate::state::memory::MaxMemory;
+
+/// Maximum number of data bytes in a frame between stores.
+///
+/// Small frames let other tasks run and let readers take the lock. Well below this size, the
+/// per-frame overhead becomes significant.
+pub const CHUNK: usize = 4 * 1024;
+
+/// Size limits for values received from other nodes, even if the local
+/// [`limits`](StoreConfig::limits) are lower.
+///
+/// A replica that rejected a value would be missing it permanently, so differing limits must not
+/// keep values out. This allows changing the limits one node at a time. Before any node writes
+/// values that exceed these limits, all nodes must be configured with its higher limits.
+pub const ACCEPTED: Limits = Limits {
+    element: 1024 * 1024,
+    payload: 256 * 1024 * 1024,
+    depth: 64,
+};
+
+/// When changes are written to disk. All nodes in a cluster should use the same setting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Durability {
+    /// Writes changes periodically. Up to one interval of writes can be lost if all nodes lose
+    /// power at once. [`Store::persisted`](crate::Store::persisted) does not wait for the interval.
+    Behind {
+        /// The time between writes, at least 1 ms. Defaults to 1 s.
+        interval: Duration,
+    },
+    /// Writes changes immediately. [`Store::confirmed`](crate::Store::confirmed) only counts nodes
+    /// that have a write on disk, so confirmed writes survive a power loss on all nodes.
+    /// Confirmation takes correspondingly longer, but updates still do not wait for the disk.
+    Acknowledged,
+}
+
+impl Default for Durability {
+    fn default() -> Self {
+        let interval = Duration::from_secs(1);
+        Self::Behind { interval }
+    }
+}
+
+/// Store configuration. [`StoreConfig::default`] is the same as [`lan`](Self::lan).
+///
+/// The struct is non-exhaustive, so start from a preset and change its fields:
+///
+/// ```
+/// use std::time::Duration;
+/// use dd_extension::StoreConfig;
+///
+/// let mut config = StoreConfig::default();
+/// config.deadline = Duration::from_secs(1);
+/// config.timing.away = Duration::from_secs(60 * 60);
+/// ```
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreConfig {
+    /// Intervals for pushes, anti-entropy and retries.
+    pub timing: Timing,
+    /// Size limits for values that this node writes. Larger values from other nodes are accepted up
+    /// to [`ACCEPTED`](crate::ACCEPTED).
+    pub limits: Limits,
+    /// How long [`stop`](crate::DistributedData::stop) may spend sending peers the data that they
+    /// are missing. Defaults to 10 s. The maximum is 365 days.
+    pub stop_timeout: Duration,
+    /// When changes are written to disk, if the node has a [data
+    /// directory](crate::ClusterConfig::data).
+    pub durability: Durability,
+    /// How long history is retained in the [data directory](crate::ClusterConfig::data), so that
+    /// [`Store::restore_keys`](crate::Store::restore_keys) and
+    /// [`Store::revert`](crate::Store::revert) can return to any point in that period. The oldest
+    /// history is dropped early if the disk is full. Disabled by default.
+    pub history: Option<Duration>,
+    /// How long barriers wait for other nodes. Defaults to 3 s. The maximum is 30 s
+    /// ([`MAX_DEADLINE`](crate::MAX_DEADLINE)).
+    pub deadline: Duration,
+    /// The memory limit of the process. Unlimited by default.
+    ///
+    /// Every node holds all data, so if one node reaches its limit, all nodes reject updates with
+    /// [`StoreError::OutOfMemory`](crate::StoreError::OutOfMemory) until data is deleted. Deletes,
+    /// expiry deadlines and replicated writes are never rejected, so leave at least a fifth of the
+    /// machine's memory for them.
+    pub max_memory: Option<MaxMemory>,
+}
+
+impl StoreConfig {
+    /// Returns the preset for a local network: pushes within a millisecond, anti-entropy every
+    /// second.
+    pub fn lan() -> Self {
+        let stop_timeout = Duration::from_secs(10);
+        Self {
+            timing: Timing::default(),
+            limits: Limits::default(),
+            stop_timeout,
+            durability: Durability::default(),
+            history: None,
+            deadline: Duration::from_secs(3),
+            max_memory: None,
+        }
+    }
+
+    /// Returns the preset for a single machine or tests: like `lan`, but recovers lost data sooner.
+    pub fn local() -> Self {
+        let mut config = Self::lan();
+        config.timing.relay = Duration::from_millis(50);
+        config.timing.exchange = Duration::from_millis(200);
+        config.timing.exchange_idle = Duration::from_secs(2);
+        config.timing.hold = Duration::from_millis(50);
+        config
+    }
+
+    /// Returns the preset for distant nodes: pushes every 20 ms, and longer timeouts.
+    pub fn wan() -> Self {
+        let mut config = Self::lan();
+        config.timing.flush = Duration::from_millis(20);
+        config.timing.relay = Duration::from_secs(2);
+        config.timing.exchange = Duration::from_secs(3);
+        config.timing.exchange_idle = Duration::from_secs(15);
+        config.timing.retry = Duration::from_secs(15);
+        config.timing.hold = Duration::from_secs(1);
+        config
+    }
+
+    /// Validates the configuration. [`start`](crate::DistributedData::start) also calls this.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`ConfigError`] that names the invalid setting and its allowed values.
+    pub fn validate(&self) -> Result<(), ConfigError> {
+        self.timing.validate()?;
+        let keeps = self.stop_timeout <= MAX_INTERVAL;
+        ConfigError::unless(keeps, "stop_timeout", "must be at most 365 days")?;
+        if let Durability::Behind { interval } = self.durability {
+            let keeps = (MIN_INTERVAL..=MAX_INTERVAL).contains(&interval);
+            ConfigError::unless(keeps, "durability", "must be from 1 ms to 365 days")?;
+        }
+        let keeps = self.max_memory.is_none_or(|max| max.bytes() > 0);
+        ConfigError::unless(keeps, "max_memory", "must be more than 0")?;
+        let keeps = self.deadline <= MAX_DEADLINE;
+        ConfigError::unless(keeps, "deadline", "must be at most 30 s")
+    }
+}
+
+impl Default for StoreConfig {
+    fn default() -> Self {
+        Self::lan()
+    }
+}

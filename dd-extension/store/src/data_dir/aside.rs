@@ -1,0 +1,69 @@
+//! The set-aside files of a data directory, which may hold writes that the store lacks.
+//!
+//! `aside-N.dd` is reported as a problem for as long as it exists. `aside-N.seen` holds its
+//! [`Baseline`]. After a merge the data file is renamed to `merged-N.dd`.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use dd_gossip::Baseline;
+
+use crate::data_dir::STORE;
+use crate::data_dir::file_system::{explained, open_private, sync_folder};
+
+const ASIDE: &str = "aside-";
+const MERGED: &str = "merged-";
+/// Extension of a baseline file.
+const BASELINE: &str = "seen";
+
+/// Lists the set-aside data files in `folder`, oldest first.
+pub(crate) fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder).map_err(explained(folder))? {
+        let path = entry.map_err(explained(folder))?.path();
+        if suffix(&path).is_some() && path.extension().is_some_and(|end| end == STORE) {
+            files.push(path);
+        }
+    }
+    files.sort_unstable();
+    Ok(files)
+}
+
+/// Returns the part of a file's name after `aside-`.
+fn suffix(file: &Path) -> Option<&str> {
+    file.file_name()?.to_str()?.strip_prefix(ASIDE)
+}
+
+pub(crate) fn has_baseline(file: &Path) -> bool {
+    file.with_extension(BASELINE).exists()
+}
+
+pub(crate) fn read_baseline(file: &Path) -> io::Result<Option<Baseline>> {
+    let path = file.with_extension(BASELINE);
+    let decode = |bytes: Vec<u8>| Baseline::from_bytes(&bytes).map_err(io::Error::other);
+    match fs::read(&path).and_then(decode) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        baseline => baseline.map(Some).map_err(explained(&path)),
+    }
+}
+
+pub(crate) fn write_baseline(folder: &Path, file: &Path, baseline: &Baseline) -> io::Result<()> {
+    let new = folder.join(format!("{BASELINE}.new"));
+    let mut out = open_private(&new, OpenOptions::new().write(true).truncate(true))?;
+    out.write_all(&baseline.to_bytes())?;
+    out.sync_all()?;
+    fs::rename(new, file.with_extension(BASELINE))?;
+    sync_folder(folder)
+}
+
+/// Renames `file` so that it is no longer reported, and deletes its baseline.
+pub(crate) fn mark_merged(folder: &Path, file: &Path) -> io::Result<()> {
+    let merged = folder.join(format!("{MERGED}{}", suffix(file).unwrap_or_default()));
+    fs::rename(file, merged).map_err(explained(file))?;
+    sync_folder(folder)?;
+    match fs::remove_file(file.with_extension(BASELINE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,681 @@
+//! Point-in-time history: keeps superseded store files and records their length at each commit.
+//!
+//! `history/00000042.dd` is a superseded file. `history/00000042.times` has one line per commit,
+//! with the Unix time in milliseconds and the file length after that commit. The state at a given
+//! time is therefore a prefix of one file.
+//!
+//! Before the line of a commit there is one for each key with a write that others replaced before it came to the disk:
+//! `replaced`, the number of the node that wrote, and the key in hexadecimal digits.
+//!
+//! When a file moves to the history, a line `retired` records the node's total running time (see
+//! `uptime.rs`). The file is kept until the node has run for the whole retention period since, so a
+//! wall clock that is ahead can't delete it early.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use crdt_core::{Name, ReplicaId};
+
+use crate::data_dir::STORE;
+use crate::data_dir::file_system::{explain, explained, make_folder, open_private, sync_folder};
+use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
+use crate::error::{FolderError, RestoreKeysError, VerifyError};
+use crate::wall_clock::wall;
+
+const FOLDER: &str = "history";
+const TIMES: &str = "times";
+const REPLACED: &str = "replaced ";
+const RETIRED: &str = "retired ";
+/// A probe file, moved from the data directory to the history to check that renaming works. A
+/// leftover probe is removed when the store starts.
+const PROBE: &str = "00000000.new";
+
+/// Maintains a store's history. An error may leave a gap in it, but never fails a store write.
+#[derive(Debug)]
+pub(crate) struct History {
+    folder: PathBuf,
+    keep: Duration,
+    /// The name of the active store file, and its open `.times` file.
+    times: Option<(String, File)>,
+    /// Overwritten writes that won't appear in the next commit.
+    replaced: Vec<(Name, ReplicaId)>,
+    uptime: Uptime,
+    /// Whether the last heartbeat failed, so that a lasting error is logged only once.
+    heartbeat_fails: bool,
+}
+
+impl History {
+    /// Opens the history of the data directory `store`. History older than `keep` is deleted, one
+    /// whole file at a time.
+    pub(crate) fn open(store: &Path, keep: Duration) -> Result<Self, FolderError> {
+        let folder = store.join(FOLDER);
+        make_folder(&folder, &mut sync_folder)?;
+        let (probe, moved) = (store.join(PROBE), folder.join(PROBE));
+        let made = open_private(&probe, OpenOptions::new().write(true));
+        made.map_err(|error| explain(&probe, error))?;
+        let tried = fs::rename(&probe, &moved);
+        let removed = remove(if tried.is_ok() { &moved } else { &probe });
+        match tried {
+            Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+                let path = folder.display().to_string();
+                return Err(FolderError::OtherDisk { path });
+            }
+            tried => tried.and(removed).map_err(|error| explain(&moved, error))?,
+        }
+        let coverage = load_coverage(&folder).map_err(|error| explain(&folder, error))?;
+        let mut history = Self {
+            folder,
+            keep,
+            times: None,
+            replaced: Vec::new(),
+            uptime: Uptime::new(coverage),
+            heartbeat_fails: false,
+        };
+        history.end_coverage();
+        Ok(history)
+    }
+
+    /// Records that the files in `store` are up to date with a replica that has caught up. The next
+    /// call is expected within `interval`.
+    pub(crate) fn heartbeat(&mut self, store: &Path, interval: Duration) {
+        let now = wall();
+        let covered = match self.uptime.extend(now) {
+            true => Ok(()),
+            false => self.begin_span(store, now, interval),
+        };
+        let stored = self.uptime.store(&self.folder);
+        self.report_heartbeat(covered.and(stored));
+    }
+
+    /// Records that the history covers nothing after the last heartbeat.
+    pub(crate) fn end_coverage(&mut self) {
+        self.uptime.end_span();
+        let stored = self.uptime.store(&self.folder);
+        self.report_heartbeat(stored);
+    }
+
+    /// Starts a span with a commit line of its own, so that no time in it resolves to a commit that
+    /// was dated by another clock.
+    fn begin_span(&mut self, store: &Path, now: u64, interval: Duration) -> io::Result<()> {
+        let newest = numbers(store, &[STORE])?.pop_last();
+        if let Some((_, path)) = newest
+            && let Some(file) = path.file_name().and_then(|name| name.to_str())
+            && let Some((_, times)) = self.paths(file)
+        {
+            self.write_time(file, &times, now, fs::metadata(&path)?.len())?;
+            self.uptime.begin_span(now, interval);
+        }
+        Ok(())
+    }
+
+    fn report_heartbeat(&mut self, result: io::Result<()>) {
+        if !std::mem::replace(&mut self.heartbeat_fails, result.is_err()) {
+            self.warn(result, "uptime");
+        }
+    }
+
+    /// Records overwritten `writes` that won't appear in the next commit. Replaces the previous
+    /// list, because uncommitted entries are reported again.
+    pub(crate) fn note_replaced(&mut self, writes: &[(Name, ReplicaId)]) {
+        self.replaced = writes.to_vec();
+    }
+
+    /// Starts tracking `file` as the active file. Removes any history left by a file of the same
+    /// name from before the directory was emptied.
+    pub(crate) fn begin(&mut self, folder: &Path, file: &str) {
+        if let Some((store, times)) = self.paths(file) {
+            self.times = None;
+            let removed = remove(&store).and_then(|()| remove(&times));
+            self.warn(removed, file);
+            self.note(folder, file);
+        }
+    }
+
+    /// Records a commit that ends at the current length of `file`. Returns false if another program
+    /// deleted the earlier records.
+    pub(crate) fn note(&mut self, folder: &Path, file: &str) -> bool {
+        // Writing a large snapshot delays the heartbeat, but is no stall.
+        let now = wall();
+        self.uptime.extend(now);
+        let Some((_, times)) = self.paths(file) else {
+            return true;
+        };
+        let is_deleted = |noted: &mut (String, File)| noted.0 == file && !times.exists();
+        let is_whole = self.times.take_if(is_deleted).is_none();
+        if !is_whole {
+            log!(warn, folder = %self.folder.display(), "another program deleted the history: it begins anew");
+        }
+        let length = fs::metadata(folder.join(file)).map(|file| file.len());
+        let noted = length.and_then(|length| self.write_time(file, &times, now, length));
+        self.warn(noted, file);
+        is_whole
+    }
+
+    fn write_time(&mut self, file: &str, path: &Path, now: u64, length: u64) -> io::Result<()> {
+        let open = self.times.take().filter(|(open, _)| open == file);
+        let (name, mut times) = match open {
+            Some(open) => open,
+            None => {
+                make_folder(&self.folder, &mut sync_folder).map_err(io::Error::other)?;
+                let times = open_private(path, OpenOptions::new().append(true));
+                (file.to_owned(), times.map_err(explained(path))?)
+            }
+        };
+        let replaced = std::mem::take(&mut self.replaced);
+        let mut lines: String = replaced.iter().map(write_replaced).collect();
+        lines += &format!("{now} {length}\n");
+        times.write_all(lines.as_bytes())?;
+        self.times = Some((name, times));
+        Ok(())
+    }
+
+    /// Moves a superseded `file` into the history and prunes old files. Returns whether it was
+    /// moved.
+    pub(crate) fn take(&mut self, folder: &Path, file: &str) -> bool {
+        let Some((store, times)) = self.paths(file) else {
+            return false;
+        };
+        let moved = fs::rename(folder.join(file), store).and_then(|()| sync_folder(&self.folder));
+        let has_moved = moved.is_ok();
+        self.warn(moved, file);
+        let retired = open_private(&times, OpenOptions::new().append(true))
+            .and_then(|mut times| writeln!(times, "{RETIRED}{}", self.uptime.running()));
+        self.warn(retired, file);
+        let oldest = wall().saturating_sub(as_millis(self.keep));
+        let forgotten = self.outlived().and_then(|most| self.forget(oldest, most));
+        self.warn(forgotten, file);
+        has_moved
+    }
+
+    /// Counts the oldest files since whose retirement the node has run for the retention period.
+    fn outlived(&self) -> io::Result<usize> {
+        let Some(limit) = self.uptime.running().checked_sub(as_millis(self.keep)) else {
+            return Ok(0);
+        };
+        let is_outlived = |file: &Noted| file.retired.is_some_and(|retired| retired <= limit);
+        let last = files(&self.folder)?.iter().rposition(is_outlived);
+        Ok(last.map_or(0, |last| last + 1))
+    }
+
+    /// Removes up to `most` of the files before the last one that ended before `oldest`.
+    fn forget(&self, oldest: u64, most: usize) -> io::Result<()> {
+        let files = files(&self.folder)?;
+        let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
+        let is_old = |at: &usize| {
+            // If a file ends earlier than its predecessor, the clock was behind, so don't trust it.
+            ended(*at).is_some_and(|at| at < oldest) && ended(*at - 1) <= ended(*at)
+        };
+        let kept = (1..files.len()).rev().find(is_old).unwrap_or(0);
+        files[..kept.min(most)].iter().try_for_each(Noted::remove)
+    }
+
+    /// Removes the oldest file to free disk space. Returns whether a file was removed.
+    pub(crate) fn give_way(&self) -> bool {
+        let files = files(&self.folder).unwrap_or_else(|error| {
+            self.warn(Err(error), FOLDER);
+            Vec::new()
+        });
+        let Some(oldest) = files.iter().find(|file| file.store.exists()) else {
+            return false;
+        };
+        let file = oldest.store.display().to_string();
+        log!(warn, file, "the disk is full, so the oldest history goes");
+        let removed = oldest.remove();
+        let has_gone = removed.is_ok();
+        self.warn(removed, &file);
+        has_gone
+    }
+
+    /// Returns the earliest time covered by the history of `folder`, in Unix milliseconds.
+    pub(crate) fn begins(&self, folder: &Path) -> Option<u64> {
+        let files = files(&self.folder).unwrap_or_default();
+        let is_there = |file: &&Noted| {
+            let name = file.store.file_name();
+            file.store.exists() || name.is_some_and(|name| folder.join(name).exists())
+        };
+        files.iter().filter(is_there).find_map(Noted::begins)
+    }
+
+    /// Returns the history paths of `file` and its `.times` file, or `None` if it isn't a store
+    /// file.
+    fn paths(&self, file: &str) -> Option<(PathBuf, PathBuf)> {
+        let path = self.folder.join(file);
+        number(&path)?;
+        let is_store = path.extension() == Some(STORE.as_ref());
+        is_store.then(|| (path.clone(), path.with_extension(TIMES)))
+    }
+
+    fn warn(&self, result: io::Result<()>, file: &str) {
+        if let Err(error) = result {
+            log!(warn, %error, file, folder = %self.folder.display(), "the history has a gap");
+        }
+    }
+}
+
+/// A superseded or active store file, with its parsed `.times` file.
+struct Noted {
+    store: PathBuf,
+    times: PathBuf,
+    /// The time of each commit and the file length after it.
+    commits: Vec<(u64, u64)>,
+    /// Overwritten writes: the index of the commit that would have held the write, its key and the
+    /// writer's node number.
+    replaced: Vec<(usize, Name, u64)>,
+    /// The node's running time when the file moved to the history. Older versions don't record it.
+    retired: Option<u64>,
+}
+
+impl Noted {
+    /// Reads the `.times` file for `store`. Skips malformed lines: a crash may have truncated a
+    /// line, and the next line is then appended to the fragment.
+    fn read(store: PathBuf) -> io::Result<Self> {
+        let times = store.with_extension(TIMES);
+        let text = match fs::read_to_string(&times) {
+            Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+            text => text?,
+        };
+        let (mut commits, mut replaced) = (Vec::new(), Vec::new());
+        let mut retired = None;
+        for line in text.split_inclusive('\n') {
+            let Some(line) = line.strip_suffix('\n') else {
+                break;
+            };
+            if let Some(commit) = read_commit(line) {
+                commits.push(commit);
+            } else if let Some((key, node)) = read_replaced(line) {
+                replaced.push((commits.len(), key, node));
+            } else if let Some(running) = line.strip_prefix(RETIRED) {
+                retired = running.parse().ok();
+            }
+        }
+        Ok(Self {
+            store,
+            times,
+            commits,
+            replaced,
+            retired,
+        })
+    }
+
+    fn begins(&self) -> Option<u64> {
+        self.commits.first().map(|(at, _)| *at)
+    }
+
+    fn remove(&self) -> io::Result<()> {
+        remove(&self.store)?;
+        remove(&self.times)
+    }
+}
+
+/// Reads the uptime file in `folder`. Without one, as after an upgrade, the history is assumed to
+/// cover everything between its first and last commit.
+fn load_coverage(folder: &Path) -> io::Result<Coverage> {
+    if let Some(coverage) = Coverage::read(folder)? {
+        return Ok(coverage);
+    }
+    let files = files(folder)?;
+    let times = files
+        .iter()
+        .flat_map(|file| &file.commits)
+        .map(|(at, _)| *at);
+    let span = times.clone().min().zip(times.max());
+    // A commit that is dated in the future must not cover the gaps that are still to come.
+    let span = span.map(|(from, to)| Span {
+        from,
+        to: to.min(wall()),
+    });
+    let running = files.iter().filter_map(|file| file.retired).max();
+    Ok(Coverage::assumed(span, running.unwrap_or(0)))
+}
+
+/// Lists the numbered files in `folder` whose extension is in `ends`, each with its `.dd` path.
+fn numbers(folder: &Path, ends: &[&str]) -> io::Result<BTreeSet<(u64, PathBuf)>> {
+    let mut found = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if let Some(number) = number(&path)
+            && ends
+                .iter()
+                .any(|end| path.extension() == Some(end.as_ref()))
+        {
+            found.insert((number, path.with_extension(STORE)));
+        }
+    }
+    Ok(found)
+}
+
+/// Lists the files in the history directory `folder`, oldest first. They are ordered by number,
+/// because clocks can jump.
+fn files(folder: &Path) -> io::Result<Vec<Noted>> {
+    let store = folder.parent().unwrap_or(folder);
+    let newest = numbers(store, &[STORE])?.pop_last();
+    let newest = newest.map_or(u64::MAX, |(number, _)| number);
+    // Numbering restarts if the store files are deleted, so numbers above the active file's are
+    // older.
+    let all = numbers(folder, &[STORE, TIMES])?.into_iter();
+    let (before, since): (Vec<_>, Vec<_>) = all.partition(|(number, _)| *number > newest);
+    let all = before.into_iter().chain(since);
+    all.map(|(_, store)| Noted::read(store)).collect()
+}
+/// Parses the number in a file name. Files that were set aside have none.
+fn number(path: &Path) -> Option<u64> {
+    path.file_stem()?.to_str()?.parse().ok()
+}
+
+/// Parses a commit line into its time and the file length after the commit.
+fn read_commit(line: &str) -> Option<(u64, u64)> {
+    let (at, length) = line.split_once(' ')?;
+    Some((at.parse().ok()?, length.parse().ok()?))
+}
+
+fn write_replaced((key, by): &(Name, ReplicaId)) -> String {
+    let key: String = key.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{REPLACED}{} {key}\n", by.node())
+}
+
+fn read_replaced(line: &str) -> Option<(Name, u64)> {
+    let (node, key) = line.strip_prefix(REPLACED)?.split_once(' ')?;
+    let byte = |at| u8::from_str_radix(key.get(at..at + 2)?, 16).ok();
+    let key: Vec<u8> = (0..key.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+    Some((Name::new(&key), node.parse().ok()?))
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// The files that hold the store's state at a past time and all later changes.
+#[derive(Debug)]
+pub(crate) struct Past {
+    /// Length of the first file at that time, in bytes.
+    pub(crate) length: u64,
+    /// The file that was active at that time, followed by all its successors.
+    pub(crate) files: Vec<PathBuf>,
+    /// Later writes that are missing from the files because they were overwritten before reaching
+    /// the disk. Each is a key and the writer's node number.
+    pub(crate) replaced: Vec<(Name, u64)>,
+}
+
+impl Past {
+    /// Finds the state at time `at` of the store in a folder, if the history covers that time.
+    pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, RestoreKeysError> {
+        let folder = store.join(FOLDER);
+        let at = millis(at);
+        let coverage =
+            Coverage::read(&folder).map_err(|error| VerifyError::from(explain(&folder, error)))?;
+        match coverage.map_or(Ok(0), |coverage| coverage.start_of_span(at)) {
+            Ok(from) => Self::last_commit(store, from..=at),
+            // A time before the whole history has an error of its own.
+            Err(error) => Self::last_commit(store, 0..=at).and(Err(error)),
+        }
+    }
+
+    /// Finds the last commit whose time is in `times`.
+    fn last_commit(store: &Path, times: RangeInclusive<u64>) -> Result<Self, RestoreKeysError> {
+        let folder = store.join(FOLDER);
+        let noted = match files(&folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            noted => noted.map_err(|error| VerifyError::from(explain(&folder, error)))?,
+        };
+        let (mut files, mut replaced, mut begins) = (VecDeque::new(), Vec::new(), None);
+        for file in noted.into_iter().rev() {
+            // The newest file stays in the data directory until it is superseded.
+            let current = file.store.file_name().map(|name| store.join(name));
+            let current = current.filter(|path| !file.store.exists() && path.exists());
+            let path = current.unwrap_or(file.store);
+            if !path.exists() {
+                continue;
+            }
+            files.push_front(path);
+            let last = file.commits.iter().rposition(|(at, _)| times.contains(at));
+            let later = file.replaced.into_iter();
+            let later = later.filter(|(commit, ..)| last.is_none_or(|last| *commit > last));
+            replaced.extend(later.map(|(_, key, node)| (key, node)));
+            if let Some(last) = last {
+                return Ok(Self {
+                    length: file.commits[last].1,
+                    files: files.into(),
+                    replaced,
+                });
+            }
+            begins = file.commits.first().map(|(noted, _)| *noted).or(begins);
+        }
+        Err(match begins {
+            None => RestoreKeysError::NoHistory,
+            Some(begins) => RestoreKeysError::BeforeHistory {
+                begins: UNIX_EPOCH + Duration::from_millis(begins),
+            },
+        })
+    }
+}
+
+fn millis(at: SystemTime) -> u64 {
+    as_millis(at.duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::Ordering;
+    use std::thread::sleep;
+
+    use dd_gossip::Files;
+
+    use super::*;
+    use crate::data_dir::{DataFolder, FolderFiles};
+
+    const KEEP: Duration = Duration::from_secs(3600);
+
+    /// Returns a time strictly between all earlier and all later commits.
+    fn now() -> SystemTime {
+        sleep(Duration::from_millis(2));
+        let now = SystemTime::now();
+        sleep(Duration::from_millis(2));
+        now
+    }
+
+    fn commit(files: &mut FolderFiles, file: &str) {
+        if files.length(file).unwrap().is_none() {
+            files.create(file).unwrap();
+        }
+        files.append(file, b"four").unwrap();
+        files.sync(file).unwrap();
+    }
+
+    fn replace(files: &mut FolderFiles, former: &str, file: &str) {
+        commit(files, "1.new");
+        files.rename("1.new", file).unwrap();
+        if !former.is_empty() {
+            files.remove(former).unwrap();
+        }
+    }
+
+    #[test]
+    fn each_time_has_the_file_that_counted_and_its_length() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(place.path()).unwrap();
+        let mut files = folder.files().unwrap();
+        let find = |at| Past::find(place.path(), at);
+        assert!(matches!(
+            find(SystemTime::now()),
+            Err(RestoreKeysError::NoHistory)
+        ));
+        files.keep_history(KEEP).unwrap();
+        let before = now();
+        replace(&mut files, "", "00000001.dd");
+        commit(&mut files, "00000001.dd");
+        let first = now();
+        commit(&mut files, "00000001.dd");
+        replace(&mut files, "00000001.dd", "00000002.dd");
+        let second = now();
+        commit(&mut files, "00000002.dd");
+
+        let (current, former) = (
+            place.path().join("00000002.dd"),
+            place.path().join("history/00000001.dd"),
+        );
+        let past = find(first).unwrap();
+        assert_eq!(
+            (past.length, past.files),
+            (8, vec![former.clone(), current.clone()])
+        );
+        let past = find(second).unwrap();
+        assert_eq!((past.length, past.files), (4, vec![current.clone()]));
+        let said = folder.history_begins().load(Ordering::Relaxed);
+        assert!((millis(before)..=millis(first)).contains(&said));
+        assert_eq!(find(SystemTime::now()).unwrap().length, 8);
+        let Err(RestoreKeysError::BeforeHistory { begins }) = find(before) else {
+            panic!("nothing was there");
+        };
+        assert!(before < begins && begins < first);
+
+        // On a full disk, the oldest file is removed, but never the active one.
+        let history = History::open(place.path(), KEEP).unwrap();
+        assert!(history.give_way() && !history.give_way());
+        assert!(!former.exists() && current.exists());
+        assert!(find(first).is_err());
+    }
+
+    #[test]
+    fn files_go_once_a_later_one_is_old_enough() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(place.path()).unwrap();
+        let mut files = folder.files().unwrap();
+        files.keep_history(KEEP).unwrap();
+        replace(&mut files, "", "00000001.dd");
+        replace(&mut files, "00000001.dd", "00000002.dd");
+        replace(&mut files, "00000002.dd", "00000003.dd");
+        let path = |name: &str| place.path().join("history").join(name);
+        let kept = |name: &str| path(name).exists();
+        for (file, at) in [(1, 100), (2, 200), (3, 300)] {
+            fs::write(path(&format!("0000000{file}.times")), format!("{at} 4\n")).unwrap();
+        }
+        let history = History::open(place.path(), KEEP).unwrap();
+        history.forget(200, usize::MAX).unwrap();
+        assert!(kept("00000001.dd"), "it is what was there before 200");
+        history.forget(201, usize::MAX).unwrap();
+        assert!(!kept("00000001.dd") && !kept("00000001.times"));
+        assert!(kept("00000002.dd"), "it is what was there at 201");
+        // File names are reused after the store files have been deleted.
+        files.remove("00000003.dd").unwrap();
+        replace(&mut files, "", "00000002.dd");
+        assert!(!kept("00000002.dd"));
+        let noted = Noted::read(path("00000002.dd")).unwrap();
+        assert_eq!(noted.commits.len(), 1);
+    }
+
+    /// Simulates two boots at which the clock had not been set yet.
+    #[test]
+    fn a_clock_that_was_wrong_changes_neither_the_order_nor_what_is_kept() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(place.path()).unwrap();
+        let mut files = folder.files().unwrap();
+        files.keep_history(KEEP).unwrap();
+        for n in 1..=4 {
+            let former = if n == 1 {
+                String::new()
+            } else {
+                format!("0000000{}.dd", n - 1)
+            };
+            replace(&mut files, &former, &format!("0000000{n}.dd"));
+        }
+        let path = |name: &str| place.path().join("history").join(name);
+        // The clock was ahead at the start of the first file, and far behind in the third.
+        for (file, times) in [
+            (1, "900 4\n100 8\n"),
+            (2, "200 4\n"),
+            (3, "1 4\n"),
+            (4, "300 4\n"),
+        ] {
+            fs::write(path(&format!("0000000{file}.times")), times).unwrap();
+        }
+        let find = |at| Past::find(place.path(), UNIX_EPOCH + Duration::from_millis(at)).unwrap();
+        let past = find(350);
+        assert_eq!((past.length, past.files.len()), (4, 1));
+        assert_eq!(find(950).files.len(), 1, "it is the newest");
+        let history = History::open(place.path(), KEEP).unwrap();
+        history.forget(150, usize::MAX).unwrap();
+        assert!(path("00000001.dd").exists() && path("00000002.dd").exists());
+        history.forget(250, usize::MAX).unwrap();
+        assert!(!path("00000001.dd").exists() && path("00000002.dd").exists());
+    }
+
+    #[test]
+    fn writes_that_others_replaced_before_a_commit_are_told_behind_it() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(place.path()).unwrap();
+        let mut files = folder.files().unwrap();
+        files.keep_history(KEEP).unwrap();
+        let by = |node| ReplicaId::new(node, 1);
+        let key = |name: &str| Name::new(name.as_bytes());
+        files.note_replaced(&[(key("early"), by(1))]);
+        replace(&mut files, "", "00000001.dd");
+        let then = now();
+        files.note_replaced(&[(key("a b"), by(2)), (Name::new(b"\n\xff"), by(3))]);
+        commit(&mut files, "00000001.dd");
+        commit(&mut files, "00000001.dd");
+        files.note_replaced(&[(key("late"), by(4))]);
+        replace(&mut files, "00000001.dd", "00000002.dd");
+        let mut replaced = Past::find(place.path(), then).unwrap().replaced;
+        replaced.sort_by_key(|(_, by)| *by);
+        let all = [(key("a b"), 2), (Name::new(b"\n\xff"), 3), (key("late"), 4)];
+        assert_eq!(replaced, all);
+    }
+
+    /// Only exercises the refusal if the machine has a second file system.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_history_on_another_disk_is_refused() {
+        use std::os::unix::fs::{MetadataExt, symlink};
+        let (place, other) = (tempfile::tempdir().unwrap(), Path::new("/dev/shm"));
+        let device = |path: &Path| fs::metadata(path).map(|file| file.dev()).ok();
+        let Ok(other) = tempfile::tempdir_in(other) else {
+            return;
+        };
+        symlink(other.path(), place.path().join(FOLDER)).unwrap();
+        let opened = History::open(place.path(), KEEP);
+        let is_other = device(place.path()) != device(other.path());
+        assert_eq!(
+            matches!(opened, Err(FolderError::OtherDisk { .. })),
+            is_other
+        );
+        assert_eq!(
+            fs::read_dir(place.path()).unwrap().count(),
+            1,
+            "nothing is left"
+        );
+    }
+
+    #[test]
+    fn a_history_that_was_deleted_begins_anew() {
+        let place = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open(place.path()).unwrap();
+        let mut files = folder.files().unwrap();
+        files.keep_history(KEEP).unwrap();
+        replace(&mut files, "", "00000001.dd");
+        fs::remove_dir_all(place.path().join(FOLDER)).unwrap();
+        let deleted = now();
+        commit(&mut files, "00000001.dd");
+        assert!(folder.history_begins().load(Ordering::Relaxed) > millis(deleted));
+        assert_eq!(Past::find(place.path(), now()).unwrap().length, 8);
+        assert!(Past::find(place.path(), deleted).is_err());
+    }
+
+    #[test]
+    fn a_line_that_a_crash_cut_off_counts_for_nothing() {
+        let place = tempfile::tempdir().unwrap();
+        let read = |text: &str| {
+            fs::write(place.path().join("1.times"), text).unwrap();
+            Noted::read(place.path().join("1.dd")).unwrap().commits
+        };
+        assert_eq!(read("10 400\n20 8"), [(10, 400)]);
+        let cut = "10 400\n20 830 900\nreplaced 1 6b40 1000\n50 1000\n";
+        assert_eq!(read(cut), [(10, 400), (50, 1000)]);
+    }
+}

@@ -1,0 +1,70 @@
+//! Detects that a data directory is a copy, which may lack writes that the node has acknowledged.
+//!
+//! The file `stamp` contains its own inode number and creation time, which a copy does not inherit.
+//! Every start replaces the file, so an older stamp that is written over it does not match either.
+//! Block-level snapshots preserve both values and are not detected.
+
+use std::fs::{self, Metadata, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use dd_gossip::{DiskError, Files, NodeId, Opened, Restored};
+
+use crate::data_dir::file_system::{explained, open_private, sync_folder};
+
+const STAMP: &str = "stamp";
+
+/// Removes the vote from `opened` and its data file if `folder` is a copy, and renews the stamp.
+pub(crate) fn withhold_vote_of_copy(
+    folder: &Path,
+    node: &NodeId,
+    opened: &mut Opened<impl Files>,
+) -> Result<(), DiskError> {
+    if is_copy(folder).map_err(DiskError::of("reading the stamp"))? {
+        log!(warn, %node, "the data directory is a copy; this node votes again after catching up");
+        opened.log.forget_vote()?;
+        opened.restored = opened.restored.take().map(Restored::without_vote);
+    }
+    // A node must be able to start on a full disk. The previous stamp stays in place.
+    if let Err(error) = renew(folder) {
+        log!(warn, %node, %error, "failed to stamp the data directory; a copy may go undetected");
+    }
+    Ok(())
+}
+
+/// Returns true if `folder` has a stamp that was written for another file. A directory without a
+/// stamp is assumed to be the original.
+fn is_copy(folder: &Path) -> io::Result<bool> {
+    let path = folder.join(STAMP);
+    let compared = fs::read(&path).and_then(|stamp| {
+        let actual = identity(&fs::metadata(&path)?);
+        Ok(stamp != actual.as_bytes())
+    });
+    match compared {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        compared => compared.map_err(explained(&path)),
+    }
+}
+
+/// Marks `folder` as the original. Remove the vote from a copy's data file before calling this.
+fn renew(folder: &Path) -> io::Result<()> {
+    let new = folder.join(format!("{STAMP}.new"));
+    let mut file = open_private(&new, OpenOptions::new().write(true).truncate(true))?;
+    file.write_all(identity(&file.metadata()?).as_bytes())?;
+    file.sync_all()?;
+    fs::rename(new, folder.join(STAMP))?;
+    sync_folder(folder)
+}
+
+/// Formats the properties of a file that survive a rename or a change of owner, but not a copy.
+fn identity(metadata: &Metadata) -> String {
+    #[cfg(unix)]
+    let inode = std::os::unix::fs::MetadataExt::ino(metadata);
+    #[cfg(not(unix))]
+    let inode = 0;
+    // Not every file system records a creation time.
+    let created = metadata.created().unwrap_or(UNIX_EPOCH);
+    let created = created.duration_since(UNIX_EPOCH).unwrap_or_default();
+    format!("{inode} {}\n", created.as_nanos())
+}

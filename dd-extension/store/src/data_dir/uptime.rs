@@ -1,0 +1,198 @@
+//! Records when, and for how long, a node has run with a history.
+//!
+//! Commit times alone can't tell an idle node from one that was down, and their clock may be wrong.
+//! So `history/uptime` holds the total running time by the monotonic clock, which limits pruning,
+//! and the *spans* of wall-clock time in which the disk followed a store that had caught up.
+//!
+//! The first line is `running slack from to`, where the last two describe the newest span. It has a
+//! fixed width and is overwritten in place. Each further line is an earlier span, oldest first. All
+//! numbers are milliseconds. A crash can lose the last updates, which only makes the node keep more
+//! history and refuse more times.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::time::Instant;
+
+use crate::data_dir::file_system::{make_folder, open_private, sync_folder};
+use crate::error::RestoreKeysError;
+
+const FILE: &str = "uptime";
+const PARTIAL: &str = "uptime.new";
+
+/// Maximum number of spans. The oldest is dropped, and its times are refused from then on.
+const MAX_SPANS: usize = 4096;
+
+/// How much later than expected a heartbeat may be before the node counts as having stalled.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+
+/// The end of the year 9999, in milliseconds since 1970. Only a damaged file has later times.
+const MAX_TIME: u64 = 253_402_300_799_999;
+
+/// A period that the history covers, in milliseconds since 1970. Both ends are included.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Span {
+    pub(super) from: u64,
+    pub(super) to: u64,
+}
+
+/// The content of the uptime file.
+#[derive(Debug, Default)]
+pub(super) struct Coverage {
+    /// Total running time of all processes.
+    running: u64,
+    /// How far the newest span reaches beyond its last heartbeat. 0 once the span has ended.
+    slack: u64,
+    /// In the order in which they happened. They can overlap if the clock was set back.
+    spans: Vec<Span>,
+}
+
+impl Coverage {
+    /// Reads the uptime file in `folder`. Returns `None` if it is missing or damaged.
+    pub(super) fn read(folder: &Path) -> io::Result<Option<Self>> {
+        match fs::read(folder.join(FILE)) {
+            Ok(bytes) => Ok(Self::parse(&String::from_utf8_lossy(&bytes))),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Creates the coverage of a history that has commits in `span`, but no uptime file.
+    pub(super) fn assumed(span: Option<Span>, running: u64) -> Self {
+        Self {
+            running,
+            slack: 0,
+            spans: span.into_iter().collect(),
+        }
+    }
+
+    /// Returns the start of the newest span that contains `at`.
+    pub(super) fn start_of_span(&self, at: u64) -> Result<u64, RestoreKeysError> {
+        let mut slack = self.slack;
+        for span in self.spans.iter().rev() {
+            if (span.from..=span.to.saturating_add(slack)).contains(&at) {
+                return Ok(span.from);
+            }
+            slack = 0;
+        }
+        let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
+        let ends = self.spans.iter().map(|span| span.to);
+        let starts = self.spans.iter().map(|span| span.from);
+        Err(RestoreKeysError::NotCovered {
+            earlier: ends.filter(|to| *to < at).max().and_then(time),
+            later: starts.filter(|from| *from > at).min().and_then(time),
+        })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let numbers = text.split_whitespace().map(|number| number.parse().ok());
+        let numbers: Vec<u64> = numbers.collect::<Option<_>>()?;
+        let (&[running, slack], ends) = numbers.split_first_chunk()?;
+        let spans = ends.chunks(2).map(|span| match *span {
+            [from, to] if from.max(to) <= MAX_TIME => Some(Span { from, to }),
+            _ => None,
+        });
+        let mut spans: Vec<Span> = spans.collect::<Option<_>>()?;
+        // The newest span comes first in the file.
+        spans.rotate_left(usize::from(!ends.is_empty()));
+        Some(Self {
+            running,
+            slack,
+            spans,
+        })
+    }
+}
+
+/// Keeps the uptime file of a running node up to date.
+#[derive(Debug)]
+pub(super) struct Uptime {
+    coverage: Coverage,
+    started: Instant,
+    /// Running time of earlier processes.
+    running_before: u64,
+    /// Whether the file has all spans but the newest, so that only its first line needs writing.
+    is_stored: bool,
+}
+
+impl Uptime {
+    /// Continues from `coverage`, whose newest span ended with the previous process.
+    pub(super) fn new(mut coverage: Coverage) -> Self {
+        coverage.slack = 0;
+        Self {
+            started: Instant::now(),
+            running_before: coverage.running,
+            coverage,
+            is_stored: false,
+        }
+    }
+
+    /// Returns the running time of this process and all earlier ones, in milliseconds.
+    pub(super) fn running(&self) -> u64 {
+        let elapsed = as_millis(self.started.elapsed());
+        self.running_before.saturating_add(elapsed)
+    }
+
+    /// Extends the current span to `now`. Returns false if there is none, or if it has ended
+    /// because the node stalled or the clock jumped.
+    pub(super) fn extend(&mut self, now: u64) -> bool {
+        let slack = self.coverage.slack;
+        match self.coverage.spans.last_mut() {
+            Some(span) if slack > 0 && (span.to..=span.to.saturating_add(slack)).contains(&now) => {
+                span.to = now;
+                true
+            }
+            _ => {
+                self.end_span();
+                false
+            }
+        }
+    }
+
+    /// Starts a span at `now`, which expects a heartbeat every `interval`.
+    pub(super) fn begin_span(&mut self, now: u64, interval: Duration) {
+        let spans = &mut self.coverage.spans;
+        spans.push(Span { from: now, to: now });
+        spans.drain(..spans.len().saturating_sub(MAX_SPANS));
+        self.coverage.slack = as_millis(interval.saturating_add(MAX_DELAY));
+        self.is_stored = false;
+    }
+
+    /// Ends the current span at its last heartbeat.
+    pub(super) fn end_span(&mut self) {
+        self.coverage.slack = 0;
+    }
+
+    /// Writes the uptime file in `folder`, unless there is no span yet.
+    pub(super) fn store(&mut self, folder: &Path) -> io::Result<()> {
+        let Some((Span { from, to }, earlier)) = self.coverage.spans.split_last() else {
+            return Ok(());
+        };
+        let (running, slack) = (self.running(), self.coverage.slack);
+        let mut text = format!("{running:20} {slack:20} {from:20} {to:20}\n");
+        let path = folder.join(FILE);
+        if self.is_stored && path.exists() {
+            let mut file = OpenOptions::new().write(true).open(&path)?;
+            return file.write_all(text.as_bytes());
+        }
+        text.extend(
+            earlier
+                .iter()
+                .map(|span| format!("{} {}\n", span.from, span.to)),
+        );
+        make_folder(folder, &mut sync_folder).map_err(io::Error::other)?;
+        let partial = folder.join(PARTIAL);
+        let mut file = open_private(&partial, OpenOptions::new().write(true).truncate(true))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&partial, &path)?;
+        self.is_stored = true;
+        Ok(())
+    }
+}
+
+/// Converts `duration` to milliseconds, saturating.
+pub(super) fn as_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

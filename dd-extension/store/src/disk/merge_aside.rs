@@ -1,0 +1,181 @@
+//! Reports set-aside data files, and merges their writes back into the store.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crdt_core::Name;
+use dd_gossip::{Baseline, Salvage, UpdateError};
+
+use crate::api::Store;
+use crate::data_dir::aside;
+use crate::disk::verify::read_file;
+use crate::error::{PersistError, StoreError, VerifyError};
+use crate::key::text::key_text;
+use crate::state::Inner;
+use crate::state::disk::Disk;
+use crate::wall_clock::wall;
+
+/// Maximum number of keys merged under one hold of the replica lock.
+const BATCH: usize = 100;
+
+/// The outcome of [`Store::merge_aside`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MergedAside {
+    /// The keys that were changed, in order.
+    pub keys: Vec<String>,
+    /// Keys with a counter that both sides changed, and that the cluster has since reset. The
+    /// set-aside increments can't be told from the reset ones, and were left out.
+    pub incomplete: Vec<String>,
+}
+
+/// The reason why [`Store::merge_aside`] failed. It is safe to call it again.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum MergeAsideError {
+    /// The node is still catching up.
+    #[error("this node has not caught up with the others yet: try again in a moment")]
+    NotCaughtUp,
+    /// A set-aside file can't be read.
+    #[error("{0}. Move the set-aside file out of the data directory to give up its writes")]
+    Unreadable(#[from] VerifyError),
+    /// The data directory can't be read or changed.
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The node has no data directory, or the merged writes could not be written to it.
+    #[error(transparent)]
+    Persist(#[from] PersistError),
+    /// The store refused a write, or was stopped.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl Store {
+    /// Merges this node's unreplicated writes from its [set-aside files](crate::DiskStatus) into
+    /// the store, as if they had arrived late. What other nodes wrote in the meantime is kept.
+    ///
+    /// Once the result is on disk, each file is renamed to `merged-…`, which clears
+    /// [`ProblemKind::SetAside`](crate::ProblemKind::SetAside). Needs as much memory as the
+    /// largest file's state.
+    ///
+    /// ```no_run
+    /// # async fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
+    /// let merged = store.merge_aside().await?;
+    /// println!("merged {} keys", merged.keys.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// See [`MergeAsideError`].
+    pub async fn merge_aside(&self) -> Result<MergedAside, MergeAsideError> {
+        let (merged, files) = self.blocking(|store| store.merge_files(true)).await?;
+        self.persisted().await?;
+        self.blocking(move |store| {
+            let folder = store.data_directory()?;
+            for file in &files {
+                aside::mark_merged(folder, file)?;
+            }
+            Ok(())
+        })
+        .await?;
+        // The next commit updates the status.
+        self.persisted().await?;
+        Ok(merged)
+    }
+
+    /// Lists the keys for which [`merge_aside`](Self::merge_aside) finds writes, including keys
+    /// that it will skip because they have expired or were merged before. Changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// See [`MergeAsideError`].
+    pub async fn keys_to_merge(&self) -> Result<MergedAside, MergeAsideError> {
+        Ok(self.blocking(|store| store.merge_files(false)).await?.0)
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> Result<T, MergeAsideError> + Send + 'static,
+    ) -> Result<T, MergeAsideError> {
+        let store = self.clone();
+        let task = tokio::task::spawn_blocking(move || work(&store));
+        task.await.map_err(io::Error::other)?
+    }
+
+    fn data_directory(&self) -> Result<&Path, PersistError> {
+        Ok(&self.0.disk.as_ref().ok_or(PersistError::NoFolder)?.folder)
+    }
+
+    /// Merges all set-aside files if `apply` is set. Returns the affected keys and the files.
+    fn merge_files(&self, apply: bool) -> Result<(MergedAside, Vec<PathBuf>), MergeAsideError> {
+        self.check_mergeable()?;
+        let files = aside::list(self.data_directory()?)?;
+        let (mut changed, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+        for file in &files {
+            let (report, restored) = read_file(file, u64::MAX)?;
+            let state = self.0.replica.read().state();
+            let baseline = aside::read_baseline(file)?;
+            let baseline = baseline.unwrap_or_else(|| Baseline::new(&state, &report.node));
+            let salvage = Salvage::new(restored, &report.node, baseline);
+            let keys = salvage.keys(&state);
+            incomplete.extend(keys.incomplete);
+            if !apply {
+                changed.extend(keys.changed);
+                continue;
+            }
+            for batch in keys.changed.chunks(BATCH) {
+                self.check_mergeable()?;
+                changed.extend(self.merge_batch(&salvage, batch)?);
+            }
+        }
+        let text = |key: &Name| key_text(key).into_owned();
+        let merged = MergedAside {
+            keys: changed.iter().map(text).collect(),
+            incomplete: incomplete.iter().map(text).collect(),
+        };
+        Ok((merged, files))
+    }
+
+    fn check_mergeable(&self) -> Result<(), MergeAsideError> {
+        self.check()?;
+        match self.is_ready() {
+            true => Ok(()),
+            false => Err(MergeAsideError::NotCaughtUp),
+        }
+    }
+
+    fn merge_batch(&self, salvage: &Salvage, keys: &[Name]) -> Result<Vec<Name>, StoreError> {
+        let now = self.0.now();
+        self.0.check_memory(now)?;
+        let mut replica = self.0.replica.write();
+        let changed = replica.update_keys::<_, UpdateError>(now, wall(), |tx| {
+            let changed = keys.iter().filter(|key| tx.salvage(salvage, key));
+            Ok(changed.cloned().collect())
+        });
+        self.0.wake_after(&replica);
+        Ok(changed?)
+    }
+}
+
+/// Publishes the set-aside files in the status, and records a baseline for new ones. The disk
+/// thread calls this after each commit.
+pub(crate) fn track_aside_files(store: &Inner, disk: &Disk) -> io::Result<()> {
+    // A read replica has no writes of its own.
+    if store.replica.read().is_reader() {
+        return Ok(());
+    }
+    let files = aside::list(&disk.folder)?;
+    disk.status.lock().set_aside.clone_from(&files);
+    for file in files.iter().filter(|file| !aside::has_baseline(file)) {
+        let replica = store.replica.read();
+        if !replica.is_caught_up() {
+            break;
+        }
+        let state = replica.state();
+        drop(replica);
+        aside::write_baseline(&disk.folder, file, &Baseline::new(&state, &store.node))?;
+    }
+    Ok(())
+}

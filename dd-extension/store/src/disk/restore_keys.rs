@@ -1,0 +1,311 @@
+//! Restores selected keys into a running store, from a backup or from the node's history.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crdt_core::Name;
+use dd_gossip::{NodeId, Restored, UpdateError, is_reserved};
+
+use crate::api::Store;
+use crate::data_dir::history::Past;
+use crate::disk::verify::{each_event, read_file, read_whole};
+use crate::error::{RestoreKeysError, StoreError};
+use crate::key::text::{key_of_text, key_text};
+use crate::wall_clock::wall;
+
+/// Maximum number of keys per update. Limits how long other writers are blocked.
+const AT_ONCE: usize = 100;
+
+/// An earlier state to restore from, identified by a path or a time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Former {
+    /// A backup: any node's data directory or store file. That node may be running.
+    Backup(PathBuf),
+    /// This node's state at the given time. Requires [history](crate::StoreConfig::history).
+    At(SystemTime),
+}
+
+impl<P: AsRef<Path>> From<P> for Former {
+    fn from(backup: P) -> Self {
+        Self::Backup(backup.as_ref().to_owned())
+    }
+}
+
+impl Former {
+    fn read(&self, store: &Store) -> Result<Restored, RestoreKeysError> {
+        match self {
+            Self::Backup(path) => Ok(read_whole(path)?.1),
+            Self::At(at) => store.past(*at)?.read(),
+        }
+    }
+}
+
+impl Past {
+    fn read(&self) -> Result<Restored, RestoreKeysError> {
+        let first = self.files.first().ok_or(RestoreKeysError::NoHistory)?;
+        Ok(read_file(first, self.length)?.1)
+    }
+}
+
+/// The result of a revert: the keys that one node wrote since a given time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reverted {
+    /// Keys that were reverted, or would be in a dry run.
+    pub keys: Vec<String>,
+    /// Keys that were left unchanged because other nodes also wrote them.
+    pub shared: Vec<String>,
+}
+
+/// What to do with keys that differ from the earlier state.
+#[derive(Clone, Copy, Debug)]
+struct Task {
+    changes: bool,
+    /// Whether to delete keys that didn't exist in the earlier state.
+    removes: bool,
+}
+
+impl Store {
+    /// Restores all keys that start with `prefix` to their values in an [earlier state](Former), on
+    /// all nodes. Returns the changed keys in order.
+    ///
+    /// This call blocks and loads the whole earlier state into memory. Keys are restored in
+    /// batches.
+    ///
+    /// Keys that didn't exist then, are unchanged, or whose TTL has expired are left alone.
+    /// Concurrent writes to a key are kept alongside its restored values. Several nodes can restore
+    /// at the same time without duplicating values.
+    ///
+    /// ```no_run
+    /// # use std::time::{Duration, SystemTime};
+    /// # use dd_extension::Former;
+    /// # fn example(store: &dd_extension::Store) -> Result<(), dd_extension::RestoreKeysError> {
+    /// let lost = store.keys_to_restore("/backup/monday", "cart/")?; // dry run
+    /// let back = store.restore_keys("/backup/monday", "cart/")?;
+    /// // Without a backup, if `StoreConfig::history` is set:
+    /// let an_hour_ago = SystemTime::now() - Duration::from_secs(60 * 60);
+    /// let back = store.restore_keys(Former::At(an_hour_ago), "cart/")?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, the earlier state can't be
+    /// read, or a write fails.
+    pub fn restore_keys(
+        &self,
+        former: impl Into<Former>,
+        prefix: &str,
+    ) -> Result<Vec<String>, RestoreKeysError> {
+        self.restore_prefix(&former.into(), prefix, true)
+    }
+
+    /// Like [`restore_keys`](Self::restore_keys), but for a single key. Returns whether it changed.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RestoreKeysError`] in the same cases as `restore_keys`.
+    pub fn restore_key(
+        &self,
+        former: impl Into<Former>,
+        key: &str,
+    ) -> Result<bool, RestoreKeysError> {
+        self.check_caught_up()?;
+        let restored = former.into().read(self)?;
+        let values = self.0.replica.read().former_values(&restored, wall());
+        let key = key_of_text(key);
+        let key = Some(&*key).filter(|key| values.key(key).is_some());
+        let (changes, removes) = (true, false);
+        let task = Task { changes, removes };
+        let changed = self.bring_back(&restored, key.into_iter(), task)?;
+        Ok(!changed.is_empty())
+    }
+
+    /// Lists the keys that [`restore_keys`](Self::restore_keys) would change, without changing
+    /// them. This call blocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up or the earlier state can't be
+    /// read.
+    pub fn keys_to_restore(
+        &self,
+        former: impl Into<Former>,
+        prefix: &str,
+    ) -> Result<Vec<String>, RestoreKeysError> {
+        self.restore_prefix(&former.into(), prefix, false)
+    }
+
+    /// Undoes the writes that `node` made after `since`, on all nodes.
+    ///
+    /// Keys that only `node` wrote get their earlier values back, or are deleted if they are new.
+    /// Keys that other nodes also wrote are left unchanged and reported.
+    ///
+    /// Requires this node's [history](crate::StoreConfig::history), and only sees writes that are
+    /// [on its disk](Self::persisted). This call blocks and needs as much memory as the store.
+    ///
+    /// ```no_run
+    /// # fn example(store: &dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
+    /// let since = std::time::SystemTime::now() - std::time::Duration::from_secs(600);
+    /// let reverted = store.revert(&"c".parse()?, since)?;
+    /// println!("{} keys are as they were", reverted.keys.len());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, the history can't be read or
+    /// doesn't cover `since`, or a write fails.
+    pub fn revert(&self, node: &NodeId, since: SystemTime) -> Result<Reverted, RestoreKeysError> {
+        self.revert_node(node, since, true)
+    }
+
+    /// Lists the keys that [`revert`](Self::revert) would change, without changing them. This call
+    /// blocks.
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`RestoreKeysError`] if the store hasn't caught up, or the history can't be read
+    /// or doesn't cover `since`.
+    pub fn keys_to_revert(
+        &self,
+        node: &NodeId,
+        since: SystemTime,
+    ) -> Result<Reverted, RestoreKeysError> {
+        self.revert_node(node, since, false)
+    }
+
+    /// Fails until the store has caught up, because missing data would be mistaken for deleted
+    /// data.
+    fn check_caught_up(&self) -> Result<(), RestoreKeysError> {
+        self.check()?;
+        match self.is_ready() {
+            true => Ok(()),
+            false => Err(RestoreKeysError::NotCaughtUp),
+        }
+    }
+
+    fn past(&self, at: SystemTime) -> Result<Past, RestoreKeysError> {
+        let disk = self.0.disk.as_ref().ok_or(RestoreKeysError::NoHistory)?;
+        Past::find(&disk.folder, at)
+    }
+
+    fn restore_prefix(
+        &self,
+        former: &Former,
+        prefix: &str,
+        changes: bool,
+    ) -> Result<Vec<String>, RestoreKeysError> {
+        self.check_caught_up()?;
+        let restored = former.read(self)?;
+        let prefix = &*key_of_text(prefix);
+        let values = self.0.replica.read().former_values(&restored, wall());
+        let keys = values.keys(Bound::Included(prefix));
+        let keys = keys.take_while(|key| key.starts_with(prefix));
+        let removes = false;
+        Ok(self.bring_back(&restored, keys, Task { changes, removes })?)
+    }
+
+    fn revert_node(
+        &self,
+        node: &NodeId,
+        since: SystemTime,
+        changes: bool,
+    ) -> Result<Reverted, RestoreKeysError> {
+        self.check_caught_up()?;
+        let past = self.past(since)?;
+        let restored = past.read()?;
+        let state = restored.state();
+        let node = node.incarnation(0, 0).node();
+        // For each key: whether other nodes wrote it, and whether `node` did.
+        let mut written: BTreeMap<Name, [bool; 2]> = BTreeMap::new();
+        let mut note = |key: &Name, by: u64| match written.get_mut(key) {
+            _ if is_reserved(key) => {}
+            Some(written) => written[usize::from(by == node)] = true,
+            None => _ = written.insert(key.clone(), [by != node, by == node]),
+        };
+        for file in &past.files {
+            each_event(file, &mut |path, dot| {
+                if let (Some(key), false) = (path.first(), state.context().contains(dot)) {
+                    note(key, dot.replica.node());
+                }
+            })?;
+        }
+        past.replaced.iter().for_each(|(key, by)| note(key, *by));
+        let by = |who: [bool; 2]| {
+            let found = written.iter().filter(move |(_, by)| **by == who);
+            found.map(|(key, _)| key.as_bytes())
+        };
+        let removes = true;
+        let task = Task { changes, removes };
+        Ok(Reverted {
+            keys: self.bring_back(&restored, by([false, true]), task)?,
+            shared: by([true, true]).map(text).collect(),
+        })
+    }
+
+    /// Restores `keys` in batches, or only compares them in a dry run. Returns the keys that
+    /// differed.
+    fn bring_back<'k>(
+        &self,
+        restored: &Restored,
+        keys: impl Iterator<Item = &'k [u8]>,
+        task: Task,
+    ) -> Result<Vec<String>, StoreError> {
+        let (mut keys, mut done) = (keys, Vec::new());
+        loop {
+            let some: Vec<&[u8]> = keys.by_ref().take(AT_ONCE).collect();
+            if some.is_empty() {
+                return Ok(done);
+            }
+            self.check()?;
+            done.extend(match task.changes {
+                true => self.put_back(restored, &some, task.removes)?,
+                false => self.differing(restored, &some, task.removes),
+            });
+        }
+    }
+
+    fn differing(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
+        let wall = wall();
+        let replica = self.0.replica.read();
+        let (present, former) = (replica.values(wall), replica.former_values(restored, wall));
+        let differs = |key: &&&[u8]| match (present.key(key), former.key(key)) {
+            (Some(present), Some(former)) => !present.is_same_as(former),
+            (None, former) => former.is_some(),
+            (Some(_), None) => removes,
+        };
+        keys.iter().filter(differs).copied().map(text).collect()
+    }
+
+    fn put_back(
+        &self,
+        restored: &Restored,
+        keys: &[&[u8]],
+        removes: bool,
+    ) -> Result<Vec<String>, StoreError> {
+        let (now, wall) = (self.0.now(), wall());
+        // A revert skips the memory check, because it may be what frees memory.
+        if !removes {
+            self.0.check_memory(now)?;
+        }
+        let mut replica = self.0.replica.write();
+        let former = replica.former_values(restored, wall);
+        let result = replica.update_keys::<_, UpdateError>(now, wall, |tx| {
+            let changes = |key: &&&[u8]| match former.key(key) {
+                Some(former) => tx.put_back(key, former),
+                None => removes && tx.delete(key),
+            };
+            Ok(keys.iter().filter(changes).copied().map(text).collect())
+        });
+        self.0.wake_after(&replica);
+        Ok(result?)
+    }
+}
+
+fn text(key: &[u8]) -> String {
+    key_text(key).into_owned()
+}

@@ -1,0 +1,188 @@
+//! Read-only verification of a node's files.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use crdt_core::{Dot, Name};
+use dd_gossip::{ClusterId, DiskFile, Member, NodeId, Restored, Unread};
+
+use crate::data_dir::file_system::{drop_cached, explain};
+use crate::data_dir::{read_at, read_members, store_files};
+use crate::error::{FileDamage, FolderError, VerifyError};
+
+/// Maximum number of read attempts. A running node may replace its file after we list the directory
+/// and before we open the file.
+const ATTEMPTS: usize = 10;
+
+/// The result of checking a node's files with [`verify`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DataReport {
+    /// The node that the files belong to.
+    pub node: NodeId,
+    /// The node's cluster.
+    pub cluster: ClusterId,
+    /// The file that the node would load at startup.
+    pub file: PathBuf,
+    /// The file's format version.
+    pub format: u64,
+    /// The file's size in bytes.
+    pub bytes: u64,
+    /// The offset at which the last complete commit ends. In an undamaged file, this can only be
+    /// followed by a commit that is still being written or was cut short by a crash, and so never
+    /// took effect.
+    pub whole_to: u64,
+    /// The modification time reported by the file system.
+    pub written: Option<SystemTime>,
+    /// Number of keys in the file.
+    pub keys: usize,
+    /// Number of tombstones in the file.
+    pub tombstones: usize,
+    /// The node's last known members. Empty if a single file was verified instead of a directory.
+    pub members: Vec<Member>,
+    /// All damage that was found.
+    pub damage: Vec<FileDamage>,
+}
+
+impl DataReport {
+    /// Returns true if no damage was found.
+    pub fn is_whole(&self) -> bool {
+        self.damage.is_empty()
+    }
+}
+
+/// Reads a data directory, or one of its files, as a node does at startup, but changes nothing.
+///
+/// The node may be running, and the files may be a read-only copy. This function blocks, and needs
+/// as much memory as the store.
+///
+/// ```no_run
+/// let report = dd_extension::verify("/backup/monday")?;
+/// assert!(report.is_whole() && report.keys > 0);
+/// # Ok::<(), dd_extension::VerifyError>(())
+/// ```
+///
+/// # Errors
+///
+/// Returns a [`VerifyError`] if there is no store at `path` or none of it is readable. Damage that
+/// follows a readable state is reported in [`DataReport::damage`] instead.
+pub fn verify(path: impl AsRef<Path>) -> Result<DataReport, VerifyError> {
+    read_store(path.as_ref()).map(|(report, _)| report)
+}
+
+/// Returns the report, and the state that a node would load at startup.
+pub(crate) fn read_store(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
+    let failed = |source| io_error(path, source);
+    if !fs::metadata(path).map_err(failed)?.is_dir() {
+        return read_file(path, u64::MAX);
+    }
+    let members = match read_members(path) {
+        Ok(members) => Ok(members),
+        Err(FolderError::OfReader { .. }) => Ok(Vec::new()),
+        Err(FolderError::Members { path }) => Err(FileDamage::Members { path }),
+        Err(error) => return Err(VerifyError::from(error)),
+    };
+    let (mut report, restored) = read_newest(path)?;
+    match members {
+        Ok(members) => report.members = members,
+        Err(damage) => report.damage.push(damage),
+    }
+    Ok((report, restored))
+}
+
+/// Like [`read_store`], but fails on any damage, except to the member list.
+pub(crate) fn read_whole(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
+    let (report, restored) = read_store(path)?;
+    let is_lost = |damage: &&_| !matches!(damage, FileDamage::Members { .. });
+    match report.damage.iter().find(is_lost) {
+        Some(damage) => Err(VerifyError::Damaged(damage.clone())),
+        None => Ok((report, restored)),
+    }
+}
+
+/// Reads the newest readable file in `folder`.
+fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
+    let mut attempts = 0;
+    'listed: loop {
+        attempts += 1;
+        let mut unreadable = Vec::new();
+        for file in store_files(folder).map_err(VerifyError::from)? {
+            match read_file(&file, u64::MAX) {
+                Ok((mut report, restored)) => {
+                    report.damage.splice(0..0, unreadable);
+                    return Ok((report, restored));
+                }
+                Err(VerifyError::Damaged(damage)) => unreadable.push(damage),
+                Err(VerifyError::Io { source, .. })
+                    if source.kind() == ErrorKind::NotFound && attempts < ATTEMPTS =>
+                {
+                    continue 'listed;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let path = folder.display().to_string();
+        let first = unreadable.into_iter().next();
+        return Err(first.map_or(VerifyError::NoStore { path }, VerifyError::Damaged));
+    }
+}
+
+/// Reads up to `most` bytes of a store file.
+pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored), VerifyError> {
+    let failed = |source| io_error(path, source);
+    let name = || path.display().to_string();
+    let mut file = File::open(path).map_err(failed)?;
+    // Read from the disk, as startup does. The page cache may still hold data from a failed write.
+    drop_cached(&file).map_err(failed)?;
+    // Ignore anything that a running node appends after this point.
+    let metadata = file.metadata().map_err(failed)?;
+    let bytes = metadata.len().min(most);
+    let found = DiskFile::read(|at, into| read_at(&mut file, at, into), bytes);
+    let found = found.map_err(|unread| not_read(path, unread))?;
+    let tail = found.is_damaged.then(|| FileDamage::Behind {
+        file: name(),
+        byte: found.end,
+    });
+    let store = found.restored.state();
+    let report = DataReport {
+        node: found.node,
+        cluster: found.cluster,
+        file: path.to_owned(),
+        format: found.format,
+        bytes,
+        whole_to: found.end,
+        written: metadata.modified().ok(),
+        keys: found.restored.key_count(),
+        tombstones: store.tombstone_count(),
+        members: Vec::new(),
+        damage: tail.into_iter().collect(),
+    };
+    Ok((report, found.restored))
+}
+
+/// Calls `visit` with the path and dot of every event written to the file, including dead events.
+pub(crate) fn each_event(
+    path: &Path,
+    visit: &mut dyn FnMut(&[Name], Dot),
+) -> Result<(), VerifyError> {
+    let failed = |source| io_error(path, source);
+    let mut file = File::open(path).map_err(failed)?;
+    let length = file.metadata().map_err(failed)?.len();
+    let read = |at, into: &mut [u8]| read_at(&mut file, at, into);
+    DiskFile::each_event(read, length, visit).map_err(|unread| not_read(path, unread))
+}
+
+fn not_read(path: &Path, unread: Unread) -> VerifyError {
+    let (file, reason) = (path.display().to_string(), unread.to_string());
+    match unread {
+        Unread::Io(source) => io_error(path, source),
+        Unread::Format { .. } => VerifyError::Format { file, reason },
+        _ => VerifyError::Damaged(FileDamage::Unreadable { file, reason }),
+    }
+}
+
+fn io_error(path: &Path, source: io::Error) -> VerifyError {
+    VerifyError::from(explain(path, source))
+}

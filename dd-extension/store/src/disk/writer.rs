@@ -1,0 +1,297 @@
+//! The disk writer thread. It passes snapshots of the replica to [`DiskLog`], which appends their
+//! changes to the files in the data directory.
+
+use std::io;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant, SystemTime};
+
+use dd_gossip::{DiskError, DiskLog, DiskSnapshot, Files, Kept, Replica};
+use tokio::sync::oneshot;
+
+use crate::config::Durability;
+use crate::data_dir::DataFolder;
+use crate::data_dir::file_system::free_bytes;
+use crate::disk::merge_aside::track_aside_files;
+use crate::host;
+use crate::state::Inner;
+use crate::state::disk::{Attempt, Disk};
+
+/// Retry delay when the disk is full.
+const FULL: Duration = Duration::from_secs(5);
+/// Initial retry delay after any other failure. Doubles up to `MAX_RETRY`.
+const RETRY: Duration = Duration::from_secs(1);
+const MAX_RETRY: Duration = Duration::from_secs(60);
+
+/// Idle commit interval with [`Durability::Acknowledged`], where new data is committed on demand.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// State of the writer thread: the running store and its files.
+pub(crate) struct DiskWriter {
+    pub(crate) store: Arc<Inner>,
+    pub(crate) disk: Arc<Disk>,
+    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) log: DiskLog<Box<dyn Files>>,
+    pub(crate) durability: Durability,
+}
+
+/// When the next commit is due: after the regular interval, or with backoff after a failure.
+struct Schedule {
+    interval: Duration,
+    /// Delay before the next attempt.
+    delay: Duration,
+    /// Delay after the next failure.
+    backoff: Duration,
+    is_failing: bool,
+}
+
+impl Schedule {
+    fn new(durability: Durability) -> Self {
+        let interval = match durability {
+            Durability::Behind { interval } => interval,
+            // The driver wakes the writer when there is something to commit.
+            Durability::Acknowledged => IDLE,
+        };
+        Self {
+            interval,
+            delay: interval,
+            backoff: RETRY,
+            is_failing: false,
+        }
+    }
+
+    fn record(&mut self, result: &Result<(), DiskError>) {
+        self.is_failing = result.is_err();
+        (self.delay, self.backoff) = match result {
+            Ok(()) => (self.interval, RETRY),
+            Err(DiskError::Full) => (FULL, RETRY),
+            Err(_) => (self.backoff, MAX_RETRY.min(self.backoff * 2)),
+        };
+    }
+}
+
+/// Handle to the writer thread.
+///
+/// A dedicated thread is used because `spawn_blocking` would occupy a slot in the blocking pool for
+/// the store's lifetime. A runtime with a single slot could then never read a file or resolve a
+/// name.
+pub(crate) struct DiskThread {
+    disk: Arc<Disk>,
+    thread: Option<JoinHandle<()>>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl DiskThread {
+    pub(crate) fn start(writer: DiskWriter) -> io::Result<Self> {
+        let disk = Arc::clone(&writer.disk);
+        let (ends, ended) = oneshot::channel();
+        if host::current().is_some() {
+            // A thread would not follow virtual time.
+            tokio::spawn(host::inherit(async move {
+                writer.run_as_task().await;
+                // The receiver is gone if the store was dropped.
+                let _ = ends.send(());
+            }));
+            return Ok(Self {
+                disk,
+                thread: None,
+                ended,
+            });
+        }
+        let run = move || {
+            writer.run();
+            // The receiver is gone if the runtime has shut down.
+            let _ = ends.send(());
+        };
+        let thread = thread::Builder::new().name("disk".to_owned()).spawn(run)?;
+        Ok(Self {
+            disk,
+            thread: Some(thread),
+            ended,
+        })
+    }
+
+    /// Makes a final commit after the connections have closed. Returns whether everything is on
+    /// disk.
+    pub(crate) async fn stop(mut self) -> bool {
+        self.disk.stop(true);
+        let has_ended = (&mut self.ended).await.is_ok();
+        has_ended && self.disk.status.lock().error.is_none()
+    }
+}
+
+impl Drop for DiskThread {
+    /// Flushes to disk and releases the data directory, even if the runtime shuts down without a
+    /// clean stop.
+    fn drop(&mut self) {
+        self.disk.stop(false);
+        if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
+            log!(error, "the thread that writes to disk panicked");
+        }
+    }
+}
+
+impl DiskWriter {
+    /// Commits until the store stops, then makes a final commit.
+    fn run(mut self) {
+        let _ends = Ends(Arc::clone(&self.disk));
+        let mut schedule = Schedule::new(self.durability);
+        // The history of a lone node covers its first moment, without waiting for a commit.
+        if self.store.replica.read().is_caught_up() {
+            self.log.note_current(schedule.interval);
+        }
+        loop {
+            let attempt = self.disk.wait(schedule.delay);
+            self.attempt(&attempt, &mut schedule);
+            if attempt.is_last {
+                return;
+            }
+        }
+    }
+
+    /// Like [`run`](Self::run), for a simulated host whose files never block.
+    async fn run_as_task(mut self) {
+        let _ends = Ends(Arc::clone(&self.disk));
+        let mut schedule = Schedule::new(self.durability);
+        loop {
+            let attempt = self.disk.wait_async(schedule.delay).await;
+            self.attempt(&attempt, &mut schedule);
+            if attempt.is_last {
+                return;
+            }
+        }
+    }
+
+    /// Tries one commit, reports its outcome to waiting callers and schedules the next one.
+    fn attempt(&mut self, attempt: &Attempt, schedule: &mut Schedule) {
+        let votes = attempt.is_clean || self.durability == Durability::Acknowledged;
+        let number = match attempt.is_last {
+            true => u64::MAX,
+            false => attempt.number,
+        };
+        let Some(result) = self.commit(votes, schedule.interval) else {
+            self.disk.status.lock().error = Some(NOT_CAUGHT_UP.to_owned());
+            self.disk.finish(number, Some(NOT_CAUGHT_UP.to_owned()));
+            return;
+        };
+        let was_failing = schedule.is_failing;
+        schedule.record(&result);
+        let error = result.err().map(|error| error.to_string());
+        if let (Some(error), false) = (&error, was_failing) {
+            log!(error, node = %self.store.node, error, "the store is not on disk");
+        }
+        self.disk.finish(number, error);
+    }
+
+    /// Commits the replica's current state. Set `votes` if everything acknowledged is on disk.
+    ///
+    /// Returns `None` if the replica was reset and is still missing events that are on disk. The
+    /// files are left untouched until it has caught up.
+    fn commit(&mut self, votes: bool, interval: Duration) -> Option<Result<(), DiskError>> {
+        let (snapshot, caught_up, is_reader) = {
+            let replica = self.store.replica.read();
+            let snapshot = snapshot(&replica, votes);
+            (snapshot, replica.is_caught_up(), replica.is_reader())
+        };
+        if !caught_up && !self.log.is_contained_in(&snapshot) {
+            return None;
+        }
+        if let Err(error) = self.look_for_files() {
+            self.disk.status.lock().error = Some(error.to_string());
+            return Some(Err(error));
+        }
+        if !caught_up {
+            self.log.note_stale();
+        }
+        let members = self.store.members.lock().clone();
+        let saved = if members.is_empty() || is_reader {
+            Ok(())
+        } else {
+            self.folder.save_members(&members)
+        };
+        let saved = saved.map_err(DiskError::of("writing the members"));
+        let is_new = !self.log.has(&snapshot);
+        let (store, disk) = (&self.store, &self.disk);
+        // The first interim commit is due immediately, so that callers waiting for this attempt
+        // don't have to wait for the new snapshot file.
+        let (mut last, mut is_possible) = (None::<Instant>, true);
+        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<Kept>| {
+            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+            let between = is_possible.then(|| disk.poll(is_due));
+            let Some(between) = between.flatten() else {
+                return;
+            };
+            let snapshot = self::snapshot(&store.replica.read(), votes);
+            if let Some(kept) = commit(&snapshot) {
+                store.replica.write().handle_written(&kept);
+                store.work.notify_one();
+                store.progress.notify_waiters();
+                disk.finish(between.number, None);
+                last = Some(Instant::now());
+            } else {
+                is_possible = false;
+                disk.put_off(&between);
+            }
+        };
+        let committed = self.log.commit_with(&snapshot, &mut between);
+        if let Ok(kept) = &committed
+            && is_new
+        {
+            let now = self.store.now();
+            self.store.replica.write().handle_kept(now, kept);
+            self.store.work.notify_one();
+            self.store.progress.notify_waiters();
+        }
+        if caught_up && committed.is_ok() {
+            self.log.note_current(interval);
+        }
+        let tracked = track_aside_files(&self.store, &self.disk);
+        let tracked = tracked.map_err(DiskError::of("recording a set-aside file"));
+        let result = committed.and(saved).and(tracked);
+        let mut status = self.disk.status.lock();
+        status.bytes = self.log.size();
+        status.free = free_bytes(self.folder.path());
+        status.error = result.as_ref().err().map(ToString::to_string);
+        if result.is_ok() {
+            status.written = Some(SystemTime::now());
+        }
+        Some(result)
+    }
+}
+
+impl DiskWriter {
+    /// Checks whether another program, such as a cleanup job, deleted or modified files in the data
+    /// directory. If so, the commit rewrites them.
+    fn look_for_files(&mut self) -> Result<(), DiskError> {
+        let kept = self.folder.keep().map_err(io::Error::other);
+        let is_kept = kept.map_err(DiskError::of("making the folder again"))?;
+        if self.log.check_file()? && is_kept {
+            return Ok(());
+        }
+        let (node, folder) = (&self.store.node, self.folder.path().display());
+        log!(error, %node, %folder, "another program deleted or changed files of this folder, and they are written anew: keep it out of there");
+        self.disk.status.lock().deleted = Some(SystemTime::now());
+        Ok(())
+    }
+}
+
+/// Takes a snapshot to commit. Set `votes` if everything acknowledged is on disk.
+fn snapshot(replica: &Replica, votes: bool) -> DiskSnapshot {
+    let snapshot = replica.disk_snapshot();
+    match votes && replica.votes() {
+        true => snapshot.with_vote(),
+        false => snapshot,
+    }
+}
+
+/// Guard that notifies waiters when the writer exits, even by a panic.
+struct Ends(Arc<Disk>);
+
+impl Drop for Ends {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
+const NOT_CAUGHT_UP: &str =
+    "the replica was reset and has not caught up; the disk keeps what it had";

@@ -1,0 +1,79 @@
+//! Pending barriers (calls that wait for other nodes) and their timeouts.
+//!
+//! The driver's timer fires all of them, because a caller may wait on another runtime or on none.
+
+use std::collections::BTreeSet;
+
+use dd_gossip::{Confirm, NodeId, Refresh, Replica, Time};
+use parking_lot::Mutex;
+
+/// The pending deadlines, at most one per barrier. A sequence number makes each one unique.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines(Mutex<Ahead>);
+
+#[derive(Debug, Default)]
+struct Ahead {
+    deadlines: BTreeSet<Deadline>,
+    next: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Deadline(Time, u64);
+
+impl Deadlines {
+    /// Registers a deadline. The caller must wake the driver afterwards.
+    pub(crate) fn add(&self, at: Time) -> Deadline {
+        let mut ahead = self.0.lock();
+        let deadline = Deadline(at, ahead.next);
+        ahead.next += 1;
+        ahead.deadlines.insert(deadline);
+        deadline
+    }
+
+    pub(crate) fn remove(&self, deadline: Deadline) {
+        self.0.lock().deadlines.remove(&deadline);
+    }
+
+    pub(crate) fn has_passed(&self, deadline: Deadline) -> bool {
+        !self.0.lock().deadlines.contains(&deadline)
+    }
+
+    /// Returns the earliest pending deadline.
+    pub(crate) fn next(&self) -> Option<Time> {
+        self.0.lock().deadlines.first().map(|first| first.0)
+    }
+
+    /// Removes the deadlines that have passed by `now`. Returns true if there were any, in which
+    /// case the caller must wake the waiters.
+    pub(crate) fn pass(&self, now: Time) -> bool {
+        let mut ahead = self.0.lock();
+        let before = ahead.deadlines.len();
+        while ahead.deadlines.first().is_some_and(|first| first.0 <= now) {
+            ahead.deadlines.pop_first();
+        }
+        ahead.deadlines.len() < before
+    }
+}
+
+/// A barrier that is registered with the replica.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Barrier {
+    Confirm(Confirm),
+    Refresh(Refresh),
+}
+
+impl Barrier {
+    pub(crate) fn answered(self, replica: &Replica) -> Vec<NodeId> {
+        match self {
+            Self::Confirm(barrier) => replica.confirmed_by(barrier),
+            Self::Refresh(barrier) => replica.refreshed_by(barrier),
+        }
+    }
+
+    pub(crate) fn end(self, replica: &mut Replica) {
+        match self {
+            Self::Confirm(barrier) => replica.end_confirm(barrier),
+            Self::Refresh(barrier) => replica.end_refresh(barrier),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What the driver and the handles record for the status report.
+
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::Damage;
+
+/// A record of a repair, in which the store discarded its damaged replica and resynced from its
+/// peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Repair {
+    /// When the repair happened.
+    pub at: SystemTime,
+    /// The damage that was detected.
+    pub damage: Damage,
+    /// Number of local events that no peer was known to have. They may be lost, and certainly are
+    /// after a [rollback](Damage::SetBack). Events that only this node had received may also be
+    /// lost if their origin is gone.
+    pub unshared: u64,
+}
+
+/// Statistics on the barriers (calls that wait for other nodes) that have finished since startup.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BarrierCounts {
+    /// Number of barriers that succeeded.
+    pub reached: u64,
+    /// Number of barriers that timed out, were cancelled, or were ended by the store stopping.
+    pub missed: u64,
+    /// Total waiting time of all finished barriers.
+    pub waited: Duration,
+}
+
+/// A value that a protocol server contributes to the store's status and metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Contribution {
+    /// Number of connected Redis clients.
+    RedisClients,
+    /// Expiry time of the Redis server's certificate in Unix seconds, or 0 if there is none.
+    RedisCertificateEnds,
+}
+
+/// A number that can be read while it is being updated.
+pub trait Number: std::fmt::Debug + Send + Sync + 'static {
+    /// Returns the current value.
+    fn now(&self) -> u64;
+}
+
+impl Number for AtomicU64 {
+    fn now(&self) -> u64 {
+        self.load(Ordering::Relaxed)
+    }
+}
+
+impl Number for AtomicUsize {
+    fn now(&self) -> u64 {
+        self.load(Ordering::Relaxed) as u64
+    }
+}

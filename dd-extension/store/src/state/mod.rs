@@ -1,0 +1,280 @@
+//! State shared by a store's handles, driver and subscriptions.
+
+pub(crate) mod backpressure;
+pub(crate) mod barriers;
+pub(crate) mod diagnostics;
+pub(crate) mod disk;
+pub(crate) mod leases;
+pub(crate) mod member_log;
+pub(crate) mod memory;
+pub(crate) mod subscribers;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use crdt_core::kernel::{Node, NodeRef};
+use crdt_core::{Name, ReplicaId, Shape};
+use dd_gossip::{FedReader, Member, NodeId, Replica, StaleViews, Time, TransportStats, View};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use crate::cluster::certificate::Certificate;
+use crate::state::backpressure::Backlog;
+use crate::state::barriers::{Barrier, Deadlines};
+use crate::state::diagnostics::{BarrierCounts, Contribution, Number, Repair};
+use crate::state::disk::Disk;
+use crate::state::leases::Hands;
+use crate::state::member_log::MemberLog;
+use crate::state::memory::{MaxMemory, Memory};
+use crate::state::subscribers::Subscribers;
+use crate::wall_clock::wall;
+
+/// Maximum number of keys with type conflicts to track. Further conflicts are not logged either.
+pub(crate) const MAX_CONFLICTS: usize = 1024;
+/// Maximum number of transport refusals kept for the status.
+pub(crate) const MAX_REFUSALS: usize = 16;
+
+/// A wakeup that is at least this late counts as a process stall.
+const STANDSTILL: Duration = Duration::from_secs(3);
+
+/// How long a reader initially waits for the replica lock before checking for a stale view again.
+/// The wait doubles on each attempt.
+const PATIENCE: Duration = Duration::from_micros(200);
+const MAX_PATIENCE: Duration = Duration::from_millis(50);
+
+/// A command for the driver. The driver also stops when all senders are dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    Run,
+    /// Stop, with a caller waiting for the shutdown to finish.
+    Stop,
+    /// Stop because the [`DistributedData`](crate::DistributedData) was dropped.
+    End,
+}
+
+#[derive(Debug)]
+pub(crate) struct Inner {
+    pub(crate) node: NodeId,
+    pub(crate) replica: RwLock<Replica>,
+    /// The view that reads use while a long operation holds the replica lock.
+    pub(crate) stale_views: StaleViews,
+    /// A copy of the replica's ID, so that it can be read inside closures, which hold the replica
+    /// lock.
+    pub(crate) replica_id: Mutex<ReplicaId>,
+    pub(crate) subscribers: Subscribers,
+    pub(crate) hands: Hands,
+    pub(crate) backlog: Backlog,
+    pub(crate) stopped: AtomicBool,
+    /// Whether any call has been made through a handle.
+    used: AtomicBool,
+    /// Write-locked during long operations on the replica. Async tasks wait here before they take
+    /// the replica lock, which would otherwise block a runtime thread.
+    pub(crate) pause: Arc<tokio::sync::RwLock<()>>,
+    /// Wakes the driver.
+    pub(crate) work: Notify,
+    /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
+    /// `sleep` sets it under the replica lock, and `awake` resets it without the lock.
+    sleeps_until: AtomicU64,
+    /// Wakes tasks that are waiting for other nodes.
+    pub(crate) progress: Notify,
+    pub(crate) deadline: Duration,
+    pub(crate) deadlines: Deadlines,
+    pub(crate) ready: watch::Sender<bool>,
+    pub(crate) transport_stats: Mutex<TransportStats>,
+    pub(crate) members: Mutex<Vec<Member>>,
+    pub(crate) member_log: Mutex<MemberLog>,
+    pub(crate) readers: Mutex<Vec<FedReader>>,
+    pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
+    /// Total number of refusals.
+    pub(crate) refusal_count: AtomicU64,
+    pub(crate) barriers: Mutex<BarrierCounts>,
+    /// Cancelled barriers that the driver still has to end.
+    pub(crate) given_up: Mutex<Vec<Barrier>>,
+    /// Lock order: take this before the replica lock.
+    pub(crate) conflicts: Mutex<BTreeSet<Name>>,
+    pub(crate) round_trips: Mutex<BTreeMap<NodeId, Duration>>,
+    pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
+    /// The end time and duration of the most recent process stall.
+    pub(crate) standstill: Mutex<Option<(SystemTime, Duration)>>,
+    pub(crate) repairs: Mutex<VecDeque<Repair>>,
+    pub(crate) certificate: Certificate,
+    /// Statistics contributed by servers, available for as long as the server keeps them alive.
+    pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+    /// Persistence state, if the node has a data directory.
+    pub(crate) disk: Option<Arc<Disk>>,
+    pub(crate) memory: Memory,
+    /// The expected cluster size, if configured.
+    pub(crate) expected_nodes: Option<usize>,
+    started: Instant,
+}
+
+impl Inner {
+    pub(crate) fn new(
+        replica: Replica,
+        deadline: Duration,
+        started: Instant,
+        certificate: Certificate,
+        disk: Option<Arc<Disk>>,
+        max_memory: Option<MaxMemory>,
+        expected_nodes: Option<usize>,
+    ) -> Self {
+        let ready = replica.is_caught_up();
+        let memory = Memory::new(max_memory, replica.is_reader());
+        Self {
+            node: replica.node().clone(),
+            replica_id: Mutex::new(replica.replica_id()),
+            stale_views: replica.stale_views().clone(),
+            replica: RwLock::new(replica),
+            subscribers: Subscribers::default(),
+            hands: Hands::default(),
+            backlog: Backlog::default(),
+            stopped: AtomicBool::new(false),
+            used: AtomicBool::new(false),
+            pause: Arc::default(),
+            work: Notify::new(),
+            sleeps_until: AtomicU64::new(u64::MAX),
+            progress: Notify::new(),
+            deadline,
+            deadlines: Deadlines::default(),
+            ready: watch::Sender::new(ready),
+            transport_stats: Mutex::default(),
+            members: Mutex::default(),
+            member_log: Mutex::default(),
+            readers: Mutex::default(),
+            refusals: Mutex::default(),
+            refusal_count: AtomicU64::default(),
+            barriers: Mutex::default(),
+            given_up: Mutex::default(),
+            conflicts: Mutex::default(),
+            round_trips: Mutex::default(),
+            diverged: Mutex::default(),
+            standstill: Mutex::default(),
+            repairs: Mutex::default(),
+            certificate,
+            contributed: Mutex::default(),
+            disk,
+            memory,
+            expected_nodes,
+            started,
+        }
+    }
+
+    pub(crate) fn replica_id(&self) -> ReplicaId {
+        *self.replica_id.lock()
+    }
+
+    /// Wakes the driver after a local write, if there are subscribers or a frame is due before the
+    /// driver's next wakeup. A wakeup costs more than most writes, so it is skipped otherwise.
+    ///
+    /// Call this while still holding the replica lock for the write.
+    pub(crate) fn wake_after(&self, replica: &Replica) {
+        let due = nanos(replica.poll_timeout());
+        if due < self.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
+            self.work.notify_one();
+        }
+    }
+
+    /// Records and returns the driver's next wakeup time. Later writes wake it if they are due
+    /// sooner.
+    pub(crate) fn sleep(&self) -> Time {
+        // The read lock keeps writes out until the wakeup time is stored.
+        let replica = self.replica.read();
+        let due = replica.poll_timeout();
+        self.sleeps_until.store(nanos(due), Ordering::Relaxed);
+        due
+    }
+
+    /// Records that the driver is awake.
+    pub(crate) fn awake(&self) {
+        self.sleeps_until.store(u64::MAX, Ordering::Relaxed);
+    }
+
+    /// Records a stall if the driver woke much too late, which happens when the process or machine
+    /// is suspended or starved of CPU.
+    pub(crate) fn note_late(&self, late: Duration) {
+        if late >= STANDSTILL {
+            log!(
+                warn, node = %self.node, seconds = late.as_secs(),
+                "this process stalled: its machine was suspended, migrated or overloaded"
+            );
+            *self.standstill.lock() = Some((SystemTime::now(), late));
+        }
+    }
+
+    /// Returns the current value of a server's statistic, if a server provides it.
+    pub(crate) fn contributed(&self, what: Contribution) -> Option<u64> {
+        let number = self.contributed.lock().get(&what)?.upgrade()?;
+        Some(number.now())
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn is_used(&self) -> bool {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_use(&self) {
+        // Load first, so that threads don't contend on a cache line that every call writes.
+        if !self.is_used() {
+            self.used.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        Time::from_start(self.started.elapsed())
+    }
+
+    pub(crate) fn instant(&self, time: Time) -> Instant {
+        let far = Duration::from_secs(60 * 60);
+        self.started + time.since_start().min(self.started.elapsed() + far)
+    }
+
+    /// Returns an O(1) snapshot of the value of `shape` at `key`.
+    pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
+        let of_replica = |replica: &Replica| {
+            let over = replica.is_over(key, wall());
+            let value = replica.value(key, shape).filter(|_| !over);
+            value.map(NodeRef::to_node)
+        };
+        let of_view = |view: &View| view.value(key, shape, wall()).map(NodeRef::to_node);
+        self.look(of_replica, of_view)
+    }
+
+    /// Reads from the replica, or from its stale view while a long operation holds the lock.
+    pub(crate) fn look<R>(
+        &self,
+        of_replica: impl FnOnce(&Replica) -> R,
+        of_view: impl FnOnce(&View) -> R,
+    ) -> R {
+        let mut patience = PATIENCE;
+        loop {
+            if let Some(replica) = self.replica.try_read() {
+                return of_replica(&replica);
+            }
+            if let Some(view) = self.stale_views.view() {
+                return of_view(&view);
+            }
+            if let Some(replica) = self.replica.try_read_for(patience) {
+                return of_replica(&replica);
+            }
+            // Each timeout loses our place in the lock's queue, so wait longer next time.
+            patience = (patience * 2).min(MAX_PATIENCE);
+        }
+    }
+
+    pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
+        self.look(
+            |replica| replica.keys(prefix, after, limit),
+            |view| view.keys(prefix, after, limit),
+        )
+    }
+}
+
+pub(crate) fn nanos(time: Time) -> u64 {
+    u64::try_from(time.since_start().as_nanos()).unwrap_or(u64::MAX)
+}

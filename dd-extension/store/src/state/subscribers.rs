@@ -1,0 +1,330 @@
+//! The subscriber registry, which marks changed keys as dirty and wakes their subscribers. The
+//! subscribers then fetch the changes in `subscription.rs`.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use crdt_core::Name;
+use dd_gossip::Changed;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::key::{Keys, behind_node};
+
+/// Maximum number of undelivered keys per prefix subscription. Beyond this, the subscription
+/// rescans the whole prefix.
+pub const MAX_DUE: usize = 65_536;
+
+/// All subscribers of a store. Each stays registered until its subscription is dropped.
+#[derive(Debug, Default)]
+pub(crate) struct Subscribers {
+    by_key: Mutex<Marks>,
+    by_prefix: Mutex<Marks>,
+    /// Subscribers to owned keys, indexed by prefix and then by the part after the node name.
+    by_rest: Mutex<BTreeMap<Name, Marks>>,
+    count: AtomicUsize,
+}
+
+type Marks = BTreeMap<Name, Vec<Arc<Mark>>>;
+
+/// Returns the marks registered for any prefix of `key`. Visits few other entries, however large
+/// the map is.
+fn marks_of_prefixes<'a>(by_prefix: &'a Marks, key: &'a [u8]) -> impl Iterator<Item = &'a Mark> {
+    let mut rest = Some(key);
+    let next = move || loop {
+        let up_to = (Bound::Unbounded, Bound::Included(rest?));
+        let (found, marks) = by_prefix.range::<[u8], _>(up_to).next_back()?;
+        let same = key.iter().zip(found.iter()).take_while(|(a, b)| a == b);
+        let same = same.count();
+        if same == found.len() {
+            rest = same.checked_sub(1).map(|shorter| &key[..shorter]);
+            return Some(marks);
+        }
+        // Any prefix of `key` longer than `same` would sort after `found`, so there is none left.
+        rest = Some(&key[..same]);
+    };
+    std::iter::from_fn(next).flatten().map(|mark| &**mark)
+}
+
+/// One subscriber's dirty keys.
+#[derive(Debug, Default)]
+pub(crate) struct Mark {
+    pub(crate) due: Mutex<Due>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Due {
+    pub(crate) keys: BTreeMap<Name, u64>,
+    pub(crate) all: bool,
+    /// Whether the subscriber has been notified since it last checked.
+    pub(crate) news: bool,
+    pub(crate) waker: Option<Waker>,
+}
+
+impl Mark {
+    pub(crate) fn set(&self, key: &Name, changes: u64) {
+        let mut due = self.due.lock();
+        if due.keys.len() >= MAX_DUE && !due.keys.contains_key(key) {
+            due.all = true;
+            due.keys.clear();
+        }
+        if !due.all {
+            *due.keys.entry(key.clone()).or_default() += changes;
+        }
+        Self::tell(due);
+    }
+
+    pub(crate) fn set_all(&self) {
+        let mut due = self.due.lock();
+        due.all = true;
+        due.keys.clear();
+        Self::tell(due);
+    }
+
+    /// Returns and clears the dirty keys.
+    pub(crate) fn take(&self) -> Changed {
+        let mut due = self.due.lock();
+        due.news = false;
+        let keys = std::mem::take(&mut due.keys);
+        match std::mem::take(&mut due.all) {
+            true => Changed::All,
+            false => Changed::Keys(keys),
+        }
+    }
+
+    pub(crate) fn tell(mut due: MutexGuard<'_, Due>) {
+        due.news = true;
+        let waker = due.waker.take();
+        drop(due);
+        if let Some(waker) = waker {
+            waker.wake();
+        }
+    }
+
+    /// Returns `Ready` if there has been a notification since the last check.
+    pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut due = self.due.lock();
+        if std::mem::take(&mut due.news) {
+            return Poll::Ready(());
+        }
+        due.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Subscribers {
+    /// Marks the changed keys as dirty for all matching subscribers.
+    pub(crate) fn changed(&self, changed: &Changed) {
+        let Changed::Keys(keys) = changed else {
+            self.each(Mark::set_all);
+            return;
+        };
+        let by_key = self.by_key.lock();
+        if !by_key.is_empty() {
+            for (key, changes) in keys {
+                let marks = by_key.get(key).into_iter().flatten();
+                marks.for_each(|mark| mark.set(key, *changes));
+            }
+        }
+        drop(by_key);
+        let by_prefix = self.by_prefix.lock();
+        if !by_prefix.is_empty() {
+            for (key, changes) in keys {
+                marks_of_prefixes(&by_prefix, key).for_each(|mark| mark.set(key, *changes));
+            }
+        }
+        drop(by_prefix);
+        for (prefix, marks) in &*self.by_rest.lock() {
+            for (key, changes) in keys {
+                let rest = key.strip_prefix(prefix.as_bytes()).and_then(behind_node);
+                let marks = rest.and_then(|rest| marks.get(rest));
+                let marks = marks.into_iter().flatten();
+                marks.for_each(|mark| mark.set(key, *changes));
+            }
+        }
+    }
+
+    pub(crate) fn add_to_key(&self, key: Name) -> Arc<Mark> {
+        let mark = Arc::new(Mark::default());
+        self.mark_key(key, Arc::clone(&mark));
+        mark
+    }
+
+    /// Registers `mark` for `key`. One mark can be registered for several keys.
+    pub(crate) fn mark_key(&self, key: Name, mark: Arc<Mark>) {
+        self.add(&mut self.by_key.lock(), key, mark);
+    }
+
+    fn add(&self, to: &mut Marks, name: Name, mark: Arc<Mark>) {
+        to.entry(name).or_default().push(mark);
+        self.count.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn remove_from_key(&self, key: &[u8], mark: &Arc<Mark>) {
+        self.remove(&mut self.by_key.lock(), key, mark);
+    }
+
+    fn remove(&self, all: &mut Marks, name: &[u8], mark: &Arc<Mark>) {
+        if let Some(marks) = all.get_mut(name) {
+            marks.retain(|other| !Arc::ptr_eq(other, mark));
+            if marks.is_empty() {
+                all.remove(name);
+            }
+        }
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn add_to_prefix(&self, prefix: Name) -> Arc<Mark> {
+        let mark = Arc::new(Mark::default());
+        self.mark_prefix(prefix, Arc::clone(&mark));
+        mark
+    }
+
+    /// Registers `mark` for `prefix`. One mark can be registered for several prefixes.
+    pub(crate) fn mark_prefix(&self, prefix: Name, mark: Arc<Mark>) {
+        self.add(&mut self.by_prefix.lock(), prefix, mark);
+    }
+
+    pub(crate) fn remove_from_prefix(&self, prefix: &[u8], mark: &Arc<Mark>) {
+        self.remove(&mut self.by_prefix.lock(), prefix, mark);
+    }
+
+    pub(crate) fn add_to_family<T>(&self, keys: &Keys<T>) -> Arc<Mark> {
+        let prefix = Name::from(keys.prefix());
+        if keys.suffix().is_empty() {
+            return self.add_to_prefix(prefix);
+        }
+        let (mark, mut by_rest) = (Arc::new(Mark::default()), self.by_rest.lock());
+        let marks = by_rest.entry(prefix).or_default();
+        self.add(marks, keys.suffix().into(), Arc::clone(&mark));
+        mark
+    }
+
+    pub(crate) fn remove_from_family<T>(&self, keys: &Keys<T>, mark: &Arc<Mark>) {
+        let prefix = keys.prefix().as_bytes();
+        if keys.suffix().is_empty() {
+            return self.remove_from_prefix(prefix, mark);
+        }
+        let mut by_rest = self.by_rest.lock();
+        if let Some(marks) = by_rest.get_mut(prefix) {
+            self.remove(marks, keys.suffix().as_bytes(), mark);
+            if marks.is_empty() {
+                by_rest.remove(prefix);
+            }
+        }
+    }
+
+    /// Wakes all subscribers so that they notice that the store has stopped.
+    pub(crate) fn close(&self) {
+        self.each(|mark| Mark::tell(mark.due.lock()));
+    }
+
+    /// Returns true if there are no subscribers.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the number of subscriptions.
+    pub(crate) fn len(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of subscriptions with unprocessed changes. O(subscriptions).
+    pub(crate) fn behind(&self) -> usize {
+        let behind = Cell::new(0);
+        self.each(|mark| {
+            let due = mark.due.lock();
+            let is_behind = due.all || !due.keys.is_empty();
+            behind.set(behind.get() + usize::from(is_behind));
+        });
+        behind.get()
+    }
+
+    pub(crate) fn each(&self, tell: impl Fn(&Mark)) {
+        for marks in [&self.by_key, &self.by_prefix] {
+            marks.lock().values().flatten().for_each(|mark| tell(mark));
+        }
+        let by_rest = self.by_rest.lock();
+        let marks = by_rest.values().flat_map(Marks::values).flatten();
+        marks.for_each(|mark| tell(mark));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crdt_core::OrSet;
+
+    use super::*;
+    use crate::key::OwnedKeys;
+
+    #[test]
+    fn a_change_is_told_to_all_prefixes_of_its_key_and_no_others() {
+        let subscribers = Subscribers::default();
+        let prefixes = ["", "a", "ab", "ab/c", "ab/d", "abc", "ab/cc", "b"];
+        let marks = prefixes.map(|prefix| subscribers.add_to_prefix(Name::from(prefix)));
+        for key in [
+            "", "a", "ab/", "ab/c", "ab/ccc", "ab/x", "aa", "abd", "b", "c",
+        ] {
+            subscribers.changed(&Changed::Keys([(Name::from(key), 1)].into()));
+            for (prefix, mark) in prefixes.iter().zip(&marks) {
+                let told = std::mem::take(&mut mark.due.lock().keys);
+                assert_eq!(
+                    told.len(),
+                    usize::from(key.starts_with(prefix)),
+                    "{prefix} {key}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_of_an_owned_key_is_told_to_those_who_watch_its_room() {
+        let subscribers = Subscribers::default();
+        let owned: OwnedKeys<OrSet<String>> = Keys::owned("present/");
+        let rooms = ["lobby", "bar", "bar/back"].map(|room| owned.of_all(room));
+        let marks = rooms.each_ref().map(|room| subscribers.add_to_family(room));
+        for (key, told) in [
+            ("present/a/lobby", [1, 0, 0]),
+            ("present/b/bar", [0, 1, 0]),
+            ("present/b/bar/back", [0, 0, 1]),
+            ("present/lobby", [0; 3]),
+            ("absent/a/lobby", [0; 3]),
+        ] {
+            subscribers.changed(&Changed::Keys([(Name::from(key), 1)].into()));
+            let due = marks
+                .each_ref()
+                .map(|mark| std::mem::take(&mut mark.due.lock().keys).len());
+            assert_eq!(due, told, "{key}");
+        }
+        for (room, mark) in rooms.iter().zip(&marks) {
+            subscribers.remove_from_family(room, mark);
+        }
+        assert!(subscribers.is_empty() && subscribers.by_rest.lock().is_empty());
+    }
+
+    #[test]
+    fn nothing_is_left_of_subscriptions_that_ended() {
+        let subscribers = Subscribers::default();
+        let name = || Name::new(b"key");
+        let [one, other] = [
+            subscribers.add_to_key(name()),
+            subscribers.add_to_key(name()),
+        ];
+        let all = subscribers.add_to_prefix(name());
+        assert_eq!(subscribers.len(), 3);
+        subscribers.remove_from_key(b"key", &one);
+        subscribers.remove_from_prefix(b"key", &all);
+        assert!(!subscribers.is_empty());
+        let changed = Changed::Keys([(name(), 1)].into());
+        subscribers.changed(&changed);
+        let due = |mark: &Mark| mark.due.lock().keys.len();
+        assert_eq!([&*one, &*other, &*all].map(due), [0, 1, 0]);
+        assert_eq!(subscribers.behind(), 1);
+        subscribers.remove_from_key(b"key", &other);
+        assert!(subscribers.is_empty());
+        assert!(subscribers.by_key.lock().is_empty() && subscribers.by_prefix.lock().is_empty());
+    }
+}

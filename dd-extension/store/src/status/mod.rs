@@ -1,0 +1,367 @@
+//! Diagnostics: the status report of a store, and the problems, JSON and metrics derived from it.
+
+mod json;
+#[cfg(feature = "metrics")]
+pub mod metrics;
+pub(crate) mod problems;
+pub(crate) mod profile;
+#[cfg(feature = "status-page")]
+#[doc(hidden)]
+pub mod show;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::{
+    ClusterId, FedReader, Member, MemberState, NodeId, PeerStatus, RegionStatus, Replica, Status,
+    TombstonesAwaited, TransportStats, View,
+};
+
+use crate::api::Store;
+use crate::cluster::certificate::CertificateState;
+use crate::error::StoreError;
+use crate::key::text::key_text;
+use crate::state::diagnostics::{BarrierCounts, Repair};
+use crate::state::disk::DiskStatus;
+use crate::state::member_log::MemberEvent;
+use crate::state::memory::resident;
+use crate::state::{Inner, MAX_CONFLICTS};
+use crate::status::problems::Problem;
+use crate::status::profile::NodeProfile;
+use crate::wall_clock::wall;
+
+/// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
+/// queried there has just started.
+const LATE: Duration = Duration::from_secs(60);
+
+/// Maximum number of key prefixes in the status.
+const MAX_PREFIXES: usize = 32;
+
+/// A point-in-time status report of a store.
+///
+/// It serializes to the format of `/status.json`. Field names are stable, but new fields may be
+/// added. The output contains no private keys, certificates or stored values, but does contain
+/// names of keys. Fields ending in `_ms` are in milliseconds, and are either durations or Unix
+/// timestamps.
+///
+/// | Field | Meaning |
+/// | --- | --- |
+/// | `node`, `cluster`, `replica` | this node, its cluster, and the id under which it writes |
+/// | `agreement` | `equal`, `behind` or `diverged`: [`Agreement`] |
+/// | `role`, `source`, `readers` | `member` or `reader`; the node that feeds a reader, null without one; the readers that this node feeds |
+/// | `all_readers` | `node`, `address` and `source` of each reader of the cluster. A reader knows only those behind it |
+/// | `diverged` | `node` and `since_ms` of each peer that showed another state |
+/// | `problems` | what is wrong, the most urgent first: `kind`, `severity` (`critical`, `warning` or `note`), `node`, `since_ms`, `text`, `remedy` and `command`, as a [`Problem`](crate::Problem) has them |
+/// | `member_events` | the last changes of members, the latest first: `node`, `state`, `at_ms` |
+/// | `members` | of each node `node`, `self`, `address`, `region`, `state`, `generation` (a text), `started_ms`, `connected`, `replica`, `round_trip_ms`, `skew_ms`, and how many events it lacks (`behind`, 0 where that is [not known](StoreStatus::lacking)) or has beyond this one (`ahead`); and of its [profile](NodeProfile) `version`, `memory_bytes`, `redis_clients`, `history_since_ms` and `disk_fails`, null where it is not known |
+/// | `regions` | of each other region `region`, how many `members` it has and how many of them are `up`, the lag of writes (`lag_ms`), whether that is `late`, the member that feeds this node (`source`), null if none does, and the member of this region through which its changes come (`gateway`) |
+/// | `keys`, `events`, `writers` | how many there are, or were |
+/// | `values` | how many there are under all keys: [`StoreStatus::values`] |
+/// | `prefixes` | `prefix` and number of `keys` of the first 32 beginnings that several keys have in common, such as `cart/` |
+/// | `expected_nodes` | how many nodes the cluster should have, null if that was not said |
+/// | `alone_since_ms` | since when no other node is up, null if one is; a reader has had nothing new since then |
+/// | `standstill` | the last time in which this process stood still: `ended_ms`, and how long it `lasted_ms`; null for never |
+/// | `context`, `fingerprint` | hashes of what was seen and of what is held, as hexadecimal texts |
+/// | `caught_up`, `votes` | whether the first catch-up is done, and whether the node counts in reads |
+/// | `syncing`, `syncs_started` | whether a long sync is applied only in part, and how often that began |
+/// | `subscriptions`, `subscriptions_behind`, `conflicts`, `refusals`, `refusal_count`, `repairs` | as the fields of these names |
+/// | `version`, `memory_bytes` | of this process; the latter null where the system does not say |
+/// | `memory_in_use_bytes`, `memory_limit_bytes` | how much of its memory this process uses, and how much it [may](crate::StoreConfig::max_memory) use, null without a limit |
+/// | `out_of_memory` | members that have none left |
+/// | `barriers` | of those that have ended how many were `reached` and `missed`, and how long all waited (`waited_ms`) |
+/// | `records` | tombstones: `kept`, `awaited` by node, `awaited_of_counters`, `forgotten` |
+/// | `traffic`, `transport`, `sessions`, `frames_refused`, `scrubs`, `sealed` | counts since the start |
+/// | `disk` | how many events are not on disk (`behind`), `bytes`, how many bytes are free and how many have to be (`free_bytes`, `needed_bytes`), the last `error`, and `written_ms`; null without a folder |
+/// | `certificate`, `certificate_until_ms` | `valid`, `ends soon` or `over`, and until when; null without one |
+///
+/// ```
+/// # fn example(store: dd_extension::Store) -> Result<(), Box<dyn std::error::Error>> {
+/// println!("{}", serde_json::to_string_pretty(&store.status()?)?);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoreStatus {
+    /// The cluster's name.
+    pub cluster: ClusterId,
+    /// The replica's status: keys, context, peers and counters.
+    pub replica: Status,
+    /// Whether this node is a [read replica](crate::Cluster::read).
+    pub is_reader: bool,
+    /// All known nodes, including this one, sorted by name. Nodes that left or were removed stay
+    /// listed for a while. A read replica lists itself, its source and, as `down`, its candidate
+    /// sources.
+    pub members: Vec<Member>,
+    /// The expected cluster size, from `ClusterConfig::nodes`.
+    pub expected_nodes: Option<usize>,
+    /// Since when no other node has been up. A read replica has received no updates since then.
+    pub alone_since: Option<SystemTime>,
+    /// End time and duration of the last process stall, such as a machine suspend.
+    pub standstill: Option<(SystemTime, Duration)>,
+    /// The first prefixes shared by several keys, such as `cart/`, each with its key count.
+    pub prefixes: Vec<(String, usize)>,
+    /// Recent state changes of other members observed since startup, oldest first.
+    pub member_events: Vec<MemberEvent>,
+    /// All known read replicas, as returned by [`Cluster::readers`](crate::Cluster::readers).
+    pub all_readers: Vec<FedReader>,
+    /// The remote regions, if this node is in a region.
+    pub regions: Vec<RegionStatus>,
+    /// Version, memory, clients and history of this node and of each node that
+    /// [publishes](crate::Store::tell_profile) its profile.
+    pub profiles: BTreeMap<NodeId, NodeProfile>,
+    /// Transport statistics.
+    pub transport: TransportStats,
+    /// Number of active subscriptions.
+    pub subscriptions: usize,
+    /// Number of subscriptions with changes that the application hasn't fetched yet.
+    pub subscriptions_behind: usize,
+    /// Up to 1024 keys that hold values of more than one type.
+    ///
+    /// A conflict caused by a local write is listed immediately. If too many keys arrive to track
+    /// individually, as in a large catch-up, their conflicts are only found when they change again.
+    pub conflicts: Vec<String>,
+    /// Recent refusals of a connection by the transport, or of a frame by the replica. Each has the
+    /// node name, or the address if the name was unknown, and the reason. Duplicate node names are
+    /// also reported here.
+    pub refusals: Vec<(String, String)>,
+    /// The time of each entry in `refusals`.
+    pub refused_at: Vec<SystemTime>,
+    /// Number of refusals since startup. Repeats count once, and unanswered connection attempts
+    /// don't count.
+    pub refusal_count: u64,
+    /// Statistics for calls that wait for other nodes.
+    pub barriers: BarrierCounts,
+    /// The process's resident memory in bytes, if the operating system reports it.
+    pub memory: Option<u64>,
+    /// Bytes that count towards [`MaxMemory`](crate::MaxMemory). Equals `memory` if there is no
+    /// limit.
+    pub memory_in_use: Option<u64>,
+    /// The memory limit in bytes.
+    pub memory_limit: Option<u64>,
+    /// Members that are out of memory. While there are any, all nodes reject writes that grow the
+    /// store.
+    pub out_of_memory: Vec<NodeId>,
+    /// When each of these members ran out of memory, as observed by this node.
+    pub out_of_memory_since: BTreeMap<NodeId, SystemTime>,
+    /// The disk status, if the node has a data directory.
+    pub disk: Option<DiskStatus>,
+    /// Round-trip time to each connected peer, if the transport measures it.
+    pub round_trips: BTreeMap<NodeId, Duration>,
+    /// Why tombstones have not been garbage-collected yet.
+    pub records_awaited: TombstonesAwaited,
+    /// Peers that had a different state despite having seen the same events, each with the time of
+    /// first detection. Entries remain until the process exits or this replica is repaired.
+    pub diverged: BTreeMap<NodeId, SystemTime>,
+    /// The most recent repairs of this replica.
+    pub repairs: Vec<Repair>,
+    /// Expiry time of this node's QUIC certificate. See
+    /// [`Cluster::valid_until`](crate::Cluster::valid_until).
+    pub valid_until: Option<SystemTime>,
+    /// How close the certificate is to expiry, by the same thresholds as the log warnings. `None`
+    /// if there is no certificate.
+    pub certificate: Option<CertificateState>,
+}
+
+/// Whether the nodes have converged, from one node's point of view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Agreement {
+    /// All connected members have exactly the same events as this node, and disconnected members
+    /// did at last contact. Members in other regions may lag slightly; see
+    /// [`StoreStatus::regions`].
+    Equal,
+    /// This node or another member is missing events, or this node hasn't finished its initial
+    /// catch-up.
+    Behind,
+    /// A peer had a different state despite having seen the same events. This indicates memory
+    /// corruption on one of the nodes, and is not transient.
+    Diverged,
+}
+
+impl fmt::Display for Agreement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Equal => "equal",
+            Self::Behind => "behind",
+            Self::Diverged => "diverged",
+        })
+    }
+}
+
+impl Store {
+    /// Returns the status of the store. O(peers × (records + replicas)).
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn status(&self) -> Result<StoreStatus, StoreError> {
+        self.check()?;
+        Ok(StoreStatus::of(&self.0))
+    }
+
+    /// Returns the problems of this node and its cluster, most urgent first, each with a suggested
+    /// fix. The list is empty if all is well. See [`StoreStatus::problems`].
+    ///
+    /// # Errors
+    ///
+    /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
+    /// closure.
+    pub fn problems(&self) -> Result<Vec<Problem>, StoreError> {
+        Ok(self.status()?.problems())
+    }
+}
+
+impl StoreStatus {
+    /// Returns the number of values under all keys, which is what memory use grows with. Each set
+    /// element and map field counts separately, and a counter counts once per node that updated it.
+    pub fn values(&self) -> usize {
+        let replica = &self.replica;
+        replica.events_indexed.saturating_sub(replica.records)
+    }
+
+    pub(crate) fn of(store: &Inner) -> Self {
+        let known = store.conflicts.lock();
+        let replica = store.replica.read();
+        let mut conflicts = known.clone();
+        drop(known);
+        conflicts.extend(replica.untold_with_several_shapes().cloned());
+        let still = conflicts
+            .iter()
+            .filter(|key| replica.has_several_shapes(key));
+        let conflicts = still
+            .take(MAX_CONFLICTS)
+            .map(|key| key_text(key).into_owned())
+            .collect();
+        let records_awaited = replica.tombstones_awaited(store.now());
+        let disk = DiskStatus::of(store, &replica);
+        let profiles = NodeProfile::all(store, &replica);
+        let out_of_memory = replica.out_of_memory().cloned().collect();
+        let (cluster, is_reader) = (replica.cluster().clone(), replica.is_reader());
+        let mut regions = replica.regions(store.now());
+        // Omit regions whose members have all left or been removed.
+        regions.retain(|region| region.members > 0);
+        drop(replica);
+        let now = SystemTime::now();
+        let certificate = store.certificate.lock();
+        let ends = certificate
+            .as_ref()
+            .map(|valid| (valid.until, valid.state(now)));
+        drop(certificate);
+        let (valid_until, certificate) = ends.unzip();
+        let view = store.look(Replica::freeze, View::clone);
+        let prefixes = view.values(wall()).prefixes(MAX_PREFIXES).into_iter();
+        let prefixes = prefixes.map(|(prefix, keys)| (key_text(&prefix).into_owned(), keys));
+        let log = store.member_log.lock();
+        let (alone_since, member_events) = (log.alone_since(), log.events());
+        drop(log);
+        let refusals = store.refusals.lock().iter().cloned().unzip();
+        let (refusals, refused_at): (Vec<_>, Vec<_>) = refusals;
+        Self {
+            cluster,
+            is_reader,
+            replica: store.replica.write().status(),
+            members: store.members.lock().clone(),
+            expected_nodes: store.expected_nodes,
+            alone_since,
+            standstill: *store.standstill.lock(),
+            prefixes: prefixes.collect(),
+            member_events,
+            all_readers: store.readers.lock().clone(),
+            regions,
+            profiles,
+            transport: *store.transport_stats.lock(),
+            subscriptions: store.subscribers.len(),
+            subscriptions_behind: store.subscribers.behind(),
+            conflicts,
+            refusals,
+            refused_at,
+            memory: resident(),
+            memory_in_use: store.memory.in_use(),
+            memory_limit: store.memory.limit(),
+            out_of_memory,
+            out_of_memory_since: store.memory.out_since(),
+            refusal_count: store.refusal_count.load(Ordering::Relaxed),
+            barriers: *store.barriers.lock(),
+            round_trips: store.round_trips.lock().clone(),
+            records_awaited,
+            diverged: store.diverged.lock().clone(),
+            repairs: store.repairs.lock().iter().copied().collect(),
+            valid_until,
+            certificate,
+            disk,
+        }
+    }
+
+    /// Returns the member named `node`.
+    pub fn member(&self, node: &NodeId) -> Option<&Member> {
+        self.members.iter().find(|member| member.node == *node)
+    }
+
+    /// Returns when `node` entered its current state, if that happened since this node started.
+    pub fn state_since(&self, node: &NodeId) -> Option<SystemTime> {
+        let mut events = self.member_events.iter().rev();
+        let last = events.find(|event| event.node == *node);
+        last.map(|event| event.at)
+    }
+
+    /// Returns this read replica's source. Returns `None` on a member, or while looking for a
+    /// source.
+    pub fn source(&self) -> Option<&NodeId> {
+        let mut others = self.members.iter().filter(|_| self.is_reader);
+        let is_source =
+            |other: &&Member| other.node != self.replica.node && other.state == MemberState::Up;
+        others.find(is_source).map(|source| &source.node)
+    }
+
+    /// Returns the read replicas that this node feeds.
+    pub fn readers(&self) -> impl Iterator<Item = &NodeId> {
+        // Any other non-member would have been disconnected.
+        let is_reader = move |peer: &&PeerStatus| {
+            let member = self.member(&peer.node);
+            peer.up && member.is_none_or(|member| !member.state.is_member())
+        };
+        let peers = self.replica.peers.iter().filter(is_reader);
+        peers.map(|peer| &peer.node)
+    }
+
+    /// Returns how many of this node's events `peer` is known to be missing.
+    ///
+    /// Returns `None` for a connected member of another region with unconfirmed events. Contexts
+    /// are only compared with it occasionally, so [`PeerStatus::unconfirmed`] includes events that
+    /// it has since received.
+    pub fn lacking(&self, peer: &PeerStatus) -> Option<u64> {
+        let region = self.member(&peer.node).map(|member| &member.region);
+        let is_there = |other: &RegionStatus| region == Some(&Some(other.region.clone()));
+        let is_known = !peer.up || peer.unconfirmed == 0 || !self.regions.iter().any(is_there);
+        is_known.then_some(peer.unconfirmed)
+    }
+
+    /// Returns whether the nodes have converged, as far as this node knows. Ignores nodes that left
+    /// or were removed.
+    pub fn agreement(&self) -> Agreement {
+        let replica = &self.replica;
+        let counts = |peer: &&PeerStatus| {
+            let member = self.member(&peer.node);
+            member.is_some_and(|member| member.state.is_member())
+        };
+        let mut peers = replica.peers.iter().filter(counts);
+        let lacks = peers.any(|peer| self.lacking(peer).unwrap_or(0) + peer.ahead > 0);
+        let is_late = self.regions.iter().any(is_late);
+        if !self.diverged.is_empty() {
+            Agreement::Diverged
+        } else if lacks || is_late || !replica.caught_up {
+            Agreement::Behind
+        } else {
+            Agreement::Equal
+        }
+    }
+}
+
+/// Returns whether `region` has connected members but has lagged for at least `LATE`.
+pub(crate) fn is_late(region: &RegionStatus) -> bool {
+    region.up > 0 && region.lag.is_some_and(|lag| lag >= LATE)
+}

@@ -1,0 +1,695 @@
+//! Diagnoses problems of a node and its cluster. The status page, `dd-node status`, the metrics and
+//! applications all use this list.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use dd_gossip::{Member, MemberState, NOBODY_ANSWERED, NodeId, Region};
+
+use crate::status::is_late;
+use crate::{Agreement, CertificateState, StoreStatus};
+
+/// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
+/// so it stays listed while the member is disconnected.
+const REFUSED: Duration = Duration::from_secs(10 * 60);
+/// How long deleted files are listed. A cleanup job may run again the next day.
+const DELETED: Duration = Duration::from_secs(24 * 60 * 60);
+/// How long a process stall is listed.
+const STOOD_STILL: Duration = Duration::from_secs(10 * 60);
+/// How long to ignore clock skew after a stall, because peers' timestamps were read late.
+const READ_LATE: Duration = Duration::from_secs(30);
+/// Minimum clock skew to report, in milliseconds.
+const SKEW: u64 = 1000;
+/// Maximum number of names listed in one message.
+const NAMED: usize = 5;
+
+const MERGED: &str = "Both sides go on, and merge everything when the network is whole again";
+
+/// How urgent a problem is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Severity {
+    /// Something is broken, or one more failure would lose data or availability. Act now.
+    Critical,
+    /// Something will fail, or a program or machine is misbehaving. Act soon.
+    Warning,
+    /// A transient condition that needs no action.
+    Note,
+}
+
+/// Formats as in `/status.json`: `critical`, `warning` or `note`.
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+/// The kind of a problem. Variants are ordered from most to least urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ProblemKind {
+    /// A peer had a different state despite having seen the same events.
+    Diverged,
+    /// This read replica has no source.
+    NoSource,
+    /// At least half of the other members are unreachable.
+    CutOff,
+    /// All members of a region are unreachable.
+    RegionSilent,
+    /// A member is down.
+    MemberDown,
+    /// The cluster has fewer nodes than configured, and one more failure would lose the majority.
+    NodesMissing,
+    /// A member is out of memory.
+    OutOfMemory,
+    /// A member can't write to its disk.
+    DiskFails,
+    /// This node's certificate has expired.
+    CertificateEnded,
+    /// This node refused a peer, or was refused by one.
+    Refused,
+    /// A member is up, but this node can't reach it.
+    NotConnected,
+    /// Replication from this node to a region is lagging.
+    RegionLate,
+    /// This node is close to its memory limit.
+    MemoryLow,
+    /// This node is low on disk space.
+    DiskLow,
+    /// A clock is wrong.
+    ClockWrong,
+    /// Another program deleted files in this node's data directory.
+    FilesDeleted,
+    /// This node's certificate expires soon.
+    CertificateEndsSoon,
+    /// This node detected damage in its replica and reset it.
+    Reset,
+    /// More members are up than the cluster is configured to have.
+    TooManyNodes,
+    /// A data file of this node was set aside, and may hold writes that the store lacks.
+    SetAside,
+    /// A key has values of several types.
+    TypeConflict,
+    /// This node hasn't finished its initial catch-up.
+    CatchingUp,
+    /// This process recently stalled.
+    StoodStill,
+    /// A member has just stopped responding.
+    Suspect,
+    /// A member is missing writes.
+    Behind,
+    /// Members run different versions.
+    MixedVersions,
+}
+
+impl ProblemKind {
+    #[cfg(feature = "metrics")]
+    pub(crate) const ALL: [Self; 26] = [
+        Self::Diverged,
+        Self::NoSource,
+        Self::CutOff,
+        Self::RegionSilent,
+        Self::MemberDown,
+        Self::NodesMissing,
+        Self::OutOfMemory,
+        Self::DiskFails,
+        Self::CertificateEnded,
+        Self::Refused,
+        Self::NotConnected,
+        Self::RegionLate,
+        Self::MemoryLow,
+        Self::DiskLow,
+        Self::ClockWrong,
+        Self::FilesDeleted,
+        Self::CertificateEndsSoon,
+        Self::Reset,
+        Self::TooManyNodes,
+        Self::SetAside,
+        Self::TypeConflict,
+        Self::CatchingUp,
+        Self::StoodStill,
+        Self::Suspect,
+        Self::Behind,
+        Self::MixedVersions,
+    ];
+
+    /// Returns the severity of this kind of problem.
+    pub fn severity(self) -> Severity {
+        if self <= Self::CertificateEnded {
+            Severity::Critical
+        } else if self <= Self::TypeConflict {
+            Severity::Warning
+        } else {
+            Severity::Note
+        }
+    }
+}
+
+/// Formats as in `/status.json`, for example `member_down`.
+impl fmt::Display for ProblemKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        serde::Serialize::serialize(self, f)
+    }
+}
+
+/// A problem and its remedy. See [`StoreStatus::problems`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// The kind of problem.
+    pub kind: ProblemKind,
+    /// The affected node, if the problem concerns a single node.
+    pub node: Option<NodeId>,
+    /// When the problem began, if known.
+    pub since: Option<SystemTime>,
+    /// A short description, without a trailing period.
+    pub text: String,
+    /// How to fix the problem, in full sentences.
+    pub remedy: String,
+    /// A command that applies the remedy, if there is one.
+    pub command: Option<String>,
+}
+
+impl Problem {
+    /// Returns the problem's severity.
+    pub fn severity(&self) -> Severity {
+        self.kind.severity()
+    }
+}
+
+/// Formats the description, remedy and command on one line.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}", self.text, self.remedy)?;
+        match &self.command {
+            Some(command) => write!(f, ": {command}"),
+            None => Ok(()),
+        }
+    }
+}
+
+impl StoreStatus {
+    /// Returns all problems, most urgent first, as shown by the status page and `dd-node status`.
+    /// The list is empty if the node is healthy.
+    ///
+    /// ```
+    /// # fn example(store: dd_extension::Store) -> Result<(), dd_extension::StoreError> {
+    /// for problem in store.problems()? {
+    ///     eprintln!("{:?}: {problem}", problem.severity());
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut diagnosis = Diagnosis {
+            status: self,
+            now: SystemTime::now(),
+            found: Vec::new(),
+        };
+        diagnosis.data();
+        diagnosis.members();
+        diagnosis.clocks();
+        diagnosis.resources();
+        diagnosis.progress();
+        // The sort is stable, so problems of the same kind stay ordered by node.
+        diagnosis.found.sort_by_key(|problem| problem.kind);
+        diagnosis.found
+    }
+}
+
+struct Diagnosis<'s> {
+    status: &'s StoreStatus,
+    now: SystemTime,
+    found: Vec<Problem>,
+}
+
+impl<'s> Diagnosis<'s> {
+    fn find(&mut self, kind: ProblemKind, text: String, remedy: impl Into<String>) -> &mut Problem {
+        let problem = Problem {
+            kind,
+            node: None,
+            since: None,
+            text,
+            remedy: remedy.into(),
+            command: None,
+        };
+        self.found.push(problem);
+        let last = self.found.len() - 1;
+        &mut self.found[last]
+    }
+
+    fn own(&self) -> &'s NodeId {
+        &self.status.replica.node
+    }
+
+    fn data(&mut self) {
+        let status = self.status;
+        for (node, since) in &status.diverged {
+            let text = format!("{node} had the same events as this node, and another state");
+            let remedy = "The memory of one of the two is damaged. With three nodes or more it is reset by itself. With two, stop \
+                          the wrong one, and start it with an empty folder";
+            let problem = self.find(ProblemKind::Diverged, text, remedy);
+            (problem.node, problem.since) = (Some(node.clone()), Some(*since));
+        }
+        for repair in &status.repairs {
+            let damage = format!("{:?}", repair.damage).to_lowercase();
+            let text = format!("this node found its replica damaged ({damage}), and made it anew");
+            let remedy = match repair.unshared {
+                0 => {
+                    "Nothing was lost. If it comes again, test the memory of its machine".to_owned()
+                }
+                lost => format!("{lost} of its own writes may be lost. The log says more"),
+            };
+            self.find(ProblemKind::Reset, text, remedy).since = Some(repair.at);
+        }
+        for file in status.disk.iter().flat_map(|disk| &disk.set_aside) {
+            let text = format!("{} may hold writes that the store lacks", file.display());
+            let remedy = "This node set the file aside after a reset or damage. Delete it to give \
+                          those writes up, or merge them back in";
+            let problem = self.find(ProblemKind::SetAside, text, remedy);
+            problem.node = Some(status.replica.node.clone());
+            problem.command = Some("dd-node merge-aside".to_owned());
+        }
+        for key in &status.conflicts {
+            let text = format!("the key {key:?} has values of several types");
+            let remedy = "Programs disagree about it: correct one of them, and delete the key";
+            self.find(ProblemKind::TypeConflict, text, remedy);
+        }
+    }
+
+    fn members(&mut self) {
+        let status = self.status;
+        if status.is_reader && status.source().is_none() {
+            let text = "no node feeds this reader".to_owned();
+            let remedy = "It shows the state that it had. See that one of its seeds runs, and that this machine reaches it";
+            self.find(ProblemKind::NoSource, text, remedy).since = status.alone_since;
+        }
+        let others = status.members.iter();
+        let others: Vec<&Member> = others
+            .filter(|member| member.node != *self.own() && member.state.is_member())
+            // A read replica lists its candidate sources as down until one accepts.
+            .filter(|member| !status.is_reader || member.state == MemberState::Up)
+            .collect();
+        let refused = self.refusals();
+        let silent = self.silent(&others);
+        let up = others.iter().filter(|member| member.state.is_alive());
+        let (up, all) = (up.count() + 1, others.len() + 1);
+        let majority = all / 2 + 1;
+        if let Some(nodes) = status.expected_nodes
+            && all < nodes
+            && up == majority
+            && !status.is_reader
+        {
+            let text = format!("the cluster has {all} of its {nodes} nodes");
+            let remedy = format!(
+                "One more failure stops majorities. Start the others, or, if there are to be {all}, restart each with --nodes {all}"
+            );
+            self.find(ProblemKind::NodesMissing, text, remedy);
+        }
+        let answering = others
+            .iter()
+            .filter(|member| member.state == MemberState::Up);
+        let answering = answering.count() + 1;
+        if let Some(nodes) = status.expected_nodes
+            && answering > nodes
+            && !status.is_reader
+        {
+            let text = format!("{answering} members are up, but --nodes is {nodes}");
+            let remedy = format!(
+                "Restart each node with --nodes {all}, or run `dd-node leave` on the extra ones"
+            );
+            self.find(ProblemKind::TooManyNodes, text, remedy);
+        }
+        for member in others {
+            let node = &member.node;
+            if silent.contains(node) || refused.contains(node) {
+                continue;
+            }
+            let peer = status.replica.peers.iter().find(|peer| peer.node == *node);
+            let kind = match member.state {
+                MemberState::Down => ProblemKind::MemberDown,
+                MemberState::Suspect => ProblemKind::Suspect,
+                _ if peer.is_some_and(|peer| peer.up) => continue,
+                _ => ProblemKind::NotConnected,
+            };
+            let since = status.state_since(node);
+            let problem = match kind {
+                ProblemKind::MemberDown => {
+                    let then = match up.cmp(&majority) {
+                        Ordering::Less => ", but calls that ask a majority fail",
+                        Ordering::Equal => ", but one more failure stops majorities",
+                        Ordering::Greater => "",
+                    };
+                    let remedy = format!(
+                        "Start it, or fix its network: nothing is lost{then}. Only if it is gone for good, remove it"
+                    );
+                    let problem = self.find(kind, format!("{node} is down"), remedy);
+                    problem.command = Some(format!("dd-node remove {node}"));
+                    problem
+                }
+                ProblemKind::Suspect => {
+                    let text = format!("{node} did not answer just now");
+                    self.find(kind, text, "Wait some seconds")
+                }
+                _ => {
+                    let text = format!("{node} is up, and this node does not reach it");
+                    let remedy =
+                        "Fix the network between the two: UDP has to pass in both directions";
+                    self.find(kind, text, remedy)
+                }
+            };
+            (problem.node, problem.since) = (Some(node.clone()), since);
+        }
+        for region in status.regions.iter().filter(|region| is_late(region)) {
+            let lag = in_words(region.lag.unwrap_or_default());
+            let text = format!("writes of this node need {lag} to reach {}", region.region);
+            let remedy = "Look at the network in between, and at the load there";
+            self.find(ProblemKind::RegionLate, text, remedy);
+        }
+    }
+
+    /// Reports and returns members that became unreachable together. A network partition is more
+    /// likely than several simultaneous node failures, so removing them would be a mistake.
+    fn silent(&mut self, others: &[&'s Member]) -> BTreeSet<&'s NodeId> {
+        let with = |state| others.iter().filter(move |member| member.state == state);
+        let (up, down) = (
+            with(MemberState::Up).count(),
+            with(MemberState::Down).count(),
+        );
+        let is_silent = |member: &&&Member| member.state != MemberState::Up;
+        let silent: Vec<&NodeId> = others.iter().filter(is_silent).map(|m| &m.node).collect();
+        let own = self.status.member(self.own());
+        let own = own.and_then(|own| own.region.as_ref());
+        if down > 1 && down == others.len() {
+            let text = "no other node answers: this one may be cut off".to_owned();
+            let remedy = format!("Fix its network, and remove no node. {MERGED}");
+            self.find(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            return silent.into_iter().collect();
+        }
+        let mut regions: BTreeMap<&Region, Vec<&Member>> = BTreeMap::new();
+        for member in others {
+            if let Some(region) = member
+                .region
+                .as_ref()
+                .filter(|region| own.is_some_and(|own| own != *region))
+            {
+                regions.entry(region).or_default().push(member);
+            }
+        }
+        regions.retain(|_, there| {
+            there.len() > 1 && there.iter().all(|member| member.state != MemberState::Up)
+        });
+        let mut found = BTreeSet::new();
+        for (region, there) in regions {
+            let there: Vec<&NodeId> = there.into_iter().map(|member| &member.node).collect();
+            let text = format!("no member of {region} answers: that region may be cut off");
+            let remedy = format!("Fix the network, and remove no node. {MERGED}");
+            self.find(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
+            found.extend(there);
+        }
+        // A node that has just started doesn't know the regions of members that are down.
+        if found.is_empty() && down > 1 && silent.len() > up {
+            let all = others.len() + 1;
+            let text = format!(
+                "{} of {all} members don't answer: {}",
+                silent.len(),
+                listed(&silent)
+            );
+            // If containers are replaced within seconds, all the old ones are down before any is
+            // removed in favor of its successor.
+            let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
+            let remedy = if are_replaced {
+                format!(
+                    "As many nodes are up as there should be. If these were replaced under new names, remove them, and for the next \
+                     time let nodes leave whose names don't come back. Otherwise fix the network, and remove no node. {MERGED}"
+                )
+            } else {
+                format!("The network may be cut: fix it, and remove no node. {MERGED}")
+            };
+            self.find(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            found.extend(silent);
+        }
+        found
+    }
+
+    /// Returns the earliest time at which one of `nodes` became unreachable.
+    fn since(&self, nodes: &[&NodeId]) -> Option<SystemTime> {
+        let since = nodes
+            .iter()
+            .filter_map(|node| self.status.state_since(node));
+        since.min()
+    }
+
+    /// Reports refusals, and returns the members that are disconnected because of one.
+    ///
+    /// A failed connection attempt is ignored once the member at that address is connected. An
+    /// unanswered attempt is ignored too, because the member is already reported as down.
+    fn refusals(&mut self) -> BTreeSet<&'s NodeId> {
+        let status = self.status;
+        let is_connected = |node: &NodeId| {
+            let mut peers = status.replica.peers.iter();
+            peers.any(|peer| peer.node == *node && peer.up)
+        };
+        let has_met = status.replica.peers.iter().any(|peer| peer.up);
+        // For each reason: its latest occurrence and all affected peers.
+        let mut reasons: BTreeMap<&str, (SystemTime, BTreeSet<&str>)> = BTreeMap::new();
+        let mut refused = BTreeSet::new();
+        for ((whom, reason), at) in status.refusals.iter().zip(&status.refused_at) {
+            let is_recent = self.now.duration_since(*at).unwrap_or_default() < REFUSED;
+            let member = status.members.iter().find(|member| is_at(member, whom));
+            let is_over = match member {
+                _ if reason.starts_with(NOBODY_ANSWERED) => {
+                    member.is_some() || whom.starts_with("seed ") && has_met
+                }
+                // A bare node name means that a connected peer misbehaved, so reconnecting doesn't
+                // clear it.
+                Some(member) if member.node.as_str() != whom => is_connected(&member.node),
+                _ => false,
+            };
+            let away =
+                member.filter(|member| !is_connected(&member.node) && member.state.is_member());
+            if is_over || !is_recent && away.is_none() {
+                continue;
+            }
+            refused.extend(away.map(|member| &member.node));
+            let (last, all) = reasons.entry(reason).or_insert((*at, BTreeSet::new()));
+            *last = (*last).max(*at);
+            all.insert(whom);
+        }
+        for (reason, (last, all)) in reasons {
+            let all: Vec<&str> = all.into_iter().collect();
+            let is_silence = reason.starts_with(NOBODY_ANSWERED);
+            let how = if is_silence {
+                "is not reached"
+            } else {
+                "was refused"
+            };
+            let text = format!("{} {how}", listed(&all));
+            let problem = self.find(ProblemKind::Refused, text, reason);
+            problem.since = Some(last);
+        }
+        refused
+    }
+
+    /// Reports clocks that differ from the median. With only two clocks, we can't tell which is
+    /// wrong.
+    fn clocks(&mut self) {
+        const REMEDY: &str = "Set it, and let NTP keep it right";
+        if let Some((ended, lasted)) = self.status.standstill {
+            let ago = self.now.duration_since(ended).unwrap_or_default();
+            if ago < STOOD_STILL {
+                let text = format!("this process stood still for {}", in_words(lasted));
+                let remedy = "Its machine was suspended, moved or overloaded. Others take a node for down after some seconds of that";
+                self.find(ProblemKind::StoodStill, text, remedy).since = Some(ended);
+            }
+            if ago < READ_LATE {
+                return;
+            }
+        }
+        let peers = self.status.replica.peers.iter();
+        let skews = peers.filter_map(|peer| {
+            let member = self.status.member(&peer.node)?;
+            Some((peer.skew?, &peer.node)).filter(|_| member.state.is_member())
+        });
+        let mut skews: Vec<(i64, &NodeId)> = skews.chain([(0, self.own())]).collect();
+        skews.sort();
+        let apart = |by: u64| in_words(Duration::from_millis(by));
+        if let [(slow, one), (fast, other)] = &skews[..] {
+            let by = fast.abs_diff(*slow);
+            if by >= SKEW {
+                let text = format!("the clocks of {one} and {other} are {} apart", apart(by));
+                self.find(
+                    ProblemKind::ClockWrong,
+                    text,
+                    "Set the wrong one, and let NTP keep both right",
+                );
+            }
+            return;
+        }
+        let median = skews[(skews.len() - 1) / 2].0;
+        for (skew, node) in skews {
+            let by = skew.abs_diff(median);
+            if by >= SKEW {
+                let way = if skew > median { "ahead" } else { "behind" };
+                let text = format!("the clock of {node} is {} {way}", apart(by));
+                self.find(ProblemKind::ClockWrong, text, REMEDY).node = Some(node.clone());
+            }
+        }
+    }
+
+    fn resources(&mut self) {
+        let (status, own) = (self.status, self.own());
+        for node in &status.out_of_memory {
+            let text = format!("{node} has no memory left");
+            let remedy = format!(
+                "Delete data on any node, or start {node} with more: --max-memory. Until then no node takes writes that make the store grow"
+            );
+            let problem = self.find(ProblemKind::OutOfMemory, text, remedy);
+            problem.node = Some(node.clone());
+            problem.since = status.out_of_memory_since.get(node).copied();
+        }
+        if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
+            && in_use > limit / 5 * 4
+            && !status.out_of_memory.contains(own)
+        {
+            let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
+            let text = format!("{own} uses {in_use} of the {limit} MB of memory that it may");
+            let remedy = "Delete data, or give it more: when none is left, no node takes writes that make the store grow";
+            self.find(ProblemKind::MemoryLow, text, remedy).node = Some(own.clone());
+        }
+        if let Some(disk) = &status.disk {
+            let low = disk.free.filter(|free| *free < disk.needed());
+            let low = low.map(|free| (free / 1_000_000, disk.needed() / 1_000_000));
+            if let Some(error) = &disk.error {
+                let why = low.map(|(free, needed)| {
+                    format!(": {free} of the {needed} MB that it needs are free")
+                });
+                let text = format!("{own} can't write to its disk{}", why.unwrap_or_default());
+                let remedy = format!("{}. Until then it goes on in memory", capital(error));
+                let problem = self.find(ProblemKind::DiskFails, text, remedy);
+                (problem.node, problem.since) = (Some(own.clone()), disk.written);
+            } else if let Some((free, needed)) = low {
+                let text = format!("{own} has {free} MB left on its disk, and needs {needed}");
+                let remedy =
+                    "Make room: now and then all data is written anew, beside the former file";
+                self.find(ProblemKind::DiskLow, text, remedy).node = Some(own.clone());
+            }
+            let is_recent =
+                |at: &SystemTime| self.now.duration_since(*at).unwrap_or_default() < DELETED;
+            if let Some(at) = disk.deleted.filter(is_recent) {
+                let text = "another program deleted files in the folder of this node".to_owned();
+                let remedy = "They were written anew: keep that program out of there";
+                self.find(ProblemKind::FilesDeleted, text, remedy).since = Some(at);
+            }
+        }
+        for (node, profile) in &status.profiles {
+            let is_up = status
+                .member(node)
+                .is_some_and(|member| member.state == MemberState::Up);
+            if node != own && profile.disk_fails && is_up {
+                let text = format!("{node} can't write to its disk");
+                let remedy = format!(
+                    "Type `dd-node status` on {node}, which says why. Until then it goes on in memory"
+                );
+                self.find(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
+            }
+        }
+        let ends = match status.certificate {
+            Some(CertificateState::Over) => {
+                let how = "has ended, so peers refuse it".to_owned();
+                Some((ProblemKind::CertificateEnded, how))
+            }
+            Some(CertificateState::EndsSoon) => {
+                let left = status
+                    .valid_until
+                    .map(|until| until.duration_since(self.now));
+                let left = in_words(left.and_then(Result::ok).unwrap_or_default());
+                Some((ProblemKind::CertificateEndsSoon, format!("ends in {left}")))
+            }
+            _ => None,
+        };
+        if let Some((kind, how)) = ends {
+            let text = format!("the certificate of this node {how}");
+            let problem = self.find(kind, text, "Put new files in place, and let it read them");
+            problem.command = Some("dd-node renew".to_owned());
+        }
+    }
+
+    /// Reports transient problems.
+    fn progress(&mut self) {
+        let status = self.status;
+        if !status.replica.caught_up {
+            let text = "this node has not caught up with the others yet".to_owned();
+            self.find(ProblemKind::CatchingUp, text, "Wait: it goes on by itself");
+        }
+        if status.agreement() == Agreement::Behind {
+            for peer in status.replica.peers.iter().filter(|peer| peer.up) {
+                let member = status.member(&peer.node);
+                let lacks = status.lacking(peer).unwrap_or(0);
+                if lacks > 0 && member.is_some_and(|member| member.state.is_member()) {
+                    let events = if lacks == 1 {
+                        "event that is"
+                    } else {
+                        "events that are"
+                    };
+                    let text = format!("{} lacks {lacks} {events} here", peer.node);
+                    let remedy = "Some always do while others write. If it lasts, look at its load, and at the wire to it";
+                    self.find(ProblemKind::Behind, text, remedy).node = Some(peer.node.clone());
+                }
+            }
+        }
+        let members = status
+            .members
+            .iter()
+            .filter(|member| member.state.is_member());
+        let profiles = members.filter_map(|member| status.profiles.get(&member.node));
+        let versions: BTreeSet<&str> = profiles.map(|profile| &*profile.version).collect();
+        if versions.len() > 1 {
+            let versions: Vec<&str> = versions.into_iter().collect();
+            let text = format!("the nodes run versions {}", versions.join(" and "));
+            self.find(
+                ProblemKind::MixedVersions,
+                text,
+                "Go on with the upgrade, one node after the other",
+            );
+        }
+    }
+}
+
+/// Returns whether `whom` in a refusal identifies `member`, by name or by address.
+fn is_at(member: &Member, whom: &str) -> bool {
+    let name = member.node.as_str();
+    let is_named = whom == name
+        || whom
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with(" at "));
+    is_named || !member.address.is_empty() && whom.rsplit(' ').next() == Some(&member.address)
+}
+
+fn listed(names: &[impl fmt::Display]) -> String {
+    let named: Vec<String> = names.iter().take(NAMED).map(ToString::to_string).collect();
+    match names.len().checked_sub(NAMED) {
+        None | Some(0) => named.join(", "),
+        Some(more) => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+/// Capitalizes an error message so that it can start a sentence.
+fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    let first = letters.next().map(|first| first.to_uppercase());
+    first.into_iter().flatten().chain(letters).collect()
+}
+
+/// Formats a duration, rounded to the largest suitable unit.
+fn in_words(time: Duration) -> String {
+    let seconds = (time.as_millis() + 500) / 1000;
+    let units = [(86_400, "days"), (3600, "h"), (60, "min")];
+    let unit = units.into_iter().find(|(unit, _)| seconds >= 2 * unit);
+    let (unit, name) = unit.unwrap_or((1, "s"));
+    format!("{} {name}", (seconds + unit / 2) / unit)
+}

@@ -1,0 +1,230 @@
+//! Node profiles: replicated facts that let any node's status page describe the other nodes.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use dd_gossip::{NodeId, Replica};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::api::Store;
+use crate::api::by_bytes::Contribution;
+use crate::error::StoreError;
+use crate::state::Inner;
+use crate::state::memory::resident;
+use crate::wall_clock::wall;
+
+/// Delay before the first publication, so that a node that exits right away publishes nothing.
+const FIRST: Duration = Duration::from_secs(5);
+/// Interval between checks for profile changes. Each change causes a write on every node.
+const PAUSE: Duration = Duration::from_secs(60);
+/// Maximum number of version characters to show, since another program may have written the string.
+const MAX_VERSION: usize = 64;
+
+/// Operational facts about a node.
+///
+/// For other nodes, these are the last published values. They can be up to a minute old, and the
+/// memory and client counts can be off by a quarter. A node that is down keeps its last profile.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeProfile {
+    /// The node's software version.
+    pub version: String,
+    /// Resident memory of the process in bytes, if the OS reports it.
+    pub memory: Option<u64>,
+    /// Number of connected Redis clients, if the node runs a Redis server.
+    pub redis_clients: Option<u64>,
+    /// The start of the node's [history](crate::StoreConfig::history), if it keeps one.
+    pub history_since: Option<SystemTime>,
+    /// Whether the node is unable to write to its disk.
+    pub disk_fails: bool,
+}
+
+/// The stored form of a profile. To change the format, append a new variant.
+#[derive(Debug, Serialize, Deserialize)]
+enum Stored {
+    V1 {
+        version: String,
+        memory: Option<u64>,
+        redis_clients: Option<u64>,
+        /// Seconds since the Unix epoch.
+        history_since: Option<u64>,
+        disk_fails: bool,
+    },
+}
+
+impl From<Stored> for NodeProfile {
+    fn from(stored: Stored) -> Self {
+        let Stored::V1 {
+            version,
+            memory,
+            redis_clients,
+            history_since,
+            disk_fails,
+        } = stored;
+        let time = |seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
+        Self {
+            version: version.chars().take(MAX_VERSION).collect(),
+            memory,
+            redis_clients,
+            history_since: history_since.and_then(time),
+            disk_fails,
+        }
+    }
+}
+
+impl From<&NodeProfile> for Stored {
+    fn from(profile: &NodeProfile) -> Self {
+        Self::V1 {
+            version: profile.version.clone(),
+            memory: profile.memory,
+            redis_clients: profile.redis_clients,
+            history_since: profile.history_since.map(seconds),
+            disk_fails: profile.disk_fails,
+        }
+    }
+}
+
+impl NodeProfile {
+    /// Returns this node's current profile.
+    fn own(store: &Inner) -> Self {
+        let disk = store.disk.as_ref();
+        Self {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            memory: resident(),
+            redis_clients: store.contributed(Contribution::RedisClients),
+            history_since: disk.and_then(|disk| disk.history_since()),
+            disk_fails: disk.is_some_and(|disk| disk.status.lock().error.is_some()),
+        }
+    }
+
+    /// Returns the known profiles of all nodes.
+    pub(crate) fn all(store: &Inner, replica: &Replica) -> BTreeMap<NodeId, Self> {
+        let told = replica.profiles::<Stored>();
+        let mut all: BTreeMap<NodeId, Self> =
+            told.map(|(node, told)| (node, told.into())).collect();
+        all.insert(store.node.clone(), Self::own(store));
+        all
+    }
+
+    /// Returns true if this profile is too close to the published one, `told`, to be worth
+    /// publishing.
+    fn is_near(&self, told: &Self) -> bool {
+        let has_same_history = self.history_since.map(seconds) == told.history_since.map(seconds);
+        let near = |own: Option<u64>, told: Option<u64>| match (own, told) {
+            (Some(own), Some(told)) => own.abs_diff(told) <= told / 4,
+            (own, told) => own == told,
+        };
+        self.version == told.version
+            && self.disk_fails == told.disk_fails
+            && has_same_history
+            && near(self.memory, told.memory)
+            && near(self.redis_clients, told.redis_clients)
+    }
+}
+
+fn seconds(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs()
+}
+
+impl Store {
+    /// Publishes this node's version, memory use, client count and history range for the
+    /// [status](Self::status) of other nodes. Runs until the store stops.
+    ///
+    /// Each publication sends about 140 bytes to every other node. The profile is published once
+    /// after startup, and then at most once a minute if it has changed. Memory use and client count
+    /// must change by more than a quarter. A node without peers publishes nothing.
+    ///
+    /// `dd-node` does this automatically. In an application, run it as a separate task:
+    ///
+    /// ```no_run
+    /// # fn example(store: dd_extension::Store) {
+    /// tokio::spawn(async move { store.tell_profile().await });
+    /// # }
+    /// ```
+    pub async fn tell_profile(&self) {
+        if self.ready().await.is_err() {
+            return;
+        }
+        sleep(FIRST).await;
+        while !self.0.is_stopped() {
+            let permit = self.by_bytes().write_permit().await;
+            if let Err(error) = self.tell_profile_now() {
+                log!(debug, %error, "failed to publish this node's profile");
+            }
+            drop(permit);
+            sleep(PAUSE).await;
+        }
+    }
+
+    fn tell_profile_now(&self) -> Result<(), StoreError> {
+        self.check()?;
+        let (now, own) = (self.0.now(), NodeProfile::own(&self.0));
+        let mut replica = self.0.replica.write();
+        // Read replicas cannot write.
+        if replica.is_alone() || replica.is_reader() {
+            return Ok(());
+        }
+        let told = replica
+            .profiles::<Stored>()
+            .find(|(node, _)| *node == self.0.node);
+        if !told.is_some_and(|(_, told)| own.is_near(&told.into())) {
+            replica.set_profile(now, wall(), &Stored::from(&own))?;
+        }
+        replica.forget_profiles::<Stored>(now)?;
+        self.0.wake_after(&replica);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_that_people_care_for_is_told() {
+        let told = NodeProfile {
+            version: "0.1.0".to_owned(),
+            memory: Some(100_000_000),
+            redis_clients: Some(0),
+            history_since: None,
+            disk_fails: false,
+        };
+        let with = |change: fn(&mut NodeProfile)| {
+            let mut own = told.clone();
+            change(&mut own);
+            own.is_near(&told)
+        };
+        assert!(with(|own| own.memory = Some(125_000_000)));
+        assert!(!with(|own| own.memory = Some(125_000_001)));
+        assert!(!with(|own| own.memory = Some(74_999_999)));
+        assert!(!with(|own| own.redis_clients = Some(1)));
+        assert!(!with(|own| own.redis_clients = None));
+        assert!(!with(|own| own.version = "0.1.1".to_owned()));
+        assert!(!with(|own| own.disk_fails = true));
+        let hour = Duration::from_secs(3600);
+        assert!(!with(|own| own.history_since = Some(UNIX_EPOCH)));
+        let own = NodeProfile {
+            history_since: Some(UNIX_EPOCH + hour + Duration::from_millis(7)),
+            ..told.clone()
+        };
+        let stored = NodeProfile::from(Stored::from(&own));
+        assert!(own.is_near(&stored), "a time is told in seconds");
+    }
+
+    #[test]
+    fn a_long_version_of_another_program_is_cut() {
+        let long = Stored::V1 {
+            version: "é".repeat(1000),
+            memory: None,
+            redis_clients: None,
+            history_since: Some(u64::MAX),
+            disk_fails: false,
+        };
+        let profile = NodeProfile::from(long);
+        assert_eq!(profile.version, "é".repeat(MAX_VERSION));
+        assert_eq!(profile.history_since, None);
+    }
+}
