@@ -21,16 +21,19 @@ use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
 /// Prefix of the message keys. Clients can't address these keys.
 const PREFIX: &str = "\u{1}\u{2}messages/";
 /// Length of the time window whose messages share one key, in milliseconds.
-const SPAN: u64 = 5_000;
+const WINDOW_MS: u64 = 5_000;
 /// TTL of a message key in milliseconds. A node that is partitioned for longer misses messages.
-const KEPT: u64 = 15_000;
+const TTL_MS: u64 = 15_000;
 /// Maximum number of message keys to scan at startup, or when too many keys changed to be reported
 /// individually.
-const MOST: usize = 10_000;
+const MAX_SCANNED_KEYS: usize = 10_000;
 /// Maximum time that a message waits for a gap to close. Older messages have expired by then.
-const MAX_HOLD: Duration = Duration::from_millis(KEPT);
+const MAX_HOLD: Duration = Duration::from_millis(TTL_MS);
 /// Maximum size of the messages that wait for gaps to close. Any excess is delivered early.
 const MAX_HELD_BYTES: usize = 64 * 1024 * 1024;
+/// Maximum number of origins whose last delivered message is remembered. Every restart of a node
+/// adds one, and the origin that has been silent longest is forgotten first.
+const MAX_ORIGINS: usize = 4096;
 /// Delay between two checks whether a gap has closed.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -48,12 +51,12 @@ pub(super) fn publish(
     if w.is_alone {
         return;
     }
-    let key = format!("{PREFIX}{}/{}", node, w.wall / SPAN);
+    let key = format!("{PREFIX}{}/{}", node, w.wall / WINDOW_MS);
     let mut published = w.tx.edit::<Published>(key.as_bytes());
     let is_first = published.view().is_empty();
     published.insert(&number, &(Blob(channel.to_vec()), Blob(text.to_vec())));
     if is_first {
-        w.tx.expire_at(key.as_bytes(), Some(w.wall + KEPT));
+        w.tx.expire_at(key.as_bytes(), Some(w.wall + TTL_MS));
     }
 }
 
@@ -73,6 +76,31 @@ pub(super) struct Relay {
     /// Undelivered messages by origin and event number.
     held: BTreeMap<ReplicaId, BTreeMap<u64, Held>>,
     held_bytes: usize,
+    delivered: Delivered,
+}
+
+/// The event number and delivery time of each origin's last delivered message.
+///
+/// `Relay::seen` cannot prevent repeats on its own, because an expired key reappears with all its
+/// messages if the cluster clock is corrected backwards.
+#[derive(Default)]
+struct Delivered(BTreeMap<ReplicaId, (u64, Instant)>);
+
+impl Delivered {
+    /// Records the delivery of event `seq`. Returns false if that event or a later one from
+    /// `origin` was already delivered.
+    fn advance(&mut self, origin: ReplicaId, seq: u64) -> bool {
+        if self.0.get(&origin).is_some_and(|(last, _)| *last >= seq) {
+            return false;
+        }
+        self.0.insert(origin, (seq, Instant::now()));
+        if self.0.len() > MAX_ORIGINS
+            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, (_, time))| *time)
+        {
+            self.0.remove(&oldest);
+        }
+        true
+    }
 }
 
 /// A message that waits for the earlier events of its origin.
@@ -95,7 +123,9 @@ impl Relay {
         let changes = store.changes(PREFIX.as_bytes());
         // Skip existing messages: they were published before any client subscribed.
         let (view, shape) = (store.view(), Shape::of::<Published>());
-        let keys = view.keys(PREFIX.as_bytes(), None, MOST).into_iter();
+        let keys = view
+            .keys(PREFIX.as_bytes(), None, MAX_SCANNED_KEYS)
+            .into_iter();
         let seen = keys.filter_map(|key| {
             let content = view.value(&key, &shape, wall())?.to_node();
             Some((key, content))
@@ -109,6 +139,7 @@ impl Relay {
             shape,
             held: BTreeMap::new(),
             held_bytes: 0,
+            delivered: Delivered::default(),
         }
     }
 
@@ -120,19 +151,19 @@ impl Relay {
             let view = self.store.view();
             let keys = match changed {
                 Changed::Keys(keys) => keys.into_keys().collect(),
-                Changed::All => view.keys(PREFIX.as_bytes(), None, MOST),
+                Changed::All => view.keys(PREFIX.as_bytes(), None, MAX_SCANNED_KEYS),
             };
             for key in keys {
                 self.collect(key, &view);
             }
             // The view may already have closed a gap with messages whose keys are not reported yet.
             if !self.held.is_empty() {
-                for key in view.keys(PREFIX.as_bytes(), None, MOST) {
+                for key in view.keys(PREFIX.as_bytes(), None, MAX_SCANNED_KEYS) {
                     self.collect(key, &view);
                 }
             }
             self.deliver(view.context());
-            if pruned.elapsed() >= Duration::from_millis(SPAN) {
+            if pruned.elapsed() >= Duration::from_millis(WINDOW_MS) {
                 pruned = Instant::now();
                 let values = view.values(wall());
                 self.seen.retain(|key, _| values.key(key).is_some());
@@ -195,9 +226,11 @@ impl Relay {
                 if !is_due {
                     break;
                 }
-                let message = first.remove();
+                let (seq, message) = first.remove_entry();
                 self.held_bytes -= message.bytes();
-                self.channels.deliver(&message.channel, &message.text);
+                if self.delivered.advance(*origin, seq) {
+                    self.channels.deliver(&message.channel, &message.text);
+                }
             }
         }
         self.held.retain(|_, messages| !messages.is_empty());

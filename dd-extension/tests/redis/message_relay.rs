@@ -2,11 +2,13 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Duration;
 
-use dd_extension::by_bytes::Writing;
+use dd_extension::by_bytes::{Writing, wall};
 use dd_extension::types::LwwMap;
 use dd_extension::{StoreConfig, UpdateError};
 use dd_testkit::MemoryNetwork;
+use tokio::time::sleep;
 
 use crate::client::Client;
 use crate::interrupted_sync::{Connection, start};
@@ -80,4 +82,38 @@ async fn messages_under_keys_that_are_not_reported_yet_keep_their_order() {
         }
     };
     subscriber.run(receive).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_are_not_repeated_when_their_expired_key_reappears() {
+    const KEY: &[u8] = b"\x01\x02messages/b/0";
+    let network = MemoryNetwork::new();
+    let node = start(&network, "a", StoreConfig::default()).await;
+    let peer = start(&network, "b", StoreConfig::default()).await;
+    node.store.ready().await.unwrap();
+    peer.store.ready().await.unwrap();
+    let mut subscriber = Connection::to(&node);
+    subscriber.ask("SUBSCRIBE news").await;
+    let publish = |number: u64, ttl_ms: u64| {
+        let write = |w: Writing<'_, '_>| {
+            let mut messages = w.transaction.edit::<LwwMap<u64, (Vec<u8>, String)>>(KEY);
+            messages.insert(&number, &(b"news".to_vec(), format!("m{number}")));
+            w.transaction.expire_at(KEY, Some(wall() + ttl_ms));
+            Ok::<_, UpdateError>(())
+        };
+        let store = peer.store.by_bytes();
+        store.write(Default::default(), write, |_| {}).unwrap();
+    };
+    publish(1, 5_000);
+    let first = subscriber.run(Client::reply).await;
+    assert!(first.contains("m1"), "{first}");
+
+    // The key expires on the subscriber's node, which learns of its new deadline after the heal.
+    network.cut(node.store.node(), peer.store.node());
+    publish(2, 600_000);
+    sleep(Duration::from_secs(10)).await;
+    network.heal(node.store.node(), peer.store.node());
+    sleep(Duration::from_secs(10)).await;
+    let second = subscriber.run(Client::reply).await;
+    assert!(second.contains("m2"), "{second}");
 }
