@@ -99,6 +99,9 @@ impl Client {
             Some(open) => open,
             None => self.connect()?,
         };
+        if process.is_draining.get() {
+            return Err(Interrupted::Disconnected);
+        }
         let outcome = timeout(TIMEOUT, connection.pipeline(commands)).await;
         let Ok(Ok(replies)) = outcome else {
             let is_excused = process.was_disturbed.get();
@@ -180,7 +183,8 @@ impl Client {
     pub(crate) async fn with_store<T>(&self, call: impl AsyncFnOnce(&Store) -> T) -> Step<T> {
         let process = self.world().process(self.node);
         let process = process.ok_or(Interrupted::Disconnected)?;
-        let store = process.store().filter(|store| store.is_ready());
+        let is_serving = |store: &&Store| store.is_ready() && !process.is_draining.get();
+        let store = process.store().filter(is_serving);
         let store = store.ok_or(Interrupted::Disconnected)?;
         let outcome = timeout(TIMEOUT, process.run(call(store))).await;
         outcome.map_err(|_| Interrupted::Disconnected)

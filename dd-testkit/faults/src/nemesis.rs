@@ -144,7 +144,7 @@ impl Nemesis {
         for spare in world.size..world.machines.len() {
             if let Some(process) = world.process(spare) {
                 world.log(format!("n{spare} leaves"));
-                process.leave().await;
+                process.force_leave().await;
                 self.stop(spare).await;
                 world.wipe(spare);
             }
@@ -230,8 +230,10 @@ impl Nemesis {
                 }
             }
             ProcessFault::LeaveAndRejoin => {
-                if let Some(process) = world.process(victim) {
-                    process.leave().await;
+                if let Some(process) = world.process(victim)
+                    && !process.try_leave().await
+                {
+                    world.log(format!("n{victim} is not allowed to leave"));
                 }
                 self.stop(victim).await;
                 sleep(duration).await;

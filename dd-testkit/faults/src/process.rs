@@ -4,6 +4,7 @@ use std::cell::{Cell, OnceCell};
 use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use dd_gossip::Transport;
 use dd_redis::serve_in_memory;
@@ -11,6 +12,7 @@ use dd_store::host::{inherit, run_on};
 use dd_store::{Cluster, DistributedData, NodeId, Store, StoreConfig};
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc::{Sender, channel};
+use tokio::time::sleep;
 
 use crate::host::SimHost;
 
@@ -19,12 +21,16 @@ const LISTEN_BACKLOG: usize = 64;
 /// Buffer of a connection, in bytes. It holds a whole burst, so a client can finish writing a
 /// pipeline before it reads the replies.
 const SOCKET_BUFFER: usize = 16 * 1024 * 1024;
+/// Time for the commands that were already sent to finish before a node leaves.
+const DRAIN_TIME: Duration = Duration::from_millis(250);
 
 pub(crate) struct Process {
     pub(crate) host: Arc<SimHost>,
     /// Set once the nemesis has paused, stopped or killed the process. Until then, every command
     /// must get a reply.
     pub(crate) was_disturbed: Cell<bool>,
+    /// Set once the process takes no more commands, because it is about to leave the cluster.
+    pub(crate) is_draining: Cell<bool>,
     data: DistributedData,
     /// Set once the node has joined the cluster and started its store.
     started: OnceCell<Started>,
@@ -41,6 +47,7 @@ impl Process {
         Self {
             host,
             was_disturbed: Cell::new(false),
+            is_draining: Cell::new(false),
             data: DistributedData::new(),
             started: OnceCell::new(),
         }
@@ -87,10 +94,23 @@ impl Process {
         Some(client)
     }
 
-    pub(crate) async fn leave(&self) {
+    /// Leaves while clients keep writing. The manual promises nothing for writes that the peers
+    /// have not received when the stop timeout ends, so this needs a healthy network.
+    pub(crate) async fn force_leave(&self) {
         if let Some(started) = self.started.get() {
             self.run(started.cluster.leave()).await;
         }
+    }
+
+    /// Leaves as `dd-node leave` does: turns clients away, and leaves only if another member
+    /// confirms all the data. Returns `true` if the node left.
+    pub(crate) async fn try_leave(&self) -> bool {
+        let Some(Started { cluster, store, .. }) = self.started.get() else {
+            return false;
+        };
+        self.is_draining.set(true);
+        sleep(DRAIN_TIME).await;
+        self.run(cluster.try_leave(store)).await.is_ok()
     }
 
     /// Shuts down gracefully. Returns `true` if the peers and the disk received everything.
