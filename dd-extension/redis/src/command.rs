@@ -14,7 +14,7 @@ use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
-use crate::state::waiting::QueuePlace;
+use crate::state::wait_queue::QueuePlace;
 
 pub(super) type Done = Result<(), ErrorReply>;
 

@@ -92,7 +92,7 @@ pub use server::RedisServer;
 pub use server::in_memory::serve_in_memory;
 pub use state::buffer_limit::MAX_BUFFERED;
 pub use state::session::MAX_QUEUED;
-pub use state::waiting::MAX_WAITED;
+pub use state::wait_queue::MAX_WAITED;
 
 /// Maximum size of a string in bytes: the maximum payload size, minus room for a header.
 pub const MAX_STRING: usize = 64 * 1024 * 1024 - 64;

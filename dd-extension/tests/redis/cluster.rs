@@ -278,7 +278,7 @@ async fn a_reader_does_whatever_needs_no_writing() {
         assert!(other.ask(command).starts_with("-READONLY "), "{command}");
     }
     other.send(b"XREAD BLOCK 0 STREAMS s $\r\n");
-    crate::waiting::until_waiting(reader.address(), 1);
+    crate::blocking::until_waiting(reader.address(), 1);
     client.ask("XADD s 2-2 b 2");
     assert_eq!(other.reply(), r#"*[*["s", *[*["2-2", *["b", "2"]]]]]"#);
 }

@@ -5,13 +5,16 @@
 )]
 
 mod atomicity;
-mod beside;
+mod auth_and_tls;
+mod bad_input;
+mod blocking;
 mod client;
 mod clients;
 mod cluster;
 mod concurrent;
-mod dumped;
-mod hostile;
+mod conversations;
+mod differential;
+mod dump_restore;
 mod interrupted_sync;
 mod memory;
 mod message_relay;
@@ -19,12 +22,9 @@ mod pair;
 mod replies;
 mod scripts;
 mod served;
-mod settings;
 mod stream_delivery;
 mod stream_progress;
 mod stream_restarts;
 mod stream_upgrade;
 mod streams;
-mod talks;
 mod throttle;
-mod waiting;

@@ -9,10 +9,10 @@ use dd_extension::redis::{MAX_SCRIPT, MAX_SCRIPT_TIME, RedisConfig};
 use dd_extension::status_page::StatusPage;
 use tokio::time::timeout;
 
+use crate::blocking::until_waiting;
 use crate::client::{Client, request};
 use crate::cluster::until;
 use crate::served::Served;
-use crate::waiting::until_waiting;
 
 /// Sends a script without waiting for its reply.
 fn begin(client: &mut Client, code: &str) {

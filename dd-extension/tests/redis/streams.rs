@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use dd_extension::Key;
 use dd_extension::redis::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING, RedisStream};
 
+use crate::blocking::waiting;
 use crate::cluster::until;
 use crate::served::Served;
-use crate::waiting::waiting;
 
 /// Extracts the entry IDs from `reply`.
 pub(crate) fn ids(reply: &str) -> Vec<(u64, u64)> {

@@ -5,9 +5,9 @@ use crate::commands::{
     aggregates, bits, dump, groups, hashes, keys, lists, pops, sets, sort, sorted_sets,
     stream_info, stream_reads, streams, strings,
 };
-use crate::control::about::{self, help};
+use crate::control::introspection::{self, help};
 use crate::control::{
-    acl, admin, clients, config, connection, functions, info, messages, scripts, throttle,
+    acl, admin, clients, config, connection, functions, info, pubsub, scripts, throttle,
 };
 use crate::scripts::ScriptName;
 
@@ -101,7 +101,7 @@ commands! {
     "dump" 2 (1, 1, 1) Read dump::dump;
     "restore" -4 (1, 1, 1) Write dump::restore, grows;
     "move" 3 (1, 1, 1) Read keys::move_to;
-    "object" -2 (0, 0, 0) Parts about::no_part;
+    "object" -2 (0, 0, 0) Parts introspection::no_part;
     "object|encoding" 3 (2, 2, 1) Read keys::encoding;
     "object|refcount" 3 (2, 2, 1) Read keys::refcount;
     "object|idletime" 3 (2, 2, 1) Read keys::idletime;
@@ -215,14 +215,14 @@ commands! {
     "xpending" -3 (1, 1, 1) Read groups::xpending;
     "xclaim" -6 (1, 1, 1) Write groups::xclaim;
     "xautoclaim" -6 (1, 1, 1) Write groups::xautoclaim;
-    "xgroup" -2 (0, 0, 0) Parts about::no_part, grows;
+    "xgroup" -2 (0, 0, 0) Parts introspection::no_part, grows;
     "xgroup|create" -5 (2, 2, 1) Write groups::create, grows;
     "xgroup|setid" -5 (2, 2, 1) Write groups::set_id;
     "xgroup|destroy" 4 (2, 2, 1) Write groups::destroy;
     "xgroup|createconsumer" 5 (2, 2, 1) Write groups::add_consumer, grows;
     "xgroup|delconsumer" 5 (2, 2, 1) Write groups::remove_consumer;
     "xgroup|help" 2 (0, 0, 0) Table help::xgroup;
-    "xinfo" -2 (0, 0, 0) Parts about::no_part;
+    "xinfo" -2 (0, 0, 0) Parts introspection::no_part;
     "xinfo|stream" -3 (2, 2, 1) Read stream_info::stream;
     "xinfo|groups" 3 (2, 2, 1) Read stream_info::groups;
     "xinfo|consumers" 4 (2, 2, 1) Read stream_info::consumers;
@@ -230,20 +230,20 @@ commands! {
 
     "cl.throttle" -5 (1, 1, 1) Session throttle::throttle, no_multi, locks;
 
-    "publish" 3 (0, 0, 0) Publish messages::publish;
-    "subscribe" -2 (0, 0, 0) Session messages::subscribe, while_subscribed;
-    "unsubscribe" -1 (0, 0, 0) Session messages::unsubscribe, while_subscribed;
-    "psubscribe" -2 (0, 0, 0) Session messages::psubscribe, while_subscribed;
-    "punsubscribe" -1 (0, 0, 0) Session messages::punsubscribe, while_subscribed;
-    "spublish" 3 (0, 0, 0) Publish messages::spublish;
-    "ssubscribe" -2 (0, 0, 0) Session messages::ssubscribe, while_subscribed;
-    "sunsubscribe" -1 (0, 0, 0) Session messages::sunsubscribe, while_subscribed;
-    "pubsub" -2 (0, 0, 0) Parts about::no_part;
-    "pubsub|channels" -2 (0, 0, 0) Session messages::channels;
-    "pubsub|numsub" -2 (0, 0, 0) Session messages::numsub;
-    "pubsub|numpat" 2 (0, 0, 0) Session messages::numpat;
-    "pubsub|shardchannels" -2 (0, 0, 0) Session messages::shardchannels;
-    "pubsub|shardnumsub" -2 (0, 0, 0) Session messages::shardnumsub;
+    "publish" 3 (0, 0, 0) Publish pubsub::publish;
+    "subscribe" -2 (0, 0, 0) Session pubsub::subscribe, while_subscribed;
+    "unsubscribe" -1 (0, 0, 0) Session pubsub::unsubscribe, while_subscribed;
+    "psubscribe" -2 (0, 0, 0) Session pubsub::psubscribe, while_subscribed;
+    "punsubscribe" -1 (0, 0, 0) Session pubsub::punsubscribe, while_subscribed;
+    "spublish" 3 (0, 0, 0) Publish pubsub::spublish;
+    "ssubscribe" -2 (0, 0, 0) Session pubsub::ssubscribe, while_subscribed;
+    "sunsubscribe" -1 (0, 0, 0) Session pubsub::sunsubscribe, while_subscribed;
+    "pubsub" -2 (0, 0, 0) Parts introspection::no_part;
+    "pubsub|channels" -2 (0, 0, 0) Session pubsub::channels;
+    "pubsub|numsub" -2 (0, 0, 0) Session pubsub::numsub;
+    "pubsub|numpat" 2 (0, 0, 0) Session pubsub::numpat;
+    "pubsub|shardchannels" -2 (0, 0, 0) Session pubsub::shardchannels;
+    "pubsub|shardnumsub" -2 (0, 0, 0) Session pubsub::shardnumsub;
     "pubsub|help" 2 (0, 0, 0) Table help::pubsub;
 
     "multi" 1 (0, 0, 0) Session connection::multi, in_multi;
@@ -256,7 +256,7 @@ commands! {
     "select" 2 (0, 0, 0) Session connection::select;
     "quit" -1 (0, 0, 0) Session connection::quit, in_multi, before_auth, while_subscribed;
     "reset" 1 (0, 0, 0) Session connection::reset, in_multi, before_auth, while_subscribed;
-    "client" -2 (0, 0, 0) Parts about::no_part;
+    "client" -2 (0, 0, 0) Parts introspection::no_part;
     "client|id" 2 (0, 0, 0) Session clients::id;
     "client|getname" 2 (0, 0, 0) Session clients::getname;
     "client|setname" 3 (0, 0, 0) Session clients::setname;
@@ -278,14 +278,14 @@ commands! {
     "evalsha" -3 (0, 0, 0) Script ScriptName::Digest;
     "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, only_reads;
     "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, only_reads;
-    "script" -2 (0, 0, 0) Parts about::no_part;
+    "script" -2 (0, 0, 0) Parts introspection::no_part;
     "script|load" 3 (0, 0, 0) Session scripts::load;
     "script|exists" -3 (0, 0, 0) Session scripts::exists;
     "script|flush" -2 (0, 0, 0) Session scripts::flush;
     "script|kill" 2 (0, 0, 0) Session scripts::kill;
     "script|debug" 3 (0, 0, 0) Plain scripts::debug;
     "script|help" 2 (0, 0, 0) Table help::script;
-    "function" -2 (0, 0, 0) Parts about::no_part, grows;
+    "function" -2 (0, 0, 0) Parts introspection::no_part, grows;
     "function|list" -2 (0, 0, 0) Plain functions::list;
     "function|stats" 2 (0, 0, 0) Plain functions::stats;
     "function|load" -3 (0, 0, 0) Plain functions::load, grows;
@@ -303,13 +303,13 @@ commands! {
     "info" -1 (0, 0, 0) Session info::info, locks;
     "flushdb" -1 (0, 0, 0) Flush keys::flush;
     "flushall" -1 (0, 0, 0) Flush keys::flush;
-    "command" -1 (0, 0, 0) Parts about::commands;
-    "command|count" 2 (0, 0, 0) Table about::command_count;
-    "command|list" -2 (0, 0, 0) Table about::command_list;
-    "command|info" -2 (0, 0, 0) Table about::command_info;
-    "command|getkeys" -3 (0, 0, 0) Table about::command_getkeys;
+    "command" -1 (0, 0, 0) Parts introspection::commands;
+    "command|count" 2 (0, 0, 0) Table introspection::command_count;
+    "command|list" -2 (0, 0, 0) Table introspection::command_list;
+    "command|info" -2 (0, 0, 0) Table introspection::command_info;
+    "command|getkeys" -3 (0, 0, 0) Table introspection::command_getkeys;
     "command|help" 2 (0, 0, 0) Table help::command;
-    "config" -2 (0, 0, 0) Parts about::no_part;
+    "config" -2 (0, 0, 0) Parts introspection::no_part;
     "config|get" -3 (0, 0, 0) Session config::get;
     "config|set" -4 (0, 0, 0) Session config::set;
     "config|resetstat" 2 (0, 0, 0) Session config::resetstat;
@@ -320,30 +320,30 @@ commands! {
     "bgsave" -1 (0, 0, 0) Session admin::bgsave;
     "bgrewriteaof" 1 (0, 0, 0) Session admin::bgsave;
     "lastsave" 1 (0, 0, 0) Session admin::lastsave;
-    "slowlog" -2 (0, 0, 0) Parts about::no_part;
+    "slowlog" -2 (0, 0, 0) Parts introspection::no_part;
     "slowlog|get" -2 (0, 0, 0) Session admin::slow_get;
     "slowlog|len" 2 (0, 0, 0) Session admin::slow_len;
     "slowlog|reset" 2 (0, 0, 0) Session admin::slow_reset;
     "slowlog|help" 2 (0, 0, 0) Table help::slowlog;
-    "latency" -2 (0, 0, 0) Parts about::no_part;
+    "latency" -2 (0, 0, 0) Parts introspection::no_part;
     "latency|latest" 2 (0, 0, 0) Plain admin::no_latencies;
     "latency|history" 3 (0, 0, 0) Plain admin::no_latencies;
     "latency|reset" -2 (0, 0, 0) Plain admin::latency_reset;
     "latency|help" 2 (0, 0, 0) Table help::latency;
-    "memory" -2 (0, 0, 0) Parts about::no_part;
+    "memory" -2 (0, 0, 0) Parts introspection::no_part;
     "memory|usage" -3 (2, 2, 1) Read admin::memory_usage;
     "memory|help" 2 (0, 0, 0) Table help::memory;
-    "module" -2 (0, 0, 0) Parts about::no_part;
+    "module" -2 (0, 0, 0) Parts introspection::no_part;
     "module|list" 2 (0, 0, 0) Plain admin::modules;
     "module|help" 2 (0, 0, 0) Table help::module;
-    "acl" -2 (0, 0, 0) Parts about::no_part;
+    "acl" -2 (0, 0, 0) Parts introspection::no_part;
     "acl|whoami" 2 (0, 0, 0) Plain acl::whoami;
     "acl|users" 2 (0, 0, 0) Plain acl::users;
     "acl|list" 2 (0, 0, 0) Session acl::rules;
     "acl|getuser" 3 (0, 0, 0) Session acl::getuser;
     "acl|setuser" -3 (0, 0, 0) Plain acl::setuser;
     "acl|deluser" -3 (0, 0, 0) Plain acl::deluser;
-    "acl|cat" -2 (0, 0, 0) Table about::categories;
+    "acl|cat" -2 (0, 0, 0) Table introspection::categories;
     "acl|dryrun" -4 (0, 0, 0) Table acl::dryrun;
     "acl|genpass" -2 (0, 0, 0) Plain acl::genpass;
     "acl|log" -2 (0, 0, 0) Plain acl::log;

@@ -9,7 +9,7 @@ use super::fault::{Given, MAX_DEPTH, fault, number_of, type_name};
 use super::json_read::{Settings, decode};
 use super::numbers::general;
 use super::strings::check_len;
-use super::watch::Watch;
+use super::watchdog::Watch;
 
 type Shared = Rc<Cell<Settings>>;
 

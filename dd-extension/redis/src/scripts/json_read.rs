@@ -3,7 +3,7 @@
 use mlua::{IntoLua, Lua, Value};
 
 use super::fault::{MAX_DEPTH, fault};
-use super::watch::Watch;
+use super::watchdog::Watch;
 
 /// `cjson` settings, which scripts can change through the library's functions.
 #[derive(Clone, Copy, Debug)]

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::Scripts;
-use super::watch::Limits;
+use super::watchdog::Limits;
 
 thread_local! {
     /// The limits of the long script on this thread, if there is one.

@@ -14,13 +14,13 @@ mod fault;
 mod json;
 mod json_read;
 mod long;
-mod machine;
 mod msgpack;
 mod numbers;
 mod pattern;
 mod strings;
 mod structs;
-mod watch;
+mod vm;
+mod watchdog;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -28,14 +28,14 @@ use std::time::Duration;
 
 use self::cache::{Cache, digest, named};
 use self::calls::Calls;
-use self::watch::Limits;
+use self::watchdog::Limits;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 
 pub(super) use self::cache::Script;
 pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
 pub(super) use self::long::{may_take_long, run_long};
-pub use self::watch::MAX_SCRIPT_MEMORY;
+pub use self::watchdog::MAX_SCRIPT_MEMORY;
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
@@ -127,7 +127,7 @@ impl Scripts {
     /// Compiles `text` and adds it to the cache.
     pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, ErrorReply> {
         let script = Arc::new(Script::new(text)?);
-        machine::with(|machine| machine.compile(&script).map(drop))?;
+        vm::with(|machine| machine.compile(&script).map(drop))?;
         self.cache.add(&script);
         Ok(script)
     }
@@ -153,9 +153,7 @@ impl Scripts {
     ) -> Result<(), ErrorReply> {
         let limits = long::limits().unwrap_or_else(|| self.limits(SHORT));
         let mut calls = Calls::new(call);
-        machine::with(|machine| {
-            machine.run(script, names, (limits, &self.kills), &mut calls, reply)
-        })
+        vm::with(|machine| machine.run(script, names, (limits, &self.kills), &mut calls, reply))
     }
 }
 

@@ -6,7 +6,7 @@ use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
 use super::fault::{Given, MAX_DEPTH, fault, number_of};
 use super::strings::{Function, check_len, library_of};
-use super::watch::Watch;
+use super::watchdog::Watch;
 
 /// Maximum table nesting depth when encoding. Deeper tables are encoded as nil.
 const MAX_TABLES: usize = 16;

@@ -7,7 +7,7 @@ use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
 use super::fault::{Given, NO_MEMORY, fault, type_name};
 use super::pattern::{Capture, Search, Wrong};
-use super::watch::{MAX_SCRIPT_MEMORY, Watch};
+use super::watchdog::{MAX_SCRIPT_MEMORY, Watch};
 
 /// Bytes that have a special meaning in patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";

@@ -12,7 +12,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
-use crate::state::waiting::{Client, QueuePlace};
+use crate::state::wait_queue::{Client, QueuePlace};
 
 impl Shared {
     /// Serves the clients blocked on keys that a command has just added elements to. This takes the

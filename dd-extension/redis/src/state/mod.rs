@@ -12,4 +12,4 @@ pub(crate) mod session;
 pub(crate) mod shared;
 pub(crate) mod slow_log;
 mod stalls;
-pub(crate) mod waiting;
+pub(crate) mod wait_queue;

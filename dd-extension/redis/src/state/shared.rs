@@ -27,7 +27,7 @@ use crate::state::clients::Clients;
 use crate::state::heartbeat::Heartbeat;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::slow_log::SlowLog;
-use crate::state::waiting::Waiting;
+use crate::state::wait_queue::Waiting;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
 use dd_store::{Store, StoreError, host};
 

@@ -16,7 +16,7 @@ use super::cache::{Digest, Script, digest, hex};
 use super::calls::Calls;
 use super::fault::{self, PRELUDE, Refused, refused, type_name};
 use super::json_read::Settings;
-use super::watch::{End, Limits, MAX_SCRIPT_MEMORY, Watch};
+use super::watchdog::{End, Limits, MAX_SCRIPT_MEMORY, Watch};
 use super::{convert, json, msgpack, numbers, strings, structs};
 use crate::VERSION;
 use crate::protocol::error_reply::ErrorReply;
@@ -384,13 +384,13 @@ fn log(lua: &Lua, words: &MultiValue) -> mlua::Result<()> {
     let text = texts.collect::<Vec<_>>().join(" ");
     match level {
         0.0 => {
-            log!(debug, text, "a script says")
+            log!(target: "scripts::machine", debug, text, "a script says")
         }
         1.0 | 2.0 => {
-            log!(info, text, "a script says")
+            log!(target: "scripts::machine", info, text, "a script says")
         }
         3.0 => {
-            log!(warn, text, "a script says")
+            log!(target: "scripts::machine", warn, text, "a script says")
         }
         _ => return Err(refused("ERR Invalid debug level.")),
     }

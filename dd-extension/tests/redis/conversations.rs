@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use dd_testkit::redis::Redis;
 
+use crate::blocking::until_waiting;
 use crate::client::Client;
 use crate::served::Served;
-use crate::waiting::until_waiting;
 
 /// The steps of a conversation. Each is a client name followed by a command to send, `<` and an
 /// expected reply, or `...` if the client should be blocked.
