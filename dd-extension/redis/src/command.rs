@@ -4,7 +4,7 @@ use std::sync::OnceLock;
 
 use rustc_hash::FxHashMap;
 
-use crate::commands::pops::Request;
+use crate::commands::pops::BlockingRequest;
 use crate::commands::throttle::Throttle;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
@@ -14,9 +14,9 @@ use crate::protocol::reply::Reply;
 use crate::scripts::ScriptName;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
-use crate::state::wait_queue::QueuePlace;
+use crate::state::wait_queue::WaitHandle;
 
-pub(super) type Done = Result<(), ErrorReply>;
+pub(super) type CommandResult = Result<(), ErrorReply>;
 
 /// An entry in the command table.
 pub(super) struct Command {
@@ -45,28 +45,28 @@ pub(super) struct Command {
     /// The command writes nothing, but it or its follow-up step takes the replica lock.
     pub(super) locks: bool,
     /// The command runs a read-only script.
-    pub(super) only_reads: bool,
+    pub(super) is_read_only: bool,
 }
 
 /// A command's handler. The variant determines what the handler can access.
 #[derive(Clone, Copy)]
 pub(super) enum Run {
     /// Needs no access to the store.
-    Plain(fn(Arguments<'_>, &mut Reply) -> Done),
+    Plain(fn(Arguments<'_>, &mut Reply) -> CommandResult),
     /// Inspects the command table.
     Table(RunTable),
     /// A command with subcommands, each of which has its own table entry. The handler runs only if
     /// no subcommand is given.
-    Parts(RunTable),
+    Subcommands(RunTable),
     /// Reads from a snapshot.
-    Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> Done),
+    Read(fn(Reader<'_>, Arguments<'_>, &mut Reply) -> CommandResult),
     /// Runs in a write transaction.
     Write(RunWrite),
     /// Runs in a write transaction, with access to this node's subscribers.
-    Publish(fn(&Shared, &mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Done),
+    Publish(fn(&Shared, &mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> CommandResult),
     /// Pops elements or reads stream entries, and may block until there are some. Never blocks
     /// inside `MULTI`.
-    Take(fn(Arguments<'_>) -> Result<Request, ErrorReply>),
+    Blocking(fn(Arguments<'_>) -> Result<BlockingRequest, ErrorReply>),
     /// Deletes all keys, in batches so that other clients can make progress. Inside `MULTI` it runs
     /// as part of the transaction.
     Flush(RunWrite),
@@ -78,14 +78,14 @@ pub(super) enum Run {
     Exec,
 }
 
-type RunTable = fn(&'static Table, Arguments<'_>, &mut Reply) -> Done;
+type RunTable = fn(&'static Table, Arguments<'_>, &mut Reply) -> CommandResult;
 
 /// A handler that runs in a write transaction.
-pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> Done;
+pub(super) type RunWrite = fn(&mut Writer<'_, '_>, Arguments<'_>, &mut Reply) -> CommandResult;
 
 /// The action that the connection takes after a handler returns.
 pub(super) enum Next {
-    GoOn,
+    Continue,
     /// Close the connection.
     Quit,
     /// Wait until `nodes` other nodes have confirmed all writes or `millis` have passed, then reply
@@ -95,7 +95,7 @@ pub(super) enum Next {
         millis: u64,
     },
     /// Block until an element or a stream entry is available.
-    Take(QueuePlace),
+    Block(WaitHandle),
     /// Wait for other nodes to release units of a rate limit.
     Throttle(Throttle),
     /// Delete all keys.
@@ -107,30 +107,30 @@ pub(super) enum Next {
 }
 
 impl Command {
-    /// Returns `true` if the arity allows `words` arguments, including the command name.
-    pub(super) fn takes(&self, words: usize) -> bool {
-        let least = self.arity.unsigned_abs() as usize;
+    /// Returns `true` if the arity allows `argc` arguments, including the command name.
+    pub(super) fn accepts_argc(&self, argc: usize) -> bool {
+        let min = self.arity.unsigned_abs() as usize;
         if self.arity < 0 {
-            words >= least
+            argc >= min
         } else {
-            words == least
+            argc == min
         }
     }
 
     /// Returns `true` if the command may write.
     pub(super) fn writes(&self) -> bool {
         match self.run {
-            Run::Write(_) | Run::Publish(_) | Run::Take(_) | Run::Flush(_) => true,
-            Run::Script(_) => !self.only_reads,
+            Run::Write(_) | Run::Publish(_) | Run::Blocking(_) | Run::Flush(_) => true,
+            Run::Script(_) => !self.is_read_only,
             _ => false,
         }
     }
 
-    /// Returns the number of keys at fixed positions in a call with `words` arguments.
-    pub(super) fn count_keys(&self, words: usize) -> usize {
+    /// Returns the number of keys at fixed positions in a call with `argc` arguments.
+    pub(super) fn count_keys(&self, argc: usize) -> usize {
         let (first, last, step) = self.keys;
-        let words = i32::try_from(words).unwrap_or(i32::MAX);
-        let last = if last < 0 { words + last } else { last };
+        let argc = i32::try_from(argc).unwrap_or(i32::MAX);
+        let last = if last < 0 { argc + last } else { last };
         if first == 0 || last < first {
             return 0;
         }
@@ -139,32 +139,34 @@ impl Command {
 
     /// Returns the number of words in the name: two for a subcommand such as `CLIENT ID`, otherwise
     /// one.
-    pub(super) fn names(&self) -> usize {
+    pub(super) fn name_len(&self) -> usize {
         1 + usize::from(self.name.bytes().any(|byte| byte == b'|'))
     }
 
     /// Extracts the keys from a full command line. Returns `None` if the arguments are malformed,
     /// for example if they declare more keys than they contain.
-    pub(super) fn keys_of<'a>(&self, words: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
-        let count = self.count_keys(words.len());
+    pub(super) fn keys_of<'a>(&self, argv: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+        let count = self.count_keys(argv.len());
         let first = usize::try_from(self.keys.0).unwrap_or(0);
         let step = usize::try_from(self.keys.2).unwrap_or(0).max(1);
-        let mut keys: Vec<&[u8]> = words.iter().skip(first).step_by(step).copied().collect();
+        let mut keys: Vec<&[u8]> = argv.iter().skip(first).step_by(step).copied().collect();
         keys.truncate(count);
-        let counted = COUNTED.iter().find(|(name, _)| *name == self.name);
-        if let Some((_, place)) = counted {
-            let count = integer(words.get(*place)?).and_then(|count| usize::try_from(count).ok());
-            let rest = &words[place + 1..];
+        let numkeys = NUMKEYS_POSITIONS
+            .iter()
+            .find(|(name, _)| *name == self.name);
+        if let Some((_, position)) = numkeys {
+            let count = integer(argv.get(*position)?).and_then(|count| usize::try_from(count).ok());
+            let rest = &argv[position + 1..];
             keys.extend(rest.get(..count.filter(|count| *count > 0)?)?);
         }
         if self.name == "sort" {
-            let store = words.iter().rposition(|word| is(word, "STORE"));
-            keys.extend(store.and_then(|store| words.get(store + 1)));
+            let store = argv.iter().rposition(|arg| is(arg, "STORE"));
+            keys.extend(store.and_then(|store| argv.get(store + 1)));
         }
         if matches!(self.name, "xread" | "xreadgroup") {
-            let streams = words.iter().position(|word| is(word, "STREAMS"))?;
+            let streams = argv.iter().position(|arg| is(arg, "STREAMS"))?;
             // `STREAMS` is followed by the keys, and then by one ID per key.
-            let rest = &words[streams + 1..];
+            let rest = &argv[streams + 1..];
             keys.extend(&rest[..rest.len() / 2]);
         }
         Some(keys)
@@ -172,15 +174,19 @@ impl Command {
 
     /// Like `keys_of`, for arguments without the command name. Returns no keys if `args` is
     /// malformed.
-    pub(super) fn keys_among<'a>(&self, args: Arguments<'a>) -> Vec<&'a [u8]> {
+    pub(super) fn keys_in_args<'a>(&self, args: Arguments<'a>) -> Vec<&'a [u8]> {
         let names = [self.name.as_bytes(); 2];
-        let words: Vec<&[u8]> = names[..self.names()].iter().chain(args).copied().collect();
-        self.keys_of(&words).unwrap_or_default()
+        let argv: Vec<&[u8]> = names[..self.name_len()]
+            .iter()
+            .chain(args)
+            .copied()
+            .collect();
+        self.keys_of(&argv).unwrap_or_default()
     }
 }
 
 /// Commands that have a `numkeys` argument, with its position.
-const COUNTED: [(&str, usize); 12] = [
+const NUMKEYS_POSITIONS: [(&str, usize); 12] = [
     ("lmpop", 1),
     ("blmpop", 2),
     ("sintercard", 1),
@@ -212,8 +218,8 @@ impl Table {
     /// Looks up a command by name, ignoring case.
     pub(super) fn find(&self, name: &[u8]) -> Option<&'static Command> {
         /// Upper bound on the length of a command name, in bytes.
-        const LONGEST: usize = 32;
-        let mut lower = [0; LONGEST];
+        const MAX_NAME_LEN: usize = 32;
+        let mut lower = [0; MAX_NAME_LEN];
         let lower = lower.get_mut(..name.len())?;
         lower.copy_from_slice(name);
         lower.make_ascii_lowercase();
@@ -226,21 +232,21 @@ impl Table {
         by_name.get(&*lower).copied()
     }
 
-    /// Looks up the command or subcommand that `words` starts with.
-    pub(super) fn of(&self, words: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
-        let command = self.find(words[0]).ok_or_else(|| unknown(words))?;
-        let has_parts = matches!(command.run, Run::Parts(_));
-        let Some(part) = words.get(1).filter(|_| has_parts) else {
+    /// Looks up the command or subcommand that `argv` starts with.
+    pub(super) fn resolve(&self, argv: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
+        let command = self.find(argv[0]).ok_or_else(|| unknown_command(argv))?;
+        let has_subcommands = matches!(command.run, Run::Subcommands(_));
+        let Some(subcommand) = argv.get(1).filter(|_| has_subcommands) else {
             return Ok(command);
         };
-        let name = [command.name.as_bytes(), b"|", part].concat();
+        let name = [command.name.as_bytes(), b"|", subcommand].concat();
         self.find(&name)
-            .ok_or_else(|| unknown_part(command.name, part))
+            .ok_or_else(|| unknown_subcommand(command.name, subcommand))
     }
 }
 
 /// Unsupported Redis commands, each with a hint for the error message.
-const INSTEAD: [(&str, &str); 9] = [
+const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
     ("migrate", "each node has all keys"),
     ("swapdb", "there is one database"),
     (
@@ -261,29 +267,29 @@ const INSTEAD: [(&str, &str); 9] = [
     ("shutdown", "stop the process"),
 ];
 
-fn unknown(words: &[&[u8]]) -> ErrorReply {
+fn unknown_command(argv: &[&[u8]]) -> ErrorReply {
     /// Maximum number of bytes of each argument to quote in the error.
-    const SHOWN: usize = 128;
-    let shown = |word: &[u8]| {
-        let word = &word[..word.len().min(SHOWN)];
-        format!("'{}'", String::from_utf8_lossy(word))
+    const MAX_QUOTED_LEN: usize = 128;
+    let quote = |arg: &[u8]| {
+        let arg = &arg[..arg.len().min(MAX_QUOTED_LEN)];
+        format!("'{}'", String::from_utf8_lossy(arg))
     };
-    let arguments = words[1..].iter().take(4).map(|word| shown(word) + " ");
+    let arguments = argv[1..].iter().take(4).map(|arg| quote(arg) + " ");
     let arguments: String = arguments.collect();
-    let name = shown(words[0]);
-    let mut instead = INSTEAD.iter();
-    if let Some((_, instead)) = instead.find(|(name, _)| is(words[0], name)) {
-        return ErrorReply::new(format!("ERR unknown command {name} here: {instead}"));
+    let name = quote(argv[0]);
+    let mut hints = UNSUPPORTED_HINTS.iter();
+    if let Some((_, hint)) = hints.find(|(name, _)| is(argv[0], name)) {
+        return ErrorReply::new(format!("ERR unknown command {name} here: {hint}"));
     }
     ErrorReply::new(format!(
         "ERR unknown command {name}, with args beginning with: {arguments}"
     ))
 }
 
-fn unknown_part(command: &str, part: &[u8]) -> ErrorReply {
-    let part = String::from_utf8_lossy(&part[..part.len().min(128)]);
+fn unknown_subcommand(command: &str, subcommand: &[u8]) -> ErrorReply {
+    let subcommand = String::from_utf8_lossy(&subcommand[..subcommand.len().min(128)]);
     let command = command.to_uppercase();
     ErrorReply::new(format!(
-        "ERR unknown subcommand '{part}'. Try {command} HELP."
+        "ERR unknown subcommand '{subcommand}'. Try {command} HELP."
     ))
 }

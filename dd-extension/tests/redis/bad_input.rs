@@ -20,10 +20,10 @@ async fn what_is_no_command_ends_the_connection() {
     ] {
         let mut client = served.connect();
         client.send(bytes.as_bytes());
-        let said = client.rest();
+        let reply_text = client.rest();
         assert!(
-            said.is_empty() || said.starts_with("-ERR Protocol error"),
-            "{said}"
+            reply_text.is_empty() || reply_text.starts_with("-ERR Protocol error"),
+            "{reply_text}"
         );
     }
     assert_eq!(served.connect().ask("PING"), "+PONG");
@@ -49,9 +49,9 @@ async fn who_speaks_http_is_disconnected_before_anything_is_done() {
                     break;
                 }
             }
-            let said = client.rest();
+            let reply_text = client.rest();
             let is_page = !request.starts_with("MULTI") && !request.starts_with("OPTIONS");
-            assert!(said.is_empty() || !is_page, "{request}: {said}");
+            assert!(reply_text.is_empty() || !is_page, "{request}: {reply_text}");
             assert_eq!(served.connect().ask("EXISTS webpage"), ":0", "{request}");
         }
     }
@@ -120,7 +120,7 @@ async fn of_commands_that_come_at_once_only_those_are_refused_that_pass_a_limit(
     ];
     client.send(&commands.map(request).concat());
     let replies = commands.map(|_| client.reply());
-    let said = [
+    let reply_text = [
         "+OK",
         "-ERR a key",
         "-ERR",
@@ -130,8 +130,8 @@ async fn of_commands_that_come_at_once_only_those_are_refused_that_pass_a_limit(
         "-ERR wrong",
         ":3",
     ];
-    for (reply, said) in replies.iter().zip(said) {
-        assert!(reply.starts_with(said), "{replies:?}");
+    for (reply, reply_text) in replies.iter().zip(reply_text) {
+        assert!(reply.starts_with(reply_text), "{replies:?}");
     }
     assert_eq!(client.ask("SMEMBERS set"), "*[\"three\"]");
     assert_eq!(served.store.status().unwrap().conflicts.len(), 0);

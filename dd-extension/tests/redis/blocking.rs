@@ -10,7 +10,7 @@ use crate::client::{Client, request};
 use crate::served::Served;
 
 /// Waits until `count` clients are blocked on the server at `address`.
-pub(crate) fn until_waiting(address: SocketAddr, count: usize) {
+pub(crate) fn wait_until_blocked(address: SocketAddr, count: usize) {
     let mut client = Client::connect(address);
     let begin = Instant::now();
     while !client
@@ -23,13 +23,13 @@ pub(crate) fn until_waiting(address: SocketAddr, count: usize) {
 }
 
 /// Blocks one new client on each of `commands`, in order.
-pub(crate) fn waiting<const N: usize>(node: &Served, commands: [&str; N]) -> [Client; N] {
+pub(crate) fn block_clients<const N: usize>(node: &Served, commands: [&str; N]) -> [Client; N] {
     let mut count = 0;
     commands.map(|command| {
         let mut client = node.connect();
         client.send(format!("{command}\r\n").as_bytes());
         count += 1;
-        until_waiting(node.address(), count);
+        wait_until_blocked(node.address(), count);
         client
     })
 }
@@ -38,7 +38,7 @@ pub(crate) fn waiting<const N: usize>(node: &Served, commands: [&str; N]) -> [Cl
 async fn who_came_first_is_served_first() {
     let served = Served::alone().await;
     let mut client = served.connect();
-    let clients = waiting(
+    let clients = block_clients(
         &served,
         [
             "BLPOP q 0",
@@ -59,7 +59,7 @@ async fn who_came_first_is_served_first() {
         r#"*["q", "b"]"#,
     ];
     assert_eq!(replies, expected);
-    until_waiting(served.address(), 0);
+    wait_until_blocked(served.address(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,7 +76,7 @@ async fn whatever_fills_a_list_serves_those_who_wait() {
     ] {
         client.ask("DEL from");
         client.ask("RPUSH from x");
-        let [mut waits] = waiting(&served, ["BLPOP q 0"]);
+        let [mut blocked] = block_clients(&served, ["BLPOP q 0"]);
         if fill == "EVAL" {
             let push = |queue: &mut dd_extension::types::ListEdit<'_, Vec<u8>>| {
                 queue.push_back(&b"rust"[..]);
@@ -85,16 +85,17 @@ async fn whatever_fills_a_list_serves_those_who_wait() {
         } else {
             client.ask(fill);
         }
-        assert_eq!(waits.reply(), format!(r#"*["q", "{taken}"]"#), "{fill}");
+        assert_eq!(blocked.reply(), format!(r#"*["q", "{taken}"]"#), "{fill}");
     }
     // An element moved by one blocked client unblocks the next.
-    let [mut last, mut moves] = waiting(&served, ["BLPOP end 0", "BLMOVE q end LEFT RIGHT 0"]);
+    let [mut last, mut mover] =
+        block_clients(&served, ["BLPOP end 0", "BLMOVE q end LEFT RIGHT 0"]);
     client.ask("MULTI");
     client.ask("SET q text");
     client.ask("DEL q");
     client.ask("RPUSH q far");
     client.ask("EXEC");
-    assert_eq!(moves.reply(), r#""far""#);
+    assert_eq!(mover.reply(), r#""far""#);
     assert_eq!(last.reply(), r#"*["end", "far"]"#);
 }
 
@@ -102,31 +103,31 @@ async fn whatever_fills_a_list_serves_those_who_wait() {
 async fn clients_are_told_to_wait_no_longer() {
     let served = Served::alone().await;
     let mut client = served.connect();
-    let mut waits = served.connect();
-    let id = waits.ask("CLIENT ID").replace(':', "");
+    let mut blocked = served.connect();
+    let id = blocked.ask("CLIENT ID").replace(':', "");
     assert_eq!(client.ask(&format!("CLIENT UNBLOCK {id}")), ":0");
     for (how, reply) in [
         ("", "*nothing"),
         ("TIMEOUT", "*nothing"),
         ("ERROR", "-UNBLOCKED client unblocked via CLIENT UNBLOCK"),
     ] {
-        waits.send(b"BZMPOP 0 1 z MIN\r\n");
-        until_waiting(served.address(), 1);
+        blocked.send(b"BZMPOP 0 1 z MIN\r\n");
+        wait_until_blocked(served.address(), 1);
         assert_eq!(client.ask(&format!("CLIENT UNBLOCK {id} {how}")), ":1");
-        assert_eq!(waits.reply(), reply);
+        assert_eq!(blocked.reply(), reply);
     }
     assert_eq!(client.ask("ZADD z 1 a 2 b"), ":2");
-    assert_eq!(waits.ask("BZMPOP 0 1 z MAX"), r#"*["z", *[*["b", "2"]]]"#);
+    assert_eq!(blocked.ask("BZMPOP 0 1 z MAX"), r#"*["z", *[*["b", "2"]]]"#);
 }
 
 /// A blocking pop sends the same notifications as if the element had already been there.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_taken_is_notified_as_taken() {
     let served = Served::alone().await;
-    let [mut client, mut listens] = [(); 2].map(|()| served.connect());
+    let [mut client, mut subscriber] = [(); 2].map(|()| served.connect());
     client.ask("CONFIG SET notify-keyspace-events Elzt");
-    listens.ask("PSUBSCRIBE *");
-    let [mut waits] = waiting(&served, ["BRPOP l 0"]);
+    subscriber.ask("PSUBSCRIBE *");
+    let [mut blocked] = block_clients(&served, ["BRPOP l 0"]);
     for command in [
         "RPUSH l 1",
         "RPUSH l 2 3 4",
@@ -142,7 +143,7 @@ async fn what_is_taken_is_notified_as_taken() {
     ] {
         client.ask(command);
     }
-    waits.reply();
+    blocked.reply();
     let events = [
         "rpush l",
         "rpop l",
@@ -161,34 +162,34 @@ async fn what_is_taken_is_notified_as_taken() {
     for event in events {
         let (event, name) = event.split_once(' ').unwrap();
         let expected = format!(r#"*["pmessage", "*", "__keyevent@0__:{event}", "{name}"]"#);
-        assert_eq!(listens.reply(), expected);
+        assert_eq!(subscriber.reply(), expected);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_waits_gets_messages_meanwhile() {
     let served = Served::alone().await;
-    let [mut client, mut waits] = [(); 2].map(|()| served.connect());
-    waits.ask("HELLO 3");
-    waits.ask("SUBSCRIBE news");
-    waits.send(b"BLPOP q 0\r\n");
-    until_waiting(served.address(), 1);
+    let [mut client, mut blocked] = [(); 2].map(|()| served.connect());
+    blocked.ask("HELLO 3");
+    blocked.ask("SUBSCRIBE news");
+    blocked.send(b"BLPOP q 0\r\n");
+    wait_until_blocked(served.address(), 1);
     assert_eq!(client.ask("PUBLISH news hello"), ":1");
-    assert_eq!(waits.reply(), r#">["message", "news", "hello"]"#);
+    assert_eq!(blocked.reply(), r#">["message", "news", "hello"]"#);
     client.ask("RPUSH q 1");
-    assert_eq!(waits.reply(), r#"*["q", "1"]"#);
+    assert_eq!(blocked.reply(), r#"*["q", "1"]"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_types_are_waited_out() {
     let served = Served::alone().await;
     let mut client = served.connect();
-    let [mut waits, mut moves] = waiting(&served, ["BLPOP a b 0", "BRPOPLPUSH from a 0"]);
+    let [mut blocked, mut mover] = block_clients(&served, ["BLPOP a b 0", "BRPOPLPUSH from a 0"]);
     client.ask("SET a text");
     client.ask("RPUSH b 1");
-    assert_eq!(waits.reply(), r#"*["b", "1"]"#);
+    assert_eq!(blocked.reply(), r#"*["b", "1"]"#);
     client.ask("RPUSH from 1");
-    assert!(moves.reply().starts_with("-WRONGTYPE"));
+    assert!(mover.reply().starts_with("-WRONGTYPE"));
     assert_eq!(client.ask("LRANGE from 0 -1"), r#"*["1"]"#);
 }
 
@@ -196,9 +197,9 @@ async fn other_types_are_waited_out() {
 async fn who_has_gone_takes_nothing() {
     let served = Served::alone().await;
     let mut client = served.connect();
-    let [gone, mut stays] = waiting(&served, ["BLPOP q 0", "BLPOP q 0"]);
+    let [gone, mut stays] = block_clients(&served, ["BLPOP q 0", "BLPOP q 0"]);
     drop(gone);
-    until_waiting(served.address(), 1);
+    wait_until_blocked(served.address(), 1);
     client.ask("RPUSH q 1 2");
     assert_eq!(stays.reply(), r#"*["q", "1"]"#);
     assert_eq!(client.ask("LRANGE q 0 -1"), r#"*["2"]"#);
@@ -247,7 +248,7 @@ async fn each_element_is_taken_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn elements_of_other_nodes_serve_those_who_wait() {
     let nodes = Served::three().await;
-    let [mut first, mut second] = waiting(&nodes[0], ["BLPOP q 0", "BLPOP q 0"]);
+    let [mut first, mut second] = block_clients(&nodes[0], ["BLPOP q 0", "BLPOP q 0"]);
     nodes[1].connect().ask("RPUSH q 1");
     assert_eq!(first.reply(), r#"*["q", "1"]"#);
     nodes[2].connect().ask("RPUSH q 2");
@@ -271,7 +272,7 @@ async fn clients_wait_for_so_many_lists_at_most() {
         let mut worker = served.connect();
         worker.send(&command(&names));
         workers.push(worker);
-        until_waiting(served.address(), workers.len());
+        wait_until_blocked(served.address(), workers.len());
     }
     let mut client = served.connect();
     client.send(&command(" q"));
@@ -282,7 +283,7 @@ async fn clients_wait_for_so_many_lists_at_most() {
     client.ask("RPUSH 77 x");
     assert_eq!(workers[77 % CLIENTS].reply(), r#"*["77", "x"]"#);
     client.send(&command(" q"));
-    until_waiting(served.address(), CLIENTS);
+    wait_until_blocked(served.address(), CLIENTS);
 }
 
 #[tokio::test(flavor = "multi_thread")]

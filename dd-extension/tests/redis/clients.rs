@@ -6,7 +6,7 @@ use std::time::Duration;
 use dd_extension::redis::{NoNotifications, RedisConfig};
 
 use crate::client::{Client, request};
-use crate::cluster::until;
+use crate::cluster::wait_for_reply;
 use crate::served::Served;
 
 /// Returns the text of `reply`, with escaped line breaks restored.
@@ -233,8 +233,8 @@ async fn each_node_counts_the_keys_that_expired() {
     }
     assert_eq!(clients[0].ask("DEL deleted"), ":1");
     for client in &mut clients {
-        until(client, "EXISTS stays", ":1");
-        until(client, "DBSIZE", ":1");
+        wait_for_reply(client, "EXISTS stays", ":1");
+        wait_for_reply(client, "DBSIZE", ":1");
         assert_eq!(info(client)["expired_keys"], "2");
     }
 }

@@ -9,15 +9,15 @@ use crate::client::Client;
 use crate::served::Served;
 
 /// Repeats `command` until it returns `reply`.
-pub(crate) fn until(client: &mut Client, command: &str, reply: &str) {
+pub(crate) fn wait_for_reply(client: &mut Client, command: &str, reply: &str) {
     let begin = Instant::now();
     loop {
         let now = client.ask(command);
         if now == reply {
             return;
         }
-        let is_over = begin.elapsed() > Duration::from_secs(60);
-        assert!(!is_over, "{command}: {now} instead of {reply}");
+        let timed_out = begin.elapsed() > Duration::from_secs(60);
+        assert!(!timed_out, "{command}: {now} instead of {reply}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -50,8 +50,8 @@ async fn all_nodes_read_what_one_writes() {
         ("DEL zset", "EXISTS zset", ":0"),
     ] {
         a.ask(write);
-        until(&mut b, read, reply);
-        until(&mut c, read, reply);
+        wait_for_reply(&mut b, read, reply);
+        wait_for_reply(&mut c, read, reply);
     }
     assert_eq!(a.ask("SET last 1"), "+OK");
     assert_eq!(a.ask("WAIT 2 60000"), ":2");
@@ -60,7 +60,7 @@ async fn all_nodes_read_what_one_writes() {
     // `WAIT` does not wait for more replicas than exist.
     assert_eq!(a.ask("WAIT 9 60000"), ":2");
     c.ask("FLUSHALL");
-    until(&mut a, "DBSIZE", ":0");
+    wait_for_reply(&mut a, "DBSIZE", ":0");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,14 +80,14 @@ async fn concurrent_writes_are_merged_by_type() {
         }
     }
     for client in &mut clients {
-        until(client, "GET hits", "\"150\"");
-        until(client, "GET sum", "\"15\"");
-        until(client, "SCARD set", ":150");
-        until(client, "HVALS hash", r#"*["102", "102", "96"]"#);
-        until(client, "ZSCORE zset m", "\"75\"");
-        until(client, "BITCOUNT bits", ":150");
-        until(client, "GET numbers", r#""\x00\x00\x01,""#);
-        until(client, "PFCOUNT seen", ":151");
+        wait_for_reply(client, "GET hits", "\"150\"");
+        wait_for_reply(client, "GET sum", "\"15\"");
+        wait_for_reply(client, "SCARD set", ":150");
+        wait_for_reply(client, "HVALS hash", r#"*["102", "102", "96"]"#);
+        wait_for_reply(client, "ZSCORE zset m", "\"75\"");
+        wait_for_reply(client, "BITCOUNT bits", ":150");
+        wait_for_reply(client, "GET numbers", r#""\x00\x00\x01,""#);
+        wait_for_reply(client, "PFCOUNT seen", ":151");
     }
 }
 
@@ -226,25 +226,25 @@ async fn subscribers_are_counted_on_all_nodes() {
     nodes[2].connect().ask("PING");
     let mut other = nodes[2].connect();
     other.ask("PSUBSCRIBE n*");
-    until(
+    wait_for_reply(
         &mut a,
         "PUBSUB NUMSUB news none",
         r#"*["news", :2, "none", :0]"#,
     );
-    until(&mut a, "PUBSUB NUMPAT", ":1");
+    wait_for_reply(&mut a, "PUBSUB NUMPAT", ":1");
     assert_eq!(a.ask("PUBSUB CHANNELS n*"), r#"*["news"]"#);
     assert_eq!(a.ask("PUBLISH news hello"), ":3");
     assert_eq!(a.ask("DBSIZE"), ":0");
     drop((c, other));
-    until(&mut a, "PUBSUB NUMSUB news", r#"*["news", :1]"#);
-    until(&mut a, "PUBSUB NUMPAT", ":0");
+    wait_for_reply(&mut a, "PUBSUB NUMSUB news", r#"*["news", :1]"#);
+    wait_for_reply(&mut a, "PUBSUB NUMPAT", ":0");
     // Sharded (Redis Cluster) channels are counted separately.
     let mut shard = nodes[1].connect();
     assert_eq!(
         shard.ask("SSUBSCRIBE news"),
         r#"*["ssubscribe", "news", :1]"#
     );
-    until(&mut a, "PUBSUB SHARDNUMSUB news", r#"*["news", :1]"#);
+    wait_for_reply(&mut a, "PUBSUB SHARDNUMSUB news", r#"*["news", :1]"#);
     assert_eq!(a.ask("PUBSUB SHARDCHANNELS"), r#"*["news"]"#);
     assert_eq!(a.ask("SPUBLISH news hi"), ":1");
     assert_eq!(shard.reply(), r#"*["smessage", "news", "hi"]"#);
@@ -258,7 +258,7 @@ async fn a_reader_does_whatever_needs_no_writing() {
     let [mut client, mut other] = [&served, &reader].map(Served::connect);
     client.ask("SET k 1");
     client.ask("XADD s 1-1 a 1");
-    until(&mut other, "XLEN s", ":1");
+    wait_for_reply(&mut other, "XLEN s", ":1");
     assert!(other.ask("ROLE").starts_with(r#"*["slave", "#));
     let script = "return redis.call('get', KEYS[1])";
     assert_eq!(other.ask(&format!("EVAL \"{script}\" 1 k")), "\"1\"");
@@ -278,7 +278,7 @@ async fn a_reader_does_whatever_needs_no_writing() {
         assert!(other.ask(command).starts_with("-READONLY "), "{command}");
     }
     other.send(b"XREAD BLOCK 0 STREAMS s $\r\n");
-    crate::blocking::until_waiting(reader.address(), 1);
+    crate::blocking::wait_until_blocked(reader.address(), 1);
     client.ask("XADD s 2-2 b 2");
     assert_eq!(other.reply(), r#"*[*["s", *[*["2-2", *["b", "2"]]]]]"#);
 }

@@ -5,15 +5,15 @@ use std::net::SocketAddr;
 
 use dd_testkit::redis::Redis;
 
-use crate::blocking::until_waiting;
+use crate::blocking::wait_until_blocked;
 use crate::client::Client;
 use crate::served::Served;
 
 /// The steps of a conversation. Each is a client name followed by a command to send, `<` and an
 /// expected reply, or `...` if the client should be blocked.
-type Talk = &'static [&'static str];
+type Conversation = &'static [&'static str];
 
-const TALKS: [Talk; 6] = [
+const CONVERSATIONS: [Conversation; 6] = [
     // A client that turned replies off still receives pub/sub messages.
     &[
         "a CLIENT REPLY OFF",
@@ -115,16 +115,16 @@ const TALKS: [Talk; 6] = [
     ],
 ];
 
-fn hold(address: SocketAddr, talk: Talk) {
+fn play(address: SocketAddr, conversation: Conversation) {
     let mut clients = [(); 2].map(|()| Client::connect(address));
     clients[0].ask("FLUSHALL");
-    for line in talk {
-        let (name, said) = line.split_once(' ').unwrap();
+    for line in conversation {
+        let (name, step) = line.split_once(' ').unwrap();
         let client = &mut clients[usize::from(name == "b")];
-        match said.strip_prefix('<') {
-            Some(reply) => assert_eq!(client.reply(), reply, "{line} in {talk:#?}"),
-            None if said == "..." => until_waiting(address, 1),
-            None => client.send(format!("{said}\r\n").as_bytes()),
+        match step.strip_prefix('<') {
+            Some(reply) => assert_eq!(client.reply(), reply, "{line} in {conversation:#?}"),
+            None if step == "..." => wait_until_blocked(address, 1),
+            None => client.send(format!("{step}\r\n").as_bytes()),
         }
     }
 }
@@ -132,7 +132,9 @@ fn hold(address: SocketAddr, talk: Talk) {
 #[tokio::test(flavor = "multi_thread")]
 async fn several_clients_are_told_what_redis_tells_them() {
     let served = Served::alone().await;
-    TALKS.iter().for_each(|talk| hold(served.address(), talk));
+    CONVERSATIONS
+        .iter()
+        .for_each(|conversation| play(served.address(), conversation));
 }
 
 #[test]
@@ -140,5 +142,7 @@ fn redis_tells_them_so() {
     let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };
-    TALKS.iter().for_each(|talk| hold(redis.address(), talk));
+    CONVERSATIONS
+        .iter()
+        .for_each(|conversation| play(redis.address(), conversation));
 }

@@ -8,7 +8,7 @@ use dd_testkit::redis::Redis;
 use crate::client::Client;
 use crate::served::Served;
 
-/// Command templates. A word in braces is a placeholder from `KINDS`. Everything after a `?` is
+/// Command templates. A word in braces is a placeholder from `PLACEHOLDERS`. Everything after a `?` is
 /// optional, and a leading `~` marks a reply whose elements are unordered.
 const COMMANDS: &str = "
 GET {key}
@@ -177,7 +177,7 @@ COPY {stream} {stream} ?REPLACE
 ";
 
 /// The possible values of each placeholder.
-const KINDS: [(&str, &str); 23] = [
+const PLACEHOLDERS: [(&str, &str); 23] = [
     ("{key}", "a a b b c"),
     ("{member}", "x y z 1 2"),
     ("{value}", "1 7 -3 10 1.5 text 3.0 1e3"),
@@ -220,7 +220,7 @@ fn command(templates: &[&str], random: &mut Rng) -> String {
             Some(word) => word,
             None => word,
         };
-        let kind = KINDS.iter().find(|(kind, _)| *kind == word);
+        let kind = PLACEHOLDERS.iter().find(|(kind, _)| *kind == word);
         let choices = kind.map(|(_, choices)| choices.split(' ').collect::<Vec<_>>());
         words.push(choices.map_or(word, |choices| one_of(&choices, random)));
     }
@@ -254,9 +254,9 @@ fn is_same(here: &str, there: &str) -> bool {
 }
 
 /// Returns true if our reply to `command` differs from the real Redis's.
-fn differ(command: &str, own: &str, real: &str) -> bool {
+fn differ(command: &str, ours: &str, real: &str) -> bool {
     let are_in_order = !command.starts_with('~');
-    let (a, b) = (parts(own, are_in_order), parts(real, are_in_order));
+    let (a, b) = (parts(ours, are_in_order), parts(real, are_in_order));
     // Times may differ if the clock ticks over to the next second between the two replies.
     let seconds = |reply: &str| {
         reply
@@ -265,7 +265,7 @@ fn differ(command: &str, own: &str, real: &str) -> bool {
     };
     let is_time = command.starts_with("TTL") || command.starts_with("EXPIRETIME");
     let is_near = is_time
-        && seconds(own)
+        && seconds(ours)
             .zip(seconds(real))
             .is_some_and(|(a, b)| a > 0 && (a - b).abs() <= 1);
     let is_same = a.len() == b.len() && a.iter().zip(&b).all(|(a, b)| is_same(a, b));
@@ -284,23 +284,23 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
             client.ask("FLUSHALL");
         }
         let commands: Vec<String> = (0..100).map(|_| command(&templates, &mut random)).collect();
-        let most = if seed % 2 == 0 { 1 } else { 20 };
-        let (mut said, mut differs) = (0, false);
-        while said < commands.len() && !differs {
-            let begun = said;
-            said = commands.len().min(said + random.range(1, most));
-            let sent = commands[begun..said].iter();
+        let max_batch = if seed % 2 == 0 { 1 } else { 20 };
+        let (mut sent_count, mut differs) = (0, false);
+        while sent_count < commands.len() && !differs {
+            let begun = sent_count;
+            sent_count = commands.len().min(sent_count + random.range(1, max_batch));
+            let sent = commands[begun..sent_count].iter();
             let sent: String = sent
                 .map(|command| format!("{}\r\n", command.trim_start_matches('~')))
                 .collect();
             clients
                 .iter_mut()
                 .for_each(|client| client.send(sent.as_bytes()));
-            for (at, command) in commands.iter().enumerate().take(said).skip(begun) {
-                let [own, real] = clients.each_mut().map(Client::reply);
-                if !differs && differ(command, &own, &real) {
+            for (at, command) in commands.iter().enumerate().take(sent_count).skip(begun) {
+                let [ours, real] = clients.each_mut().map(Client::reply);
+                if !differs && differ(command, &ours, &real) {
                     let before = commands[at.saturating_sub(5)..=at].join("; ");
-                    differences.push(format!("{before}\n    {own}\n    {real}\n"));
+                    differences.push(format!("{before}\n    {ours}\n    {real}\n"));
                     differs = true;
                 }
             }

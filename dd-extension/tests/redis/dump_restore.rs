@@ -2,7 +2,7 @@
 
 use dd_testkit::redis::Redis;
 
-use crate::replies::in_order;
+use crate::replies::sorted_reply;
 use crate::served::Served;
 
 /// Builds an argument list of `count` elements, to append to a command.
@@ -55,16 +55,16 @@ async fn values_go_from_redis_to_a_node_and_back() {
         there.ask("DEL k");
         here.ask("DEL k");
         there.ask(&written);
-        let expected = in_order(&there.ask(read));
+        let expected = sorted_reply(&there.ask(read));
         let start = &written[..written.len().min(40)];
         assert_eq!(there.ask(&move_here), "+OK", "{start}");
-        assert_eq!(in_order(&here.ask(read)), expected, "{start}");
+        assert_eq!(sorted_reply(&here.ask(read)), expected, "{start}");
         let dumped = here.ask("DUMP k");
         assert_eq!(
             there.ask(&format!("RESTORE k 0 {dumped} REPLACE")),
             "+OK",
             "{start}"
         );
-        assert_eq!(in_order(&there.ask(read)), expected, "{start}");
+        assert_eq!(sorted_reply(&there.ask(read)), expected, "{start}");
     }
 }

@@ -47,8 +47,8 @@ const REPLIES: [(&str, &str); 24] = [
 
 fn check(client: &mut Client) {
     for (command, reply) in REPLIES {
-        let said = client.ask(command);
-        assert!(said.starts_with(reply), "{command}: {said}");
+        let reply_text = client.ask(command);
+        assert!(reply_text.starts_with(reply), "{command}: {reply_text}");
     }
     // Flags in a script's shebang line can allow it to run anyway.
     let run = |client: &mut Client, script: &[u8]| client.ask_bytes(&[b"EVAL", script, b"0"]);

@@ -25,10 +25,10 @@ use crate::client::Client;
 use crate::served::Served;
 
 /// Commands that send one reply per channel or pattern.
-const LISTENING: [&str; 4] = ["subscribe", "unsubscribe", "psubscribe", "punsubscribe"];
+const SUBSCRIBE_COMMANDS: [&str; 4] = ["subscribe", "unsubscribe", "psubscribe", "punsubscribe"];
 
 /// Marks a reply where this server differs from Redis.
-const INSTEAD: &str = "    = ";
+const OVERRIDE: &str = "    = ";
 
 fn files() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/redis/replies");
@@ -41,40 +41,40 @@ fn files() -> Vec<PathBuf> {
 }
 
 /// Runs the commands in `text`, and returns a transcript with the actual replies.
-fn converse(address: SocketAddr, text: &str) -> String {
+fn transcript(address: SocketAddr, text: &str) -> String {
     let mut client = Client::connect(address);
     client.ask("FLUSHALL");
-    let mut said = String::new();
+    let mut actual = String::new();
     for line in text.lines() {
-        if line.starts_with("    ") && !line.starts_with(INSTEAD) {
+        if line.starts_with("    ") && !line.starts_with(OVERRIDE) {
             continue;
         }
-        said += &format!("{line}\n");
-        if line.starts_with(INSTEAD) {
+        actual += &format!("{line}\n");
+        if line.starts_with(OVERRIDE) {
             continue;
         }
         let command = line.trim_start_matches(['~', '!']);
         let mut words = command.split(' ');
-        let is_listening = words
+        let is_subscription = words
             .next()
-            .is_some_and(|word| LISTENING.contains(&&*word.to_ascii_lowercase()));
+            .is_some_and(|word| SUBSCRIBE_COMMANDS.contains(&&*word.to_ascii_lowercase()));
         let mut reply = client.ask(command);
         if line.starts_with('~') {
-            reply = in_order(&reply);
+            reply = sorted_reply(&reply);
         }
         if line.starts_with('!') {
             continue;
         }
-        said += &format!("    {reply}\n");
-        for _ in 1..if is_listening { words.count() } else { 1 } {
-            said += &format!("    {}\n", client.reply());
+        actual += &format!("    {reply}\n");
+        for _ in 1..if is_subscription { words.count() } else { 1 } {
+            actual += &format!("    {}\n", client.reply());
         }
     }
-    said
+    actual
 }
 
 /// Sorts the elements of an aggregate reply.
-pub(crate) fn in_order(reply: &str) -> String {
+pub(crate) fn sorted_reply(reply: &str) -> String {
     let Some((kind, parts)) = reply.split_once('[') else {
         return reply.to_owned();
     };
@@ -89,22 +89,22 @@ async fn replies_are_those_of_redis() {
     let mut differences = String::new();
     for file in files() {
         let text = std::fs::read_to_string(&file).unwrap();
-        let said = converse(served.address(), &text);
+        let actual = transcript(served.address(), &text);
         let mut command = "";
-        let mut lines = text.lines().zip(said.lines()).peekable();
-        while let Some((expected, said)) = lines.next() {
-            let instead = lines.next_if(|(next, _)| next.starts_with(INSTEAD));
-            let expected = instead.map_or(expected.to_owned(), |(instead, _)| {
-                instead.replacen(INSTEAD, "    ", 1)
+        let mut lines = text.lines().zip(actual.lines()).peekable();
+        while let Some((expected, actual)) = lines.next() {
+            let overridden = lines.next_if(|(next, _)| next.starts_with(OVERRIDE));
+            let expected = overridden.map_or(expected.to_owned(), |(overridden, _)| {
+                overridden.replacen(OVERRIDE, "    ", 1)
             });
-            if expected != said {
-                differences += &format!("{command}\n{expected}\n{said}\n");
+            if expected != actual {
+                differences += &format!("{command}\n{expected}\n{actual}\n");
             }
-            if !said.starts_with(' ') {
-                command = said;
+            if !actual.starts_with(' ') {
+                command = actual;
             }
         }
-        if text.lines().count() != said.lines().count() {
+        if text.lines().count() != actual.lines().count() {
             differences += "there are more or fewer replies\n";
         }
     }
@@ -138,11 +138,11 @@ fn redis_says_so() {
     };
     for file in files() {
         let text = std::fs::read_to_string(&file).unwrap();
-        let said = converse(redis.address(), &text);
+        let actual = transcript(redis.address(), &text);
         if std::env::var_os("RECORD").is_some() {
-            std::fs::write(&file, said).unwrap();
+            std::fs::write(&file, actual).unwrap();
         } else {
-            assert_eq!(text, said, "{}", file.display());
+            assert_eq!(text, actual, "{}", file.display());
         }
     }
 }

@@ -9,9 +9,9 @@ use dd_extension::redis::{MAX_SCRIPT, MAX_SCRIPT_TIME, RedisConfig};
 use dd_extension::status_page::StatusPage;
 use tokio::time::timeout;
 
-use crate::blocking::until_waiting;
+use crate::blocking::wait_until_blocked;
 use crate::client::{Client, request};
-use crate::cluster::until;
+use crate::cluster::wait_for_reply;
 use crate::served::Served;
 
 /// Sends a script without waiting for its reply.
@@ -26,7 +26,7 @@ fn run(client: &mut Client, code: &str) -> String {
 
 /// Retries `SCRIPT KILL` until it kills a running script.
 fn kill(client: &mut Client) {
-    until(client, "SCRIPT KILL", "+OK");
+    wait_for_reply(client, "SCRIPT KILL", "+OK");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,7 +118,7 @@ async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
         assert!(writer.reply().starts_with(':'));
     }
     assert_eq!(other.ask("MGET a n"), r#"*["1", "32"]"#);
-    until(&mut other, "GET b", "\"1\"");
+    wait_for_reply(&mut other, "GET b", "\"1\"");
     // A read-only script does not take the write lock.
     looping.send(&request(&[b"EVAL_RO", b"while true do end", b"0"]));
     assert_eq!(other.ask("SET a 3"), "+OK");
@@ -144,9 +144,9 @@ async fn a_script_that_was_just_begun_can_be_killed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
     let served = Served::alone().await;
-    let [mut looping, mut waiting, mut listener, mut other] = [0; 4].map(|_| served.connect());
-    waiting.send(b"BLPOP q 0\r\n");
-    until_waiting(served.address(), 1);
+    let [mut looping, mut blocked, mut listener, mut other] = [0; 4].map(|_| served.connect());
+    blocked.send(b"BLPOP q 0\r\n");
+    wait_until_blocked(served.address(), 1);
     begin(
         &mut looping,
         "redis.call('rpush', 'q', 'a') while true do end",
@@ -168,7 +168,7 @@ async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
         "they waited for the script"
     );
     assert_eq!(other.ask("RPUSH q b"), ":1");
-    assert_eq!(waiting.reply(), r#"*["q", "b"]"#);
+    assert_eq!(blocked.reply(), r#"*["q", "b"]"#);
 }
 
 // A single worker thread checks that a waiting client does not block the runtime.
@@ -209,7 +209,7 @@ async fn who_waits_for_long_is_told_that_the_server_is_busy() {
     let served = Served::alone_with(config).await;
     let (mut looping, mut other) = (served.connect(), served.connect());
     begin(&mut looping, "while true do end");
-    until(
+    wait_for_reply(
         &mut other,
         "SET a 1",
         "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
@@ -342,7 +342,7 @@ async fn other_nodes_see_all_writes_of_a_script_together() {
     // A script can write more keys than fit in one atomic group.
     let many = "for n = 1, 1000 do redis.call('set', 'k' .. n, n) end return redis.call('dbsize')";
     assert_eq!(run(&mut a, many), ":1002");
-    until(&mut b, "DBSIZE", ":1002");
+    wait_for_reply(&mut b, "DBSIZE", ":1002");
 }
 
 /// Runs typical application scripts on two nodes concurrently. The cases match the table in
@@ -375,9 +375,9 @@ async fn scripts_on_two_nodes_are_merged_by_what_they_call() {
     let code = "local n = redis.call('get', 'last') or 0 redis.call('set', 'last', n + 1)";
     each(&mut clients, code);
     for client in &mut clients {
-        until(client, "GET n", "\"200\"");
-        until(client, "ZCARD window", ":200");
-        until(client, "HGET h all", "\"200\"");
+        wait_for_reply(client, "GET n", "\"200\"");
+        wait_for_reply(client, "ZCARD window", ":200");
+        wait_for_reply(client, "HGET h all", "\"200\"");
         assert_eq!(client.ask("EXPIRETIME n").len(), ":1700000000".len());
     }
     clients[0].ask("WAIT 2 60000");

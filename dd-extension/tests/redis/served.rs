@@ -46,11 +46,11 @@ impl Served {
         let b = Self::start("b", Some(&a), RedisConfig::default()).await;
         let c = Self::start("c", Some(&a), RedisConfig::default()).await;
         let all = [a, b, c];
-        let is_whole = |node: &Self| {
+        let is_connected = |node: &Self| {
             let peers = node.store.status().unwrap().replica.peers;
             peers.len() == 2 && peers.iter().all(|peer| peer.up)
         };
-        while !all.iter().all(is_whole) {
+        while !all.iter().all(is_connected) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         for node in &all {
@@ -74,8 +74,8 @@ impl Served {
 
     /// Starts a node that stays in the loading state, because its only peer never comes up.
     pub(crate) async fn loading() -> Self {
-        let nobody = dd_testkit::free_address().unwrap().to_string();
-        let config = dev("a").peer("b", nobody);
+        let unused_address = dd_testkit::free_address().unwrap().to_string();
+        let config = dev("a").peer("b", unused_address);
         Self::over(config, None, RedisConfig::default(), StoreConfig::default()).await
     }
 

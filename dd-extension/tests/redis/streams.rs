@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use dd_extension::Key;
 use dd_extension::redis::{MAX_CONSUMERS, MAX_GROUPS, MAX_PENDING, RedisStream};
 
-use crate::blocking::waiting;
-use crate::cluster::until;
+use crate::blocking::block_clients;
+use crate::cluster::wait_for_reply;
 use crate::served::Served;
 
 /// Extracts the entry IDs from `reply`.
@@ -36,20 +36,20 @@ async fn entries_of_all_nodes_stay_in_one_order() {
     assert_eq!(all.len(), 3 * EACH, "no two nodes make the same id");
     let mut clients = nodes.each_ref().map(Served::connect);
     for client in &mut clients {
-        until(client, "XLEN s", &format!(":{}", 3 * EACH));
+        wait_for_reply(client, "XLEN s", &format!(":{}", 3 * EACH));
         assert!(ids(&client.ask("XRANGE s - +")).iter().eq(&all));
         assert!(ids(&client.ask("XREVRANGE s + -")).iter().rev().eq(&all));
     }
     // Trimming on one node also removes entries added by the others.
     assert_eq!(clients[1].ask("XTRIM s MAXLEN 10"), ":590");
-    until(&mut clients[2], "XLEN s", ":10");
+    wait_for_reply(&mut clients[2], "XLEN s", ":10");
     let left = ids(&clients[2].ask("XRANGE s - +"));
     assert!(left.iter().eq(all.iter().skip(590)));
 }
 
 /// Adds entries on two nodes concurrently, so that the first node receives the lower ID last.
 /// Returns true if both were accepted.
-fn cross(nodes: &[Served; 3], name: &str) -> bool {
+fn add_out_of_order(nodes: &[Served; 3], name: &str) -> bool {
     let [mut a, mut b] = [nodes[0].connect(), nodes[1].connect()];
     a.send(format!("XADD {name} 9-1 a 1\r\n").as_bytes());
     b.send(format!("XADD {name} 5-1 b 1\r\n").as_bytes());
@@ -65,7 +65,7 @@ async fn who_reads_on_gets_entries_that_come_late() {
     for round in 0.. {
         let name = format!("s{round}");
         worker.ask(&format!("XGROUP CREATE {name} g 0 MKSTREAM"));
-        if !cross(&nodes, &name) {
+        if !add_out_of_order(&nodes, &name) {
             continue;
         }
         let (mut read, mut taken, mut last) = (BTreeSet::new(), BTreeSet::new(), "0".to_owned());
@@ -100,7 +100,7 @@ async fn readers_share_entries_and_consumers_share_them_out() {
     let mut client = nodes[0].connect();
     client.ask("XADD s 1-1 a 1");
     client.ask("XGROUP CREATE s g $");
-    let [mut late, mut one, mut two, mut first, mut second] = waiting(
+    let [mut late, mut one, mut two, mut first, mut second] = block_clients(
         &nodes[0],
         [
             "XREAD BLOCK 0 STREAMS s 7-7",
@@ -110,7 +110,7 @@ async fn readers_share_entries_and_consumers_share_them_out() {
             "XREADGROUP GROUP g two BLOCK 0 COUNT 1 STREAMS s >",
         ],
     );
-    until(&mut nodes[1].connect(), "XLEN s", ":1");
+    wait_for_reply(&mut nodes[1].connect(), "XLEN s", ":1");
     nodes[1].connect().ask("XADD s 2-2 b 2");
     let entry =
         |id: &str, field: &str| format!(r#"*[*["s", *[*["{id}", *["{field}", "{}"]]]]]"#, &id[..1]);
@@ -126,9 +126,9 @@ async fn readers_share_entries_and_consumers_share_them_out() {
         first.ask("XREADGROUP GROUP g one STREAMS s >"),
         entry("8-8", "d")
     );
-    let [mut waits] = waiting(&nodes[0], ["XREADGROUP GROUP g one BLOCK 0 STREAMS s >"]);
+    let [mut blocked] = block_clients(&nodes[0], ["XREADGROUP GROUP g one BLOCK 0 STREAMS s >"]);
     client.ask("DEL s");
-    assert!(waits.reply().starts_with("-NOGROUP "));
+    assert!(blocked.reply().starts_with("-NOGROUP "));
 }
 
 /// Consumers on another node resume where the first node's consumers stopped.
@@ -164,8 +164,8 @@ async fn streams_have_so_many_groups_and_consumers_at_most() {
         let done = client.ask(&format!("EVAL \"{add}\" 1 s {first} {last}"));
         assert_eq!(done, "$nothing");
     }
-    let refusal = |most: usize, of: &str| {
-        format!("-ERR there are {most} {of} already, and no more can be added")
+    let refusal = |max: usize, of: &str| {
+        format!("-ERR there are {max} {of} already, and no more can be added")
     };
     assert_eq!(
         client.ask("XGROUP CREATE s more 0"),

@@ -78,12 +78,12 @@ async fn arguments_that_are_none_are_refused() {
             "-ERR This Redis command is not allowed from script",
         ),
     ] {
-        let said = client.ask(command);
-        assert!(said.starts_with(reply), "{command}: {said}");
+        let reply_text = client.ask(command);
+        assert!(reply_text.starts_with(reply), "{command}: {reply_text}");
     }
     client.ask("MULTI");
-    let said = client.ask("CL.THROTTLE ann 4 5 60");
-    assert_eq!(said, "-ERR Command not allowed inside a transaction");
+    let reply_text = client.ask("CL.THROTTLE ann 4 5 60");
+    assert_eq!(reply_text, "-ERR Command not allowed inside a transaction");
     assert!(client.ask("EXEC").starts_with("-EXECABORT"));
 }
 

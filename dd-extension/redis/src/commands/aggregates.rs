@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crdt_core::Crdt;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 
-use super::sorted_sets::{show, write_all};
+use super::sorted_sets::{reply_members, write_all};
 use crate::keyspace::ranks::Ranked;
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::arguments::{Arguments, is, to_count, to_float, to_integer, value_of};
@@ -14,7 +14,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{RedisScore, RedisSet, RedisSortedSet, score};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Combine {
@@ -58,10 +58,10 @@ struct Input<'a> {
 impl<'a> Input<'a> {
     fn of(r: Reader<'a>, name: &[u8]) -> Result<Self, ErrorReply> {
         let children =
-            |place: Option<NodeRef<'a>>| place.map_or(ChildrenRef::none(), NodeRef::children);
-        let (members, has_scores) = match r.place::<RedisSortedSet>(name) {
-            Err(_) => (children(r.place::<RedisSet>(name)?), false),
-            Ok(place) => (children(place), true),
+            |node: Option<NodeRef<'a>>| node.map_or(ChildrenRef::none(), NodeRef::children);
+        let (members, has_scores) = match r.node::<RedisSortedSet>(name) {
+            Err(_) => (children(r.node::<RedisSet>(name)?), false),
+            Ok(node) => (children(node), true),
         };
         Ok(Self {
             members,
@@ -70,13 +70,13 @@ impl<'a> Input<'a> {
         })
     }
 
-    fn score(&self, place: NodeRef<'_>) -> Result<f64, ErrorReply> {
-        let own = if self.has_scores {
-            score(&RedisScore::view(Some(place)))?
+    fn score(&self, node: NodeRef<'_>) -> Result<f64, ErrorReply> {
+        let weighted = if self.has_scores {
+            score(&RedisScore::view(Some(node)))?
         } else {
             1.0
         };
-        Ok(number(own * self.weight))
+        Ok(number(weighted * self.weight))
     }
 }
 
@@ -133,26 +133,26 @@ fn combined(
     match how {
         Combine::Union => {
             for input in &inputs {
-                for (member, place) in input.members {
-                    let own = input.score(place)?;
-                    let sum = scores.get(member).map(|sum| aggregate.of(*sum, own));
-                    scores.insert(member, sum.unwrap_or(own));
+                for (member, node) in input.members {
+                    let weighted = input.score(node)?;
+                    let sum = scores.get(member).map(|sum| aggregate.of(*sum, weighted));
+                    scores.insert(member, sum.unwrap_or(weighted));
                 }
             }
         }
         Combine::Intersection => {
             // The intersection is a subset of the smallest input, so iterate over that one.
-            let least = inputs.iter().min_by_key(|input| input.members.len());
-            for (member, _) in least.into_iter().flat_map(|input| input.members) {
+            let smallest = inputs.iter().min_by_key(|input| input.members.len());
+            for (member, _) in smallest.into_iter().flat_map(|input| input.members) {
                 let mut sum = None;
                 let mut is_in_all = true;
                 for input in &inputs {
-                    let Some(place) = input.members.get(member) else {
+                    let Some(node) = input.members.get(member) else {
                         is_in_all = false;
                         break;
                     };
-                    let own = input.score(place)?;
-                    sum = Some(sum.map_or(own, |sum| aggregate.of(sum, own)));
+                    let weighted = input.score(node)?;
+                    sum = Some(sum.map_or(weighted, |sum| aggregate.of(sum, weighted)));
                 }
                 if let Some(sum) = sum.filter(|_| is_in_all) {
                     scores.insert(member, sum);
@@ -161,9 +161,9 @@ fn combined(
         }
         Combine::Difference => {
             let (first, others) = inputs.split_first().ok_or(ErrorReply::SYNTAX)?;
-            for (member, place) in first.members {
+            for (member, node) in first.members {
                 if !others.iter().any(|other| other.members.contains(member)) {
-                    scores.insert(member, first.score(place)?);
+                    scores.insert(member, first.score(node)?);
                 }
             }
         }
@@ -182,9 +182,9 @@ fn list(
     reply: &mut Reply,
     how: Combine,
     command: &str,
-) -> Done {
+) -> CommandResult {
     let (members, has_scores) = combined(r, args, how, command)?;
-    show(&members, has_scores, reply);
+    reply_members(&members, has_scores, reply);
     Ok(())
 }
 
@@ -194,7 +194,7 @@ fn store(
     reply: &mut Reply,
     how: Combine,
     command: &str,
-) -> Done {
+) -> CommandResult {
     let (members, _) = combined(w.read(), &args[1..], how, command)?;
     write_all(w, args[0], &members)?;
     reply.count(members.len());
@@ -202,20 +202,20 @@ fn store(
 }
 
 variants! {
-    Reader<'_> => Done;
+    Reader<'_> => CommandResult;
     zunion = list(Combine::Union, "zunion");
     zinter = list(Combine::Intersection, "zinter");
     zdiff = list(Combine::Difference, "zdiff");
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
+    &mut Writer<'_, '_> => CommandResult;
     zunionstore = store(Combine::Union, "zunionstore");
     zinterstore = store(Combine::Intersection, "zinterstore");
     zdiffstore = store(Combine::Difference, "zdiffstore");
 }
 
-pub(crate) fn zintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (inputs, rest) = inputs(r, args, "zintercard")?;
     let limit = match *rest {
         [] => 0,
@@ -225,8 +225,8 @@ pub(crate) fn zintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) 
         _ => return Err(ErrorReply::SYNTAX),
     };
     let limit = if limit == 0 { usize::MAX } else { limit };
-    let least = inputs.iter().min_by_key(|input| input.members.len());
-    let all = least.into_iter().flat_map(|input| input.members);
+    let smallest = inputs.iter().min_by_key(|input| input.members.len());
+    let all = smallest.into_iter().flat_map(|input| input.members);
     let shared = all.filter(|(member, _)| {
         let mut inputs = inputs.iter();
         inputs.all(|input| input.members.contains(member))

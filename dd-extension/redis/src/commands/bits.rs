@@ -6,28 +6,30 @@ use std::ops::Range;
 use crdt_core::Crdt;
 
 use crate::MAX_STRING;
-use crate::keyspace::{Ends, Reader, Writer};
+use crate::keyspace::{Reader, Ttl, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, is, places, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, index_range, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::Kind;
 use crate::types::bits::{Bits, Change, Field, RedisBits};
 use crate::types::hyper_log_log::{self, RedisHyperLogLog, RedisHyperLogLogView};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
-const BAD_OFFSET: ErrorReply = ErrorReply::of("ERR bit offset is not an integer or out of range");
+const BAD_OFFSET: ErrorReply =
+    ErrorReply::from_static("ERR bit offset is not an integer or out of range");
 
 /// Parses a bit offset, and checks that a field of `width` bits at that offset fits within the
 /// maximum string size.
-fn offset(word: &[u8], width: u32) -> Result<u32, ErrorReply> {
-    let place = integer(word).and_then(|place| u32::try_from(place).ok());
-    let has_room = |place: &u32| u64::from(*place) + u64::from(width) <= MAX_STRING as u64 * 8;
-    place.filter(has_room).ok_or(BAD_OFFSET)
+fn offset(arg: &[u8], width: u32) -> Result<u32, ErrorReply> {
+    let position = integer(arg).and_then(|position| u32::try_from(position).ok());
+    let is_in_bounds =
+        |position: &u32| u64::from(*position) + u64::from(width) <= MAX_STRING as u64 * 8;
+    position.filter(is_in_bounds).ok_or(BAD_OFFSET)
 }
 
-fn change(w: &mut Writer<'_, '_>, name: &[u8], change: &Change) -> Done {
+fn change(w: &mut Writer<'_, '_>, name: &[u8], change: &Change) -> CommandResult {
     change.write(&mut w.edit_bits(name)?);
     Ok(())
 }
@@ -37,7 +39,11 @@ fn bits<'a>(r: Reader<'a>, name: &[u8]) -> Result<Bits<'a>, ErrorReply> {
     Ok(r.bits(name)?.unwrap_or_else(none))
 }
 
-pub(crate) fn setbit(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn setbit(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let field = Field {
         first: offset(args[1], 1)?,
         width: 1,
@@ -47,20 +53,20 @@ pub(crate) fn setbit(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
         b"1" => 1,
         _ => return Err(ErrorReply::new("ERR bit is not an integer or out of range")),
     };
-    let former = bits(w.read(), args[0])?;
-    let was = former.number(field);
+    let previous = bits(w.read(), args[0])?;
+    let old_value = previous.number(field);
     // Rewrite a 1 even if it is already set, so that it wins over a concurrent clear on another
     // node.
-    let repeats = bit == 1 && !w.is_alone;
-    if repeats || was != bit || former.len() * 8 <= field.first as usize {
-        let set = Change::set(&former, field, bit);
+    let rewrites = bit == 1 && !w.is_alone;
+    if rewrites || old_value != bit || previous.len() * 8 <= field.first as usize {
+        let set = Change::set(&previous, field, bit);
         change(w, args[0], &set)?;
     }
-    reply.number(was as i64);
+    reply.integer(old_value as i64);
     Ok(())
 }
 
-pub(crate) fn getbit(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn getbit(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let at = offset(args[1], 1)?;
     reply.flag(bits(r, args[0])?.bit(at));
     Ok(())
@@ -81,7 +87,7 @@ fn range(args: Arguments<'_>, len: usize) -> Result<Option<Range<usize>>, ErrorR
     let len = len * 8 / unit;
     // An end index before the start of the string is clamped to 0.
     let is_before = end < 0 && end.saturating_add(len as i64) < 0;
-    let range = places(start, if is_before { 0 } else { end }, len);
+    let range = index_range(start, if is_before { 0 } else { end }, len);
     Ok(range.map(|range| range.start * unit..range.end * unit))
 }
 
@@ -91,13 +97,13 @@ fn bytes_of(bytes: &[u8], range: Range<usize>) -> impl Iterator<Item = (usize, u
     let touched = range.start / 8..range.end.div_ceil(8);
     touched.map(move |at| {
         let first = range.start.saturating_sub(at * 8).min(8);
-        let behind = (at * 8 + 8).saturating_sub(range.end).min(8);
-        let mask = (0xffu32 >> first) as u8 & (0xffu32 << behind) as u8;
+        let trailing = (at * 8 + 8).saturating_sub(range.end).min(8);
+        let mask = (0xffu32 >> first) as u8 & (0xffu32 << trailing) as u8;
         (at, bytes.get(at).copied().unwrap_or(0), mask)
     })
 }
 
-pub(crate) fn bitcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn bitcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if args.len() == 2 {
         return Err(ErrorReply::SYNTAX);
     }
@@ -116,14 +122,14 @@ pub(crate) fn bitcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     Ok(())
 }
 
-pub(crate) fn bitpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn bitpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let wants_one = match to_integer(args[1])? {
         0 => false,
         1 => true,
         _ => return Err(ErrorReply::new("ERR The bit argument must be 1 or 0.")),
     };
     let Some(bytes) = r.string(args[0])? else {
-        reply.number(if wants_one { -1 } else { 0 });
+        reply.integer(if wants_one { -1 } else { 0 });
         return Ok(());
     };
     let range = range(&args[2..], bytes.len())?;
@@ -137,12 +143,16 @@ pub(crate) fn bitpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
         Some(at) => reply.count(at),
         // Without an explicit end index, the string is treated as padded with zeros.
         None if !wants_one && is_within && args.len() < 4 => reply.count(bytes.len() * 8),
-        None => reply.number(-1),
+        None => reply.integer(-1),
     }
     Ok(())
 }
 
-pub(crate) fn bitop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn bitop(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (name, operation): (&str, fn(u8, u8) -> u8) = match args[0] {
         name if is(name, "AND") => ("AND", |a, b| a & b),
         name if is(name, "OR") => ("OR", |a, b| a | b),
@@ -189,7 +199,7 @@ pub(crate) fn bitop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
     if result.is_empty() {
         w.delete(args[1]);
     } else {
-        w.set(args[1], &result, Ends::At(None));
+        w.set(args[1], &result, Ttl::At(None));
     }
     reply.count(len);
     Ok(())
@@ -211,32 +221,32 @@ enum Operation {
 }
 
 /// One operation of a `BITFIELD` command.
-struct Part {
+struct FieldOp {
     operation: Operation,
     field: Field,
     is_signed: bool,
     overflow: Overflow,
 }
 
-fn parts(args: Arguments<'_>, only_reads: bool) -> Result<Vec<Part>, ErrorReply> {
-    let (mut parts, mut overflow) = (Vec::new(), Overflow::Wrap);
+fn parse_ops(args: Arguments<'_>, is_read_only: bool) -> Result<Vec<FieldOp>, ErrorReply> {
+    let (mut ops, mut overflow) = (Vec::new(), Overflow::Wrap);
     let mut rest = args.iter();
-    while let Some(word) = rest.next() {
-        if is(word, "OVERFLOW") && !rest.as_slice().is_empty() {
+    while let Some(arg) = rest.next() {
+        if is(arg, "OVERFLOW") && !rest.as_slice().is_empty() {
             overflow = match value_of(&mut rest)? {
-                word if is(word, "WRAP") => Overflow::Wrap,
-                word if is(word, "SAT") => Overflow::Saturate,
-                word if is(word, "FAIL") => Overflow::Fail,
+                arg if is(arg, "WRAP") => Overflow::Wrap,
+                arg if is(arg, "SAT") => Overflow::Saturate,
+                arg if is(arg, "FAIL") => Overflow::Fail,
                 _ => return Err(ErrorReply::new("ERR Invalid OVERFLOW type specified")),
             };
             continue;
         }
         let left = rest.as_slice().len();
-        let reads = is(word, "GET") && left >= 2;
-        if !reads && !((is(word, "SET") || is(word, "INCRBY")) && left >= 3) {
+        let reads = is(arg, "GET") && left >= 2;
+        if !reads && !((is(arg, "SET") || is(arg, "INCRBY")) && left >= 3) {
             return Err(ErrorReply::SYNTAX);
         }
-        let (kind, place) = (value_of(&mut rest)?, value_of(&mut rest)?);
+        let (kind, position) = (value_of(&mut rest)?, value_of(&mut rest)?);
         let (is_signed, width) = match kind {
             [b'i', width @ ..] => (
                 true,
@@ -251,23 +261,23 @@ fn parts(args: Arguments<'_>, only_reads: bool) -> Result<Vec<Part>, ErrorReply>
         let width = width.ok_or_else(|| {
             ErrorReply::new("ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.")
         })? as u32;
-        let first = match place {
+        let first = match position {
             [b'#', number @ ..] => {
-                let place = integer(number).and_then(|number| number.checked_mul(width.into()));
-                offset(place.ok_or(BAD_OFFSET)?.to_string().as_bytes(), width)?
+                let position = integer(number).and_then(|number| number.checked_mul(width.into()));
+                offset(position.ok_or(BAD_OFFSET)?.to_string().as_bytes(), width)?
             }
-            place => offset(place, width)?,
+            position => offset(position, width)?,
         };
         let operation = match reads {
             true => Operation::Get,
-            false if only_reads => {
+            false if is_read_only => {
                 return Err(ErrorReply::new(
                     "ERR BITFIELD_RO only supports the GET subcommand",
                 ));
             }
             false => {
                 let number = to_integer(value_of(&mut rest)?)?;
-                if is(word, "SET") {
+                if is(arg, "SET") {
                     Operation::Set(number)
                 } else {
                     Operation::Add(number)
@@ -278,17 +288,17 @@ fn parts(args: Arguments<'_>, only_reads: bool) -> Result<Vec<Part>, ErrorReply>
             first,
             width: width as u8,
         };
-        parts.push(Part {
+        ops.push(FieldOp {
             operation,
             field,
             is_signed,
             overflow,
         });
     }
-    Ok(parts)
+    Ok(ops)
 }
 
-impl Part {
+impl FieldOp {
     fn read(&self, bits: &Bits<'_>) -> i128 {
         let number = i128::from(bits.number(self.field));
         let is_negative = self.is_signed && number >> (self.field.width - 1) & 1 == 1;
@@ -302,65 +312,68 @@ impl Part {
     /// Applies the overflow policy to `number`. Returns `None` if it overflows under `FAIL`.
     fn fit(&self, number: i128) -> Option<i128> {
         let all = 1i128 << self.field.width;
-        let least = if self.is_signed { -all / 2 } else { 0 };
-        let greatest = least + all - 1;
-        if (least..=greatest).contains(&number) {
+        let min = if self.is_signed { -all / 2 } else { 0 };
+        let greatest = min + all - 1;
+        if (min..=greatest).contains(&number) {
             return Some(number);
         }
         match self.overflow {
-            Overflow::Wrap => Some((number - least).rem_euclid(all) + least),
-            Overflow::Saturate => Some(number.clamp(least, greatest)),
+            Overflow::Wrap => Some((number - min).rem_euclid(all) + min),
+            Overflow::Saturate => Some(number.clamp(min, greatest)),
             Overflow::Fail => None,
         }
     }
 }
 
-pub(crate) fn bitfield(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let parts = parts(&args[1..], false)?;
-    reply.list(parts.len());
-    for part in parts {
-        let former = bits(w.read(), args[0])?;
-        let was = part.read(&former);
-        let (told, written) = match part.operation {
-            Operation::Get => (Some(was), None),
+pub(crate) fn bitfield(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let ops = parse_ops(&args[1..], false)?;
+    reply.array(ops.len());
+    for op in ops {
+        let previous = bits(w.read(), args[0])?;
+        let old_value = op.read(&previous);
+        let (returned, written) = match op.operation {
+            Operation::Get => (Some(old_value), None),
             Operation::Set(number) => {
-                let number = match part.is_signed {
+                let number = match op.is_signed {
                     true => number.into(),
                     false => i128::from(number.cast_unsigned()),
                 };
-                let number = part.fit(number);
-                let set = number.map(|number| Change::set(&former, part.field, number as u64));
-                (number.map(|_| was), Some(set))
+                let number = op.fit(number);
+                let set = number.map(|number| Change::set(&previous, op.field, number as u64));
+                (number.map(|_| old_value), Some(set))
             }
             Operation::Add(by) => {
-                let sum = part.fit(was + i128::from(by));
-                let add = |sum| Change::add(&former, part.field, (sum - was) as i64);
+                let sum = op.fit(old_value + i128::from(by));
+                let add = |sum| Change::add(&previous, op.field, (sum - old_value) as i64);
                 (sum, Some(sum.map(add)))
             }
         };
         if let Some(written) = written {
             // The string is extended to cover the field even if the write failed on overflow.
-            let written = written.unwrap_or_else(|| Change::reach(&former, part.field));
+            let written = written.unwrap_or_else(|| Change::reach(&previous, op.field));
             change(w, args[0], &written)?;
         }
-        match told {
-            Some(number) => reply.number(number as i64),
-            None => reply.nothing(),
+        match returned {
+            Some(number) => reply.integer(number as i64),
+            None => reply.null(),
         }
     }
     Ok(())
 }
 
-pub(crate) fn bitfield_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let (parts, bits) = (parts(&args[1..], true)?, bits(r, args[0])?);
-    reply.list(parts.len());
-    parts
-        .iter()
-        .for_each(|part| reply.number(part.read(&bits) as i64));
+pub(crate) fn bitfield_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let (ops, bits) = (parse_ops(&args[1..], true)?, bits(r, args[0])?);
+    reply.array(ops.len());
+    ops.iter()
+        .for_each(|op| reply.integer(op.read(&bits) as i64));
     Ok(())
 }
 
-fn look<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, ErrorReply> {
+fn hll_view<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, ErrorReply> {
     let is_string = || {
         r.kind(name)
             .is_some_and(|kind| kind == RedisHyperLogLog::NAME)
@@ -376,7 +389,7 @@ fn look<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisHyperLogLogView<'a>, Erro
 fn elements(r: Reader<'_>, names: Arguments<'_>) -> Result<Vec<u32>, ErrorReply> {
     let mut all = Vec::new();
     for name in names {
-        all.extend(look(r, name)?.registers().iter());
+        all.extend(hll_view(r, name)?.registers().iter());
     }
     Ok(all)
 }
@@ -395,23 +408,31 @@ fn add(w: &mut Writer<'_, '_>, name: &[u8], elements: &[u32]) -> Result<bool, Er
     Ok(changed.count() > 0 || is_new)
 }
 
-pub(crate) fn pfadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    look(w.read(), args[0])?;
+pub(crate) fn pfadd(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    hll_view(w.read(), args[0])?;
     let new: Vec<u32> = args[1..]
         .iter()
-        .map(|thing| hyper_log_log::element(thing))
+        .map(|item| hyper_log_log::element(item))
         .collect();
     reply.flag(add(w, args[0], &new)?);
     Ok(())
 }
 
-pub(crate) fn pfcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.number(hyper_log_log::count(elements(r, args)?) as i64);
+pub(crate) fn pfcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.integer(hyper_log_log::count(elements(r, args)?) as i64);
     Ok(())
 }
 
-pub(crate) fn pfmerge(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    look(w.read(), args[0])?;
+pub(crate) fn pfmerge(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    hll_view(w.read(), args[0])?;
     let all = elements(w.read(), &args[1..])?;
     add(w, args[0], &all)?;
     reply.ok();

@@ -8,17 +8,21 @@ use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
-pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    match Value::of(r, args[0])? {
-        Some(value) => reply.bytes_of(&rdb::write(&value)?),
-        None => reply.nothing(),
+pub(crate) fn dump(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    match Value::read(r, args[0])? {
+        Some(value) => reply.bulk(&rdb::write(&value)?),
+        None => reply.null(),
     }
     Ok(())
 }
 
-pub(crate) fn restore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn restore(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (name, payload) = (args[0], args[2]);
     let (mut replaces, mut is_absolute) = (false, false);
     // We don't track key access, so these options are validated and then ignored.
@@ -38,20 +42,24 @@ pub(crate) fn restore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut R
         }
     }
     if idle.is_some_and(|idle| idle < 0) {
-        return Err(ErrorReply::of("ERR Invalid IDLETIME value, must be >= 0"));
+        return Err(ErrorReply::from_static(
+            "ERR Invalid IDLETIME value, must be >= 0",
+        ));
     }
     if frequency.is_some_and(|frequency| !(0..=255).contains(&frequency)) {
-        return Err(ErrorReply::of(
+        return Err(ErrorReply::from_static(
             "ERR Invalid FREQ value, must be >= 0 and <= 255",
         ));
     }
     if !replaces && w.read().exists(name) {
-        return Err(ErrorReply::of("BUSYKEY Target key name already exists."));
+        return Err(ErrorReply::from_static(
+            "BUSYKEY Target key name already exists.",
+        ));
     }
-    let lasts = u64::try_from(to_integer(args[1])?)
-        .map_err(|_| ErrorReply::of("ERR Invalid TTL value, must be >= 0"))?;
+    let ttl = u64::try_from(to_integer(args[1])?)
+        .map_err(|_| ErrorReply::from_static("ERR Invalid TTL value, must be >= 0"))?;
     let start = if is_absolute { 0 } else { w.wall };
-    let deadline = (lasts > 0).then(|| lasts.saturating_add(start));
+    let deadline = (ttl > 0).then(|| ttl.saturating_add(start));
     let value = rdb::read(payload)?;
     w.delete(name);
     if deadline.is_none_or(|deadline| deadline > w.wall) {

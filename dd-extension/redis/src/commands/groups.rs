@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::streams::{id, range, show};
+use super::streams::{id, range, reply_entry};
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::arguments::{Arguments, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
@@ -12,7 +12,7 @@ use crate::types::stream::{
     Id, Pending, Position, RedisStream, RedisStreamView, Seen, StreamGroupEdit, StreamGroupView,
 };
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// Maximum number of consumer groups per stream.
 pub const MAX_GROUPS: usize = 10_000;
@@ -23,18 +23,18 @@ pub const MAX_CONSUMERS: usize = 100_000;
 pub const MAX_PENDING: usize = 1_000_000;
 
 /// Resolution of a consumer's last-seen time in milliseconds. Avoids a write for every poll.
-const SEEN: u64 = 1000;
+const SEEN_TIME_RESOLUTION: u64 = 1000;
 
 /// A consumer in a group.
 #[derive(Clone, Debug)]
-pub(super) struct Member {
+pub(super) struct Consumer {
     pub(super) group: Vec<u8>,
     consumer: Vec<u8>,
     /// Whether the consumer acknowledges entries. False with `NOACK`.
     pub(super) acknowledges: bool,
 }
 
-impl Member {
+impl Consumer {
     pub(super) fn new(group: &[u8], consumer: &[u8], acknowledges: bool) -> Self {
         Self {
             group: group.to_vec(),
@@ -47,25 +47,31 @@ impl Member {
         Blob(self.consumer.clone())
     }
 
-    /// Creates the consumer or updates its last-seen time. If `gets` is set, also records that it
+    /// Creates the consumer or updates its last-seen time. If `received` is set, also records that it
     /// received entries.
-    pub(super) fn come(&self, w: &mut Writer<'_, '_>, stream: &[u8], gets: bool) -> Done {
+    pub(super) fn touch(
+        &self,
+        w: &mut Writer<'_, '_>,
+        stream: &[u8],
+        received: bool,
+    ) -> CommandResult {
         let (now, r) = (w.wall, w.read());
         let Some((_, group)) = group_of(r, stream, &self.group) else {
             return Ok(());
         };
         let consumers = group.consumers();
-        let former = consumers.get(&self.consumer)?;
-        if former.is_none() {
-            check_room(consumers.len(), MAX_CONSUMERS, "consumers")?;
+        let previous = consumers.get(&self.consumer)?;
+        if previous.is_none() {
+            check_limit(consumers.len(), MAX_CONSUMERS, "consumers")?;
         }
-        if !gets && former.is_some_and(|former| former.asked + SEEN > now) {
+        if !received && previous.is_some_and(|previous| previous.asked + SEEN_TIME_RESOLUTION > now)
+        {
             return Ok(());
         }
-        let got = if gets {
+        let got = if received {
             now
         } else {
-            former.map_or(0, |former| former.got)
+            previous.map_or(0, |previous| previous.got)
         };
         let mut stream = w.edit::<RedisStream>(stream)?;
         let mut groups = stream.groups();
@@ -77,20 +83,20 @@ impl Member {
     }
 }
 
-fn check_room(count: usize, most: usize, of: &str) -> Done {
-    if count < most {
+fn check_limit(count: usize, max: usize, of: &str) -> CommandResult {
+    if count < max {
         return Ok(());
     }
     Err(ErrorReply::new(format!(
-        "ERR there are {most} {of} already, and no more can be added"
+        "ERR there are {max} {of} already, and no more can be added"
     )))
 }
 
 /// Returns how many more pending entries `group` can hold, or an error if it is full.
-pub(super) fn room_for_pending(group: &StreamGroupView<'_>) -> Result<usize, ErrorReply> {
-    let room = MAX_PENDING.saturating_sub(group.pending().len());
-    if room > 0 {
-        return Ok(room);
+pub(super) fn pending_capacity(group: &StreamGroupView<'_>) -> Result<usize, ErrorReply> {
+    let capacity = MAX_PENDING.saturating_sub(group.pending().len());
+    if capacity > 0 {
+        return Ok(capacity);
     }
     Err(ErrorReply::new(format!(
         "ERR {MAX_PENDING} entries of this group wait for XACK, and no more are given out before some are acknowledged"
@@ -136,7 +142,11 @@ fn stream<'a>(r: Reader<'a>, name: &[u8]) -> Result<RedisStreamView<'a>, ErrorRe
 }
 
 /// Returns the group for an `XGROUP` subcommand, or an error if the key or group does not exist.
-fn known<'a>(r: Reader<'a>, name: &[u8], group: &[u8]) -> Result<StreamGroupView<'a>, ErrorReply> {
+fn existing_group<'a>(
+    r: Reader<'a>,
+    name: &[u8],
+    group: &[u8],
+) -> Result<StreamGroupView<'a>, ErrorReply> {
     let group_view = stream(r, name)?
         .groups()
         .get(group)
@@ -180,7 +190,7 @@ fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
 }
 
 /// Moves a group to `begin`. After `$`, it also gets entries with lower IDs that arrive later.
-fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> Done {
+fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> CommandResult {
     let r = w.read();
     let position = if args[2] == b"$" && !w.is_alone {
         r.view::<RedisStream>(args[0])?.end_position(&r.horizon())?
@@ -190,7 +200,11 @@ fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> Done {
     edit(w, args[0], args[1], |mut group| group.start_at(&position))
 }
 
-pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn create(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (name, group) = (args[0], args[1]);
     let makes_stream = options(args, "CREATE")?;
     let is_new = w.read().get::<RedisStream>(name)?.is_none();
@@ -211,7 +225,7 @@ pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     if groups.len() >= MAX_GROUPS {
         let remains = groups.iter().filter(|(_, group)| !group.exists());
         let remains: Vec<Vec<u8>> = remains.map(|(name, _)| name).collect();
-        check_room(groups.len() - remains.len(), MAX_GROUPS, "groups")?;
+        check_limit(groups.len() - remains.len(), MAX_GROUPS, "groups")?;
         let mut stream = w.edit::<RedisStream>(name)?;
         for destroyed in remains {
             stream.groups().remove(&destroyed);
@@ -224,31 +238,43 @@ pub(crate) fn create(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     Ok(())
 }
 
-pub(crate) fn set_id(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn set_id(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     options(args, "SETID")?;
-    known(w.read(), args[0], args[1])?;
+    existing_group(w.read(), args[0], args[1])?;
     let begin = begin(w.read(), args)?;
     start_at(w, args, begin)?;
-    w.note_filled(args[0]);
+    w.mark_ready(args[0]);
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn destroy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn destroy(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     stream(w.read(), args[0])?;
-    let is_there = group_of(w.read(), args[0], args[1]).is_some();
+    let exists = group_of(w.read(), args[0], args[1]).is_some();
     w.edit::<RedisStream>(args[0])?.groups().remove(args[1]);
     // Wake the group's blocked consumers, so that they get an error.
-    w.note_filled(args[0]);
-    reply.flag(is_there);
+    w.mark_ready(args[0]);
+    reply.flag(exists);
     Ok(())
 }
 
-pub(crate) fn add_consumer(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let consumers = known(w.read(), args[0], args[1])?.consumers();
+pub(crate) fn add_consumer(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let consumers = existing_group(w.read(), args[0], args[1])?.consumers();
     let is_new = !consumers.contains_key(args[2]);
     if is_new {
-        Member::new(args[1], args[2], true).come(w, args[0], false)?;
+        Consumer::new(args[1], args[2], true).touch(w, args[0], false)?;
     }
     reply.flag(is_new);
     Ok(())
@@ -258,27 +284,31 @@ pub(crate) fn remove_consumer(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> Done {
-    let group = known(w.read(), args[0], args[1])?;
-    let mut own = Vec::new();
+) -> CommandResult {
+    let group = existing_group(w.read(), args[0], args[1])?;
+    let mut owned = Vec::new();
     for (id, pending) in group.pending().iter() {
         if pending?.consumer.0 == args[2] {
-            own.push(id);
+            owned.push(id);
         }
     }
     edit(w, args[0], args[1], |mut group| {
-        own.iter().for_each(|id| _ = group.pending().remove(id));
+        owned.iter().for_each(|id| _ = group.pending().remove(id));
         group.consumers().remove(args[2]);
     })?;
-    reply.count(own.len());
+    reply.count(owned.len());
     Ok(())
 }
 
-pub(crate) fn xack(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xack(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     w.read().get::<RedisStream>(args[0])?;
     let mut done = 0;
     if group_of(w.read(), args[0], args[1]).is_some() {
-        let ids = args[2..].iter().map(|word| id(word, 0));
+        let ids = args[2..].iter().map(|arg| id(arg, 0));
         let ids = ids.collect::<Result<Vec<Id>, _>>()?;
         done = edit(w, args[0], args[1], |mut group| {
             let done = ids.iter().filter(|id| group.pending().remove(&id.0));
@@ -290,7 +320,7 @@ pub(crate) fn xack(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
 }
 
 /// Looks up the stream and group named by the first two arguments, or fails with `NOGROUP`.
-fn asked<'a>(
+fn stream_and_group<'a>(
     r: Reader<'a>,
     args: Arguments<'_>,
 ) -> Result<(RedisStreamView<'a>, StreamGroupView<'a>), ErrorReply> {
@@ -303,15 +333,15 @@ fn asked<'a>(
     })
 }
 
-pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if args.len() == 2 {
-        return sum_up(&asked(r, args)?.1, reply);
+        return reply_pending_summary(&stream_and_group(r, args)?.1, reply);
     }
-    let (mut least, mut rest) = (0, &args[2..]);
-    if let [option, idle, behind @ ..] = rest
+    let (mut min_idle, mut rest) = (0, &args[2..]);
+    if let [option, idle, tail @ ..] = rest
         && is(option, "IDLE")
     {
-        (least, rest) = (to_integer(idle)?, behind);
+        (min_idle, rest) = (to_integer(idle)?, tail);
     }
     let ([first, last, count], consumer) = match rest {
         [first, last, count] => ([first, last, count], None),
@@ -320,7 +350,7 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     };
     let count = usize::try_from(to_integer(count)?).unwrap_or(0);
     let (first, last) = range(first, last)?.into_inner();
-    let (_, group) = asked(r, args)?;
+    let (_, group) = stream_and_group(r, args)?;
     let mut found = Vec::new();
     for (id, pending) in group.pending().range(first.0..=last.0) {
         if found.len() >= count {
@@ -328,61 +358,63 @@ pub(crate) fn xpending(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
         }
         let pending = pending?;
         let idle = r.wall.saturating_sub(pending.at) as i64;
-        if idle >= least && consumer.is_none_or(|consumer| pending.consumer.0 == consumer) {
+        if idle >= min_idle && consumer.is_none_or(|consumer| pending.consumer.0 == consumer) {
             found.push((Id(id), pending, idle));
         }
     }
-    reply.list(found.len());
+    reply.array(found.len());
     for (id, pending, idle) in found {
-        reply.list(4);
-        reply.text(&id.to_string());
-        reply.bytes_of(&pending.consumer.0);
-        reply.number(idle);
-        reply.number(pending.times as i64);
+        reply.array(4);
+        reply.bulk_str(&id.to_string());
+        reply.bulk(&pending.consumer.0);
+        reply.integer(idle);
+        reply.integer(pending.times as i64);
     }
     Ok(())
 }
 
 /// Counts the pending entries of each consumer.
-pub(super) fn shares(group: &StreamGroupView<'_>) -> Result<BTreeMap<Vec<u8>, usize>, ErrorReply> {
-    let mut shares = BTreeMap::new();
+pub(super) fn pending_counts(
+    group: &StreamGroupView<'_>,
+) -> Result<BTreeMap<Vec<u8>, usize>, ErrorReply> {
+    let mut pending_counts = BTreeMap::new();
     for (_, pending) in group.pending().iter() {
-        *shares.entry(pending?.consumer.0).or_default() += 1;
+        *pending_counts.entry(pending?.consumer.0).or_default() += 1;
     }
-    Ok(shares)
+    Ok(pending_counts)
 }
 
-fn sum_up(group: &StreamGroupView<'_>, reply: &mut Reply) -> Done {
+fn reply_pending_summary(group: &StreamGroupView<'_>, reply: &mut Reply) -> CommandResult {
     let pending = group.pending();
     let first = pending.first_key_value().map(|(id, _)| Id(id).to_string());
     let last = pending.last_key_value().map(|(id, _)| Id(id).to_string());
-    reply.list(4);
+    reply.array(4);
     reply.count(pending.len());
-    reply.maybe(first.as_ref().map(String::as_bytes));
-    reply.maybe(last.as_ref().map(String::as_bytes));
+    reply.bulk_or_null(first.as_ref().map(String::as_bytes));
+    reply.bulk_or_null(last.as_ref().map(String::as_bytes));
     if pending.is_empty() {
-        reply.no_list();
+        reply.null_array();
         return Ok(());
     }
-    let shares = shares(group)?;
-    reply.list(shares.len());
-    for (consumer, count) in shares {
-        reply.list(2);
-        reply.bytes_of(&consumer);
-        reply.text(&count.to_string());
+    let pending_counts = pending_counts(group)?;
+    reply.array(pending_counts.len());
+    for (consumer, count) in pending_counts {
+        reply.array(2);
+        reply.bulk(&consumer);
+        reply.bulk_str(&count.to_string());
     }
     Ok(())
 }
 
 /// A request to transfer pending entries to another consumer.
 struct Claim {
-    to: Member,
+    to: Consumer,
     /// Minimum time since an entry's last delivery, in milliseconds.
     idle: u64,
     at: u64,
     times: Option<u64>,
     /// Whether to also claim entries that are not pending (`FORCE`).
-    takes_all: bool,
+    force: bool,
     only_ids: bool,
 }
 
@@ -390,13 +422,13 @@ struct Claim {
 enum Claimed {
     Taken,
     /// The entry has been deleted from the stream.
-    Gone,
-    No,
+    Deleted,
+    Skipped,
 }
 
 impl Claim {
-    fn idle(word: &[u8], command: &str) -> Result<u64, ErrorReply> {
-        let idle = to_integer(word).map_err(|_| {
+    fn idle(arg: &[u8], command: &str) -> Result<u64, ErrorReply> {
+        let idle = to_integer(arg).map_err(|_| {
             ErrorReply::new(format!("ERR Invalid min-idle-time argument for {command}"))
         })?;
         Ok(u64::try_from(idle).unwrap_or(0))
@@ -411,32 +443,32 @@ impl Claim {
         reply: &mut Reply,
     ) -> Result<Claimed, ErrorReply> {
         let Some((stream, group)) = group_of(w.read(), name, &self.to.group) else {
-            return Ok(Claimed::No);
+            return Ok(Claimed::Skipped);
         };
         let pending = group.pending().get(&id.0)?;
         let Some(entry) = stream.entries().between(id, id).next() else {
             if pending.is_none() {
-                return Ok(Claimed::No);
+                return Ok(Claimed::Skipped);
             }
             edit(w, name, &self.to.group, |mut group| {
                 group.pending().remove(&id.0)
             })?;
-            return Ok(Claimed::Gone);
+            return Ok(Claimed::Deleted);
         };
         let is_free = match &pending {
             Some(pending) => w.wall.saturating_sub(pending.at) >= self.idle,
-            None => self.takes_all,
+            None => self.force,
         };
         if !is_free {
-            return Ok(Claimed::No);
+            return Ok(Claimed::Skipped);
         }
         if pending.is_none() {
-            room_for_pending(&group)?;
+            pending_capacity(&group)?;
         }
         if self.only_ids {
-            reply.text(&id.to_string());
+            reply.bulk_str(&id.to_string());
         } else {
-            show(&entry, reply)?;
+            reply_entry(&entry, reply)?;
         }
         let times = pending.map_or(1, |pending| pending.times);
         let times = self.times.unwrap_or(times + u64::from(!self.only_ids));
@@ -452,22 +484,23 @@ impl Claim {
     }
 }
 
-pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    asked(w.read(), args)?;
+pub(crate) fn xclaim(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    stream_and_group(w.read(), args)?;
     let idle = Claim::idle(args[3], "XCLAIM")?;
-    let ids: Vec<Id> = args[4..]
-        .iter()
-        .map_while(|word| id(word, 0).ok())
-        .collect();
+    let ids: Vec<Id> = args[4..].iter().map_while(|arg| id(arg, 0).ok()).collect();
     let mut claim = Claim {
-        to: Member::new(args[1], args[2], true),
+        to: Consumer::new(args[1], args[2], true),
         idle,
         at: w.wall,
         times: None,
-        takes_all: false,
+        force: false,
         only_ids: false,
     };
-    let mut passed = None;
+    let mut last_id = None;
     let mut rest = args[4 + ids.len()..].iter();
     while let Some(option) = rest.next() {
         let mut number = |name: &str| {
@@ -478,7 +511,7 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
                 .map_err(|_| error())
         };
         if is(option, "FORCE") {
-            claim.takes_all = true;
+            claim.force = true;
         } else if is(option, "JUSTID") {
             claim.only_ids = true;
         } else if is(option, "IDLE") {
@@ -490,7 +523,7 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
         } else if is(option, "RETRYCOUNT") {
             claim.times = u64::try_from(number("RETRYCOUNT")?).ok();
         } else if is(option, "LASTID") {
-            passed = Some(id(value_of(&mut rest)?, 0)?);
+            last_id = Some(id(value_of(&mut rest)?, 0)?);
         } else {
             let option = String::from_utf8_lossy(option);
             return Err(ErrorReply::new(format!(
@@ -498,13 +531,13 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
             )));
         }
     }
-    if let Some(passed) = passed {
-        let (_, group) = asked(w.read(), args)?;
-        if passed > group.position()?.last() {
-            edit(w, args[0], args[1], |mut group| group.begin_behind(passed))?;
+    if let Some(last_id) = last_id {
+        let (_, group) = stream_and_group(w.read(), args)?;
+        if last_id > group.position()?.last() {
+            edit(w, args[0], args[1], |mut group| group.begin_behind(last_id))?;
         }
     }
-    claim.to.come(w, args[0], false)?;
+    claim.to.touch(w, args[0], false)?;
     let mut taken = Reply::new(reply.protocol);
     let mut count = 0;
     for id in ids {
@@ -513,15 +546,19 @@ pub(crate) fn xclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
             Claimed::Taken
         ));
     }
-    reply.list(count);
+    reply.array(count);
     reply.append_all(&taken);
     Ok(())
 }
 
-pub(crate) fn xautoclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xautoclaim(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     /// Maximum number of pending entries to scan per requested entry.
-    const LOOKS: usize = 10;
-    const MOST: usize = i64::MAX as usize / 16;
+    const SCAN_FACTOR: usize = 10;
+    const MAX_COUNT: usize = i64::MAX as usize / 16;
     let idle = Claim::idle(args[3], "XAUTOCLAIM")?;
     let (first, last) = range(args[4], b"+")?.into_inner();
     let (mut wanted, mut only_ids) = (100, false);
@@ -530,7 +567,7 @@ pub(crate) fn xautoclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mu
         if is(option, "COUNT") {
             let count = to_count(value_of(&mut rest)?)
                 .ok()
-                .filter(|count| (1..=MOST).contains(count));
+                .filter(|count| (1..=MAX_COUNT).contains(count));
             wanted = count.ok_or_else(|| ErrorReply::new("ERR COUNT must be > 0"))?;
         } else if is(option, "JUSTID") {
             only_ids = true;
@@ -538,40 +575,42 @@ pub(crate) fn xautoclaim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mu
             return Err(ErrorReply::SYNTAX);
         }
     }
-    let (_, group) = asked(w.read(), args)?;
-    let looks = wanted.saturating_mul(LOOKS);
+    let (_, group) = stream_and_group(w.read(), args)?;
+    let max_scanned = wanted.saturating_mul(SCAN_FACTOR);
     let pending = group.pending().range(first.0..=last.0);
     let ids: Vec<Id> = pending
-        .take(looks.saturating_add(1))
+        .take(max_scanned.saturating_add(1))
         .map(|(id, _)| Id(id))
         .collect();
     let claim = Claim {
-        to: Member::new(args[1], args[2], true),
+        to: Consumer::new(args[1], args[2], true),
         idle,
         at: w.wall,
         times: None,
-        takes_all: false,
+        force: false,
         only_ids,
     };
-    claim.to.come(w, args[0], false)?;
-    let (mut taken, mut count, mut gone) = (Reply::new(reply.protocol), 0, Vec::new());
+    claim.to.touch(w, args[0], false)?;
+    let (mut taken, mut count, mut deleted) = (Reply::new(reply.protocol), 0, Vec::new());
     let mut seen = 0;
-    for id in ids.iter().take(looks) {
-        if count + gone.len() >= wanted {
+    for id in ids.iter().take(max_scanned) {
+        if count + deleted.len() >= wanted {
             break;
         }
         seen += 1;
         match claim.take(w, args[0], *id, &mut taken)? {
             Claimed::Taken => count += 1,
-            Claimed::Gone => gone.push(*id),
-            Claimed::No => {}
+            Claimed::Deleted => deleted.push(*id),
+            Claimed::Skipped => {}
         }
     }
-    reply.list(3);
-    reply.text(&ids.get(seen).copied().unwrap_or_default().to_string());
-    reply.list(count);
+    reply.array(3);
+    reply.bulk_str(&ids.get(seen).copied().unwrap_or_default().to_string());
+    reply.array(count);
     reply.append_all(&taken);
-    reply.list(gone.len());
-    gone.iter().for_each(|id| reply.text(&id.to_string()));
+    reply.array(deleted.len());
+    deleted
+        .iter()
+        .for_each(|id| reply.bulk_str(&id.to_string()));
     Ok(())
 }

@@ -15,26 +15,26 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
 use crate::types::{Hash, RedisHash, Text, bytes_of, text};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 fn field(hash: &OrMapView<'_, Vec<u8>, Text>, field: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
     Ok(hash.get(field).as_ref().map(text).transpose()?)
 }
 
 fn fields<'a>(r: Reader<'a>, name: &[u8]) -> Result<ChildrenRef<'a>, ErrorReply> {
-    let place = r.place::<Hash>(name)?;
-    Ok(place.map_or(ChildrenRef::none(), NodeRef::children))
+    let node = r.node::<Hash>(name)?;
+    Ok(node.map_or(ChildrenRef::none(), NodeRef::children))
 }
 
-/// Returns the value of the field stored at `place`.
-fn value(place: NodeRef<'_>) -> Result<Vec<u8>, ErrorReply> {
-    Ok(text(&Text::view(Some(place)))?)
+/// Returns the value of the field stored at `node`.
+fn value(node: NodeRef<'_>) -> Result<Vec<u8>, ErrorReply> {
+    Ok(text(&Text::view(Some(node)))?)
 }
 
 fn put(w: &mut Writer<'_, '_>, args: Arguments<'_>, command: &str) -> Result<usize, ErrorReply> {
     let pairs = args[1..].chunks_exact(2);
     if !pairs.remainder().is_empty() {
-        return Err(ErrorReply::arity(command));
+        return Err(ErrorReply::wrong_arity(command));
     }
     let before = fields(w.read(), args[0])?.len();
     let mut hash = w.tx.edit::<RedisHash>(&key_of(args[0]));
@@ -42,18 +42,30 @@ fn put(w: &mut Writer<'_, '_>, args: Arguments<'_>, command: &str) -> Result<usi
     Ok(hash.view().len() - before)
 }
 
-pub(crate) fn hset(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hset(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     reply.count(put(w, args, "hset")?);
     Ok(())
 }
 
-pub(crate) fn hmset(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hmset(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     put(w, args, "hmset")?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn hsetnx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hsetnx(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let mut hash = w.edit::<Hash>(args[0])?;
     let is_new = !hash.view().contains_key(args[1]);
     if is_new {
@@ -63,47 +75,51 @@ pub(crate) fn hsetnx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     Ok(())
 }
 
-pub(crate) fn hget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.maybe(field(&r.view::<Hash>(args[0])?, args[1])?.as_deref());
+pub(crate) fn hget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.bulk_or_null(field(&r.view::<Hash>(args[0])?, args[1])?.as_deref());
     Ok(())
 }
 
-pub(crate) fn hmget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hmget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let hash = r.view::<Hash>(args[0])?;
-    reply.list(args.len() - 1);
+    reply.array(args.len() - 1);
     for name in &args[1..] {
-        reply.maybe(field(&hash, name)?.as_deref());
+        reply.bulk_or_null(field(&hash, name)?.as_deref());
     }
     Ok(())
 }
 
-pub(crate) fn hgetall(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hgetall(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let fields = fields(r, args[0])?;
     reply.map(fields.len());
-    for (name, place) in fields {
-        reply.bytes_of(name);
-        reply.bytes_of(&value(place)?);
+    for (name, node) in fields {
+        reply.bulk(name);
+        reply.bulk(&value(node)?);
     }
     Ok(())
 }
 
-pub(crate) fn hkeys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hkeys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let fields = fields(r, args[0])?;
-    reply.list(fields.len());
-    fields.iter().for_each(|(name, _)| reply.bytes_of(name));
+    reply.array(fields.len());
+    fields.iter().for_each(|(name, _)| reply.bulk(name));
     Ok(())
 }
 
-pub(crate) fn hvals(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hvals(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let fields = fields(r, args[0])?;
-    reply.list(fields.len());
-    for (_, place) in fields {
-        reply.bytes_of(&value(place)?);
+    reply.array(fields.len());
+    for (_, node) in fields {
+        reply.bulk(&value(node)?);
     }
     Ok(())
 }
 
-pub(crate) fn hdel(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hdel(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let mut hash = w.edit::<Hash>(args[0])?;
     reply.count(
         args[1..]
@@ -114,75 +130,83 @@ pub(crate) fn hdel(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn hexists(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hexists(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.flag(fields(r, args[0])?.contains(args[1]));
     Ok(())
 }
 
-pub(crate) fn hlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(fields(r, args[0])?.len());
     Ok(())
 }
 
-pub(crate) fn hstrlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hstrlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let hash = r.view::<Hash>(args[0])?;
     let value = hash.get(args[1]).as_ref().map(bytes_of).transpose()?;
     reply.count(value.map_or(0, |value| value.len()));
     Ok(())
 }
 
-pub(crate) fn hincrby(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hincrby(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let by = to_integer(args[2])?;
-    let no_integer = ErrorReply::new("ERR hash value is not an integer");
+    let not_an_integer = ErrorReply::new("ERR hash value is not an integer");
     let mut hash = w.edit::<Hash>(args[0])?;
     let mut field = hash.entry(args[1]);
-    let sum = sum(&field.view(), by, no_integer)?;
+    let sum = sum(&field.view(), by, not_an_integer)?;
     field.add(i128::from(by) * ONE);
-    reply.number(sum);
+    reply.integer(sum);
     Ok(())
 }
 
-pub(crate) fn hincrbyfloat(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hincrbyfloat(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     // Try extended precision first, because a number that overflows an `f64` can still be finite.
     if Extended::parse(args[2]).is_none() && to_float(args[2])?.is_infinite() {
         return Err(ErrorReply::new("ERR value is NaN or Infinity"));
     }
-    let no_float = ErrorReply::new("ERR hash value is not a float");
+    let not_a_float = ErrorReply::new("ERR hash value is not a float");
     let sum = increment_float(
         &mut w.edit::<Hash>(args[0])?.entry(args[1]),
         args[2],
-        no_float,
+        not_a_float,
     )?;
-    reply.text(&sum);
+    reply.bulk_str(&sum);
     Ok(())
 }
 
-pub(crate) fn hscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let fields = fields(r, args[0])?;
     if fields.is_empty() {
         return scan::end(args[1], reply);
     }
     let cursors = r.cursors;
     let scan = Scan::parse(cursors, &args[1..])?;
-    let part = scan.part(
+    let page = scan.page(
         cursors,
         fields.iter_from(scan.from()),
         |(name, _)| *name,
         reply,
     );
-    reply.list(part.len() * 2);
-    for (name, place) in part {
-        reply.bytes_of(name);
-        reply.bytes_of(&value(place)?);
+    reply.array(page.len() * 2);
+    for (name, node) in page {
+        reply.bulk(name);
+        reply.bulk(&value(node)?);
     }
     Ok(())
 }
 
-pub(crate) fn hrandfield(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn hrandfield(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let all = fields(r, args[0])?;
     let (count, has_values) = match &args[1..] {
         [] => {
-            reply.maybe(all.nth(below(all.len())).map(|(name, _)| name));
+            reply.bulk_or_null(all.nth(below(all.len())).map(|(name, _)| name));
             return Ok(());
         }
         [count] => (count, false),
@@ -197,14 +221,14 @@ pub(crate) fn hrandfield(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) 
     } else {
         chosen.len()
     };
-    reply.list(replies);
-    for (name, place) in chosen {
+    reply.array(replies);
+    for (name, node) in chosen {
         if are_pairs {
-            reply.list(2);
+            reply.array(2);
         }
-        reply.bytes_of(name);
+        reply.bulk(name);
         if has_values {
-            reply.bytes_of(&value(place)?);
+            reply.bulk(&value(node)?);
         }
     }
     Ok(())

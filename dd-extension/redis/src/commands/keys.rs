@@ -7,7 +7,7 @@ use super::value::Value;
 use crate::keyspace::cursors::number;
 use crate::keyspace::{Reader, Writer};
 use crate::number::integer;
-use crate::protocol::arguments::{Arguments, Since, Unit, deadline, is, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, TimeOrigin, Unit, deadline, is, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
 use crate::protocol::reply::Reply;
@@ -15,21 +15,21 @@ use crate::random::below;
 use crate::types::stream::RedisStream;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, Text, text};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
-pub(crate) fn del(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn del(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let deleted = args.iter().filter(|name| w.delete(name)).count();
     reply.count(deleted);
     Ok(())
 }
 
-pub(crate) fn exists(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn exists(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(args.iter().filter(|name| r.exists(name)).count());
     Ok(())
 }
 
-pub(crate) fn kind(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.word(r.kind(args[0]).as_deref().unwrap_or("none"));
+pub(crate) fn kind(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.simple_string(r.kind(args[0]).as_deref().unwrap_or("none"));
     Ok(())
 }
 
@@ -39,12 +39,12 @@ fn expire(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-    (unit, since): (Unit, Since),
+    (unit, since): (Unit, TimeOrigin),
     command: &str,
-) -> Done {
-    let has = |option| args[2..].iter().any(|word| is(word, option));
+) -> CommandResult {
+    let has = |option| args[2..].iter().any(|arg| is(arg, option));
     let known = ["NX", "XX", "GT", "LT"];
-    let unknown = |word: &&&[u8]| !known.iter().any(|option| is(word, option));
+    let unknown = |arg: &&&[u8]| !known.iter().any(|option| is(arg, option));
     if let Some(option) = args[2..].iter().find(unknown) {
         let option = String::from_utf8_lossy(option);
         return Err(ErrorReply::new(format!("ERR Unsupported option {option}")));
@@ -60,11 +60,11 @@ fn expire(
         ));
     }
     let at = deadline(args[1], unit, since, w.wall, command)?;
-    let former = w.read().deadline(args[0]).map(|at| at as i64);
-    let is_wanted = !(has("NX") && former.is_some()
-        || has("XX") && former.is_none()
-        || has("GT") && former.is_none_or(|former| at <= former)
-        || has("LT") && former.is_some_and(|former| at >= former));
+    let previous = w.read().deadline(args[0]).map(|at| at as i64);
+    let is_wanted = !(has("NX") && previous.is_some()
+        || has("XX") && previous.is_none()
+        || has("GT") && previous.is_none_or(|previous| at <= previous)
+        || has("LT") && previous.is_some_and(|previous| at >= previous));
     let is_set = is_wanted
         && match u64::try_from(at) {
             Ok(at) if at > w.wall => w.expire_at(args[0], Some(at)),
@@ -75,65 +75,69 @@ fn expire(
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
-    expire_in_seconds = expire((Unit::Seconds, Since::Now), "expire");
-    expire_in_millis = expire((Unit::Millis, Since::Now), "pexpire");
-    expire_at_second = expire((Unit::Seconds, Since::Epoch), "expireat");
-    expire_at_milli = expire((Unit::Millis, Since::Epoch), "pexpireat");
+    &mut Writer<'_, '_> => CommandResult;
+    expire_in_seconds = expire((Unit::Seconds, TimeOrigin::Now), "expire");
+    expire_in_millis = expire((Unit::Millis, TimeOrigin::Now), "pexpire");
+    expire_at_second = expire((Unit::Seconds, TimeOrigin::Epoch), "expireat");
+    expire_at_milli = expire((Unit::Millis, TimeOrigin::Epoch), "pexpireat");
 }
 
-pub(crate) fn persist(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let ends = w.read().deadline(args[0]).is_some();
-    reply.flag(ends && w.expire_at(args[0], None));
+pub(crate) fn persist(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let has_ttl = w.read().deadline(args[0]).is_some();
+    reply.flag(has_ttl && w.expire_at(args[0], None));
     Ok(())
 }
 
-/// Replies with the key's deadline, converted by `shown`. Replies -1 if the key has no deadline,
+/// Replies with the key's deadline, converted by `convert`. Replies -1 if the key has no deadline,
 /// and -2 if it does not exist.
-fn show_deadline(
+fn reply_deadline(
     r: Reader<'_>,
     name: &[u8],
     reply: &mut Reply,
-    shown: impl Fn(u64) -> u64,
-) -> Done {
-    reply.number(match r.deadline(name) {
-        Some(at) => i64::try_from(shown(at)).unwrap_or(i64::MAX),
+    convert: impl Fn(u64) -> u64,
+) -> CommandResult {
+    reply.integer(match r.deadline(name) {
+        Some(at) => i64::try_from(convert(at)).unwrap_or(i64::MAX),
         None if r.exists(name) => -1,
         None => -2,
     });
     Ok(())
 }
 
-pub(crate) fn ttl(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    show_deadline(r, args[0], reply, |at| {
+pub(crate) fn ttl(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply_deadline(r, args[0], reply, |at| {
         (at.saturating_sub(r.wall) + 500) / 1000
     })
 }
 
-pub(crate) fn pttl(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    show_deadline(r, args[0], reply, |at| at.saturating_sub(r.wall))
+pub(crate) fn pttl(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply_deadline(r, args[0], reply, |at| at.saturating_sub(r.wall))
 }
 
-pub(crate) fn expiretime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    show_deadline(r, args[0], reply, |at| (at + 500) / 1000)
+pub(crate) fn expiretime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply_deadline(r, args[0], reply, |at| (at + 500) / 1000)
 }
 
-pub(crate) fn pexpiretime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    show_deadline(r, args[0], reply, |at| at)
+pub(crate) fn pexpiretime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply_deadline(r, args[0], reply, |at| at)
 }
 
-pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn keys(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (pattern, prefix) = (args[0], glob::prefix(args[0]));
     let from = r
         .names(Bound::Included(prefix))
         .take_while(|name| name.starts_with(prefix));
     let names: Vec<&[u8]> = from.filter(|name| glob::matches(pattern, name)).collect();
-    reply.list(names.len());
-    names.into_iter().for_each(|name| reply.bytes_of(name));
+    reply.array(names.len());
+    names.into_iter().for_each(|name| reply.bulk(name));
     Ok(())
 }
 
-pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let mut args = args.to_vec();
     if r.names(Bound::Unbounded).next().is_none() {
         // There are no keys, so accept any well-formed cursor.
@@ -143,36 +147,44 @@ pub(crate) fn scan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
     let cursors = r.cursors;
     let scan = Scan::of_keys(cursors, &args)?;
     let names = r.names(scan.from());
-    let mut part = scan.part(cursors, names, |name| *name, reply);
+    let mut page = scan.page(cursors, names, |name| *name, reply);
     if let Some(kind) = scan.kind {
-        part.retain(|name| r.kind(name).is_some_and(|own| is(kind, &own)));
+        page.retain(|name| r.kind(name).is_some_and(|own| is(kind, &own)));
     }
-    reply.list(part.len());
-    part.into_iter().for_each(|name| reply.bytes_of(name));
+    reply.array(page.len());
+    page.into_iter().for_each(|name| reply.bulk(name));
     Ok(())
 }
 
-pub(crate) fn dbsize(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn dbsize(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(r.len());
     Ok(())
 }
 
-pub(crate) fn randomkey(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn randomkey(r: Reader<'_>, _: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     /// Maximum number of random picks. Expired keys are skipped, and there may be many of them.
     const ATTEMPTS: usize = 100;
     let random = || r.name_at(below(r.len()));
     let found = (0..ATTEMPTS).find_map(|_| random().filter(|name| r.exists(name)));
-    reply.maybe(found.or_else(|| r.names(Bound::Unbounded).next()));
+    reply.bulk_or_null(found.or_else(|| r.names(Bound::Unbounded).next()));
     Ok(())
 }
 
-pub(crate) fn rename(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn rename(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     transfer(w, args[0], args[1], true)?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn renamenx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn renamenx(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let is_free = !w.read().exists(args[1]);
     if is_free || !w.read().exists(args[0]) {
         transfer(w, args[0], args[1], true)?;
@@ -181,7 +193,11 @@ pub(crate) fn renamenx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut 
     Ok(())
 }
 
-pub(crate) fn copy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn copy(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (from, to) = (args[0], args[1]);
     let mut replaces = false;
     let mut rest = args[2..].iter();
@@ -209,14 +225,14 @@ pub(crate) fn copy(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
 
 /// Copies the value and deadline of `from` to `to`, replacing any existing value. Deletes `from` if
 /// `moves` is set.
-fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Done {
+fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> CommandResult {
     let deadline = w.read().deadline(from);
-    let value = Value::of(w.read(), from)?.ok_or(ErrorReply::NO_KEY)?;
+    let value = Value::read(w.read(), from)?.ok_or(ErrorReply::NO_SUCH_KEY)?;
     if from == to {
         return Ok(());
     }
     let list = match value {
-        Value::List(_) => w.read().place::<Items>(from)?.map(|list| list.to_node()),
+        Value::List(_) => w.read().node::<Items>(from)?.map(|list| list.to_node()),
         _ => None,
     };
     if moves {
@@ -229,22 +245,22 @@ fn transfer(w: &mut Writer<'_, '_>, from: &[u8], to: &[u8], moves: bool) -> Done
     // The elements keep their positions, so that concurrent copies merge into one list.
     let list = <Items as crdt_core::Crdt>::view(Some(list.as_ref()));
     w.edit::<Items>(to)?.copy_from(&list);
-    w.note_filled(to);
+    w.mark_ready(to);
     w.expire_at(to, deadline);
     Ok(())
 }
 
 /// Calls `write` with the key's type name, or replies with null if the key does not exist.
-fn about(
+fn with_type(
     r: Reader<'_>,
     name: &[u8],
     reply: &mut Reply,
-    write: impl FnOnce(&str, &mut Reply) -> Done,
-) -> Done {
+    write: impl FnOnce(&str, &mut Reply) -> CommandResult,
+) -> CommandResult {
     match r.kind(name) {
         Some(kind) => write(&kind, reply),
         None => {
-            reply.nothing();
+            reply.null();
             Ok(())
         }
     }
@@ -252,26 +268,26 @@ fn about(
 
 /// `OBJECT ENCODING`: reports the encoding that Redis 7.0 would choose with its default limits,
 /// under which small values are packed.
-pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     /// Maximum number of elements in a listpack-encoded hash or sorted set, and in an intset.
-    const PACKED: usize = 128;
-    const INTEGERS: usize = 512;
+    const MAX_LISTPACK_ENTRIES: usize = 128;
+    const MAX_INTSET_ENTRIES: usize = 512;
     /// Maximum size in bytes of a listpack element, and of an embedded string.
-    const SHORT: usize = 64;
-    const EMBEDDED: usize = 44;
+    const MAX_LISTPACK_VALUE: usize = 64;
+    const MAX_EMBSTR_LEN: usize = 44;
     let name = args[0];
-    let is_short = |bytes: &[u8]| bytes.len() <= SHORT;
-    about(r, name, reply, |kind, reply| {
-        reply.text(match kind {
+    let is_short = |bytes: &[u8]| bytes.len() <= MAX_LISTPACK_VALUE;
+    with_type(r, name, reply, |kind, reply| {
+        reply.bulk_str(match kind {
             Text::NAME => match r.string(name) {
                 Ok(Some(text)) if integer(&text).is_some() => "int",
-                Ok(Some(text)) if text.len() <= EMBEDDED => "embstr",
+                Ok(Some(text)) if text.len() <= MAX_EMBSTR_LEN => "embstr",
                 // This includes HyperLogLogs, which can't be read as strings.
                 _ => "raw",
             },
             <RedisSet as Kind>::NAME => {
                 let members = r.view::<RedisSet>(name)?;
-                let is_small = members.len() <= INTEGERS;
+                let is_small = members.len() <= MAX_INTSET_ENTRIES;
                 match is_small && members.iter().all(|member| integer(&member).is_some()) {
                     true => "intset",
                     false => "hashtable",
@@ -283,14 +299,14 @@ pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
                     let value = text(&value);
                     is_short(&field) && value.is_ok_and(|value| is_short(&value))
                 };
-                match fields.len() <= PACKED && fields.iter().all(is_packed) {
+                match fields.len() <= MAX_LISTPACK_ENTRIES && fields.iter().all(is_packed) {
                     true => "listpack",
                     false => "hashtable",
                 }
             }
             <RedisSortedSet as Kind>::NAME => {
                 let members = r.view::<RedisSortedSet>(name)?;
-                let is_small = members.len() <= PACKED;
+                let is_small = members.len() <= MAX_LISTPACK_ENTRIES;
                 match is_small && members.iter().all(|(member, _)| is_short(&member)) {
                     true => "listpack",
                     false => "skiplist",
@@ -304,25 +320,25 @@ pub(crate) fn encoding(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     })
 }
 
-pub(crate) fn refcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    about(r, args[0], reply, |_, reply| {
-        reply.number(1);
+pub(crate) fn refcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    with_type(r, args[0], reply, |_, reply| {
+        reply.integer(1);
         Ok(())
     })
 }
 
-pub(crate) fn idletime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    about(r, args[0], reply, |_, _| {
+pub(crate) fn idletime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    with_type(r, args[0], reply, |_, _| {
         Err(ErrorReply::new("ERR the use of keys is not counted here"))
     })
 }
 
-pub(crate) fn freq(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn freq(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     idletime(r, args, reply)
 }
 
 /// `MOVE`: never moves a key, because there is only one database.
-pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if to_integer(args[1])? == 0 {
         return Err(ErrorReply::new(
             "ERR source and destination objects are the same",
@@ -336,7 +352,7 @@ pub(crate) fn move_to(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> 
 }
 
 /// Validates the options of `FLUSHDB` and `FLUSHALL`.
-pub(crate) fn check_flush(args: Arguments<'_>) -> Done {
+pub(crate) fn check_flush(args: Arguments<'_>) -> CommandResult {
     match args {
         [] => Ok(()),
         [option] if is(option, "ASYNC") || is(option, "SYNC") => Ok(()),
@@ -345,7 +361,11 @@ pub(crate) fn check_flush(args: Arguments<'_>) -> Done {
 }
 
 /// Deletes all keys in a single step, for use inside a transaction.
-pub(crate) fn flush(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn flush(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     check_flush(args)?;
     let names: Vec<Vec<u8>> = w
         .read()

@@ -1,12 +1,12 @@
 //! List commands.
 
 use crate::keyspace::{Reader, Writer};
-use crate::protocol::arguments::{Arguments, is, places, to_count, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, index_range, is, to_count, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Blob, Items, ItemsView};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// The head or the tail of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) fn push(
     values: Arguments<'_>,
     end: End,
 ) -> Result<usize, ErrorReply> {
-    let former = w.read().view::<Items>(name)?.len();
+    let previous = w.read().view::<Items>(name)?.len();
     let mut list = w.edit_known::<Items>(name);
     for value in values {
         match end {
@@ -31,18 +31,28 @@ pub(super) fn push(
             End::Right => list.push_back(*value),
         }
     }
-    w.note_filled(name);
-    Ok(former + values.len())
+    w.mark_ready(name);
+    Ok(previous + values.len())
 }
 
-fn push_all(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, end: End) -> Done {
+fn push_all(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    end: End,
+) -> CommandResult {
     reply.count(push(w, args[0], &args[1..], end)?);
     Ok(())
 }
 
-fn push_if_there(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, end: End) -> Done {
-    let is_there = w.read().get::<Items>(args[0])?.is_some();
-    reply.count(if is_there {
+fn push_if_exists(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    end: End,
+) -> CommandResult {
+    let exists = w.read().get::<Items>(args[0])?.is_some();
+    reply.count(if exists {
         push(w, args[0], &args[1..], end)?
     } else {
         0
@@ -77,53 +87,53 @@ pub(super) fn take(
     Ok(taken)
 }
 
-fn pop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, end: End) -> Done {
+fn pop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, end: End) -> CommandResult {
     let count = match args[1..] {
         [] => None,
         [count] => Some(to_count(count)?),
         _ => {
-            return Err(ErrorReply::arity(match end {
+            return Err(ErrorReply::wrong_arity(match end {
                 End::Left => "lpop",
                 End::Right => "rpop",
             }));
         }
     };
-    let is_there = w.read().get::<Items>(args[0])?.is_some();
+    let exists = w.read().get::<Items>(args[0])?.is_some();
     let taken = take(w, args[0], end, count.unwrap_or(1))?;
     if count.is_none() {
-        reply.maybe(taken.first().map(Vec::as_slice));
-    } else if is_there {
-        show(&taken, reply);
+        reply.bulk_or_null(taken.first().map(Vec::as_slice));
+    } else if exists {
+        reply_items(&taken, reply);
     } else {
-        reply.no_list();
+        reply.null_array();
     }
     Ok(())
 }
 
-pub(super) fn show(items: &[Vec<u8>], reply: &mut Reply) {
-    reply.list(items.len());
-    items.iter().for_each(|item| reply.bytes_of(item));
+pub(super) fn reply_items(items: &[Vec<u8>], reply: &mut Reply) {
+    reply.array(items.len());
+    items.iter().for_each(|item| reply.bulk(item));
 }
 
-pub(crate) fn llen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn llen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(r.view::<Items>(args[0])?.len());
     Ok(())
 }
 
-pub(crate) fn lrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn lrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (start, end) = (to_integer(args[1])?, to_integer(args[2])?);
     let list = r.view::<Items>(args[0])?;
-    let items = list.range(places(start, end, list.len()).unwrap_or_default());
-    reply.list(items.len());
+    let items = list.range(index_range(start, end, list.len()).unwrap_or_default());
+    reply.array(items.len());
     for item in items {
-        reply.bytes_of(&item?.0);
+        reply.bulk(&item?.0);
     }
     Ok(())
 }
 
 /// Parses an index, which counts from the tail if negative. Returns `None` if it is out of range.
-fn index(word: &[u8], list: &ItemsView<'_>) -> Result<Option<usize>, ErrorReply> {
-    let index = to_integer(word)?;
+fn index(arg: &[u8], list: &ItemsView<'_>) -> Result<Option<usize>, ErrorReply> {
+    let index = to_integer(arg)?;
     let index = if index < 0 {
         index + list.len() as i64
     } else {
@@ -134,29 +144,40 @@ fn index(word: &[u8], list: &ItemsView<'_>) -> Result<Option<usize>, ErrorReply>
         .filter(|index| *index < list.len()))
 }
 
-pub(crate) fn lindex(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn lindex(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let item = match r.get::<Items>(args[0])? {
         Some(list) => index(args[1], &list)?.map(|index| list.get(index)),
         None => None,
     };
     let item = item.transpose()?.flatten();
-    reply.maybe(item.as_ref().map(|Blob(item)| &item[..]));
+    reply.bulk_or_null(item.as_ref().map(|Blob(item)| &item[..]));
     Ok(())
 }
 
-pub(crate) fn lset(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let list = w.read().get::<Items>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
+pub(crate) fn lset(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let list = w
+        .read()
+        .get::<Items>(args[0])?
+        .ok_or(ErrorReply::NO_SUCH_KEY)?;
     let index = index(args[1], &list)?.ok_or_else(|| ErrorReply::new("ERR index out of range"))?;
     w.edit::<Items>(args[0])?.set(index, args[2]);
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn ltrim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn ltrim(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (start, end) = (to_integer(args[1])?, to_integer(args[2])?);
     let len = w.read().view::<Items>(args[0])?.len();
     if len > 0 {
-        let kept = places(start, end, len).unwrap_or_default();
+        let kept = index_range(start, end, len).unwrap_or_default();
         let mut list = w.edit::<Items>(args[0])?;
         list.truncate(kept.end);
         list.remove_range(..kept.start);
@@ -167,7 +188,7 @@ pub(crate) fn ltrim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
 
 /// Yields the indexes of the elements equal to `value`, starting at the tail if `is_from_end` is
 /// set.
-fn alike(
+fn matching_indexes(
     list: &ItemsView<'_>,
     value: &[u8],
     is_from_end: bool,
@@ -187,18 +208,22 @@ fn alike(
     })
 }
 
-pub(crate) fn linsert(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn linsert(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let offset = match args[1] {
-        place if is(place, "BEFORE") => 0,
-        place if is(place, "AFTER") => 1,
+        side if is(side, "BEFORE") => 0,
+        side if is(side, "AFTER") => 1,
         _ => return Err(ErrorReply::SYNTAX),
     };
     let Some(list) = w.read().get::<Items>(args[0])? else {
         reply.count(0);
         return Ok(());
     };
-    let Some(pivot) = alike(&list, args[2], false).next().transpose()? else {
-        reply.number(-1);
+    let Some(pivot) = matching_indexes(&list, args[2], false).next().transpose()? else {
+        reply.integer(-1);
         return Ok(());
     };
     let mut list = w.edit::<Items>(args[0])?;
@@ -207,14 +232,18 @@ pub(crate) fn linsert(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut R
     Ok(())
 }
 
-pub(crate) fn lrem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn lrem(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let count = to_integer(args[1])?;
-    let most = match usize::try_from(count.unsigned_abs()) {
+    let max = match usize::try_from(count.unsigned_abs()) {
         Ok(0) | Err(_) => usize::MAX,
-        Ok(most) => most,
+        Ok(max) => max,
     };
     let list = w.read().view::<Items>(args[0])?;
-    let found = alike(&list, args[2], count < 0).take(most);
+    let found = matching_indexes(&list, args[2], count < 0).take(max);
     let mut found = found.collect::<Result<Vec<usize>, _>>()?;
     found.sort_unstable();
     if !found.is_empty() {
@@ -227,8 +256,8 @@ pub(crate) fn lrem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn lpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let (mut rank, mut count, mut longest) = (1, None, 0);
+pub(crate) fn lpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let (mut rank, mut count, mut max_len) = (1, None, 0);
     let mut rest = args[2..].iter();
     while let Some(option) = rest.next() {
         let value = value_of(&mut rest)?;
@@ -243,7 +272,7 @@ pub(crate) fn lpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
             count =
                 Some(to_count(value).map_err(|_| ErrorReply::new("ERR COUNT can't be negative"))?);
         } else if is(option, "MAXLEN") {
-            longest =
+            max_len =
                 to_count(value).map_err(|_| ErrorReply::new("ERR MAXLEN can't be negative"))?;
         } else {
             return Err(ErrorReply::SYNTAX);
@@ -251,35 +280,35 @@ pub(crate) fn lpos(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Don
     }
     let all = |limit: usize| if limit == 0 { usize::MAX } else { limit };
     let list = r.view::<Items>(args[0])?;
-    let (len, longest) = (list.len(), all(longest));
+    let (len, max_len) = (list.len(), all(max_len));
     let is_near = |at: &Result<usize, ErrorReply>| match at {
-        Ok(at) if rank < 0 => len - at <= longest,
-        Ok(at) => *at < longest,
+        Ok(at) if rank < 0 => len - at <= max_len,
+        Ok(at) => *at < max_len,
         Err(_) => true,
     };
     let before = usize::try_from(rank.unsigned_abs() - 1).unwrap_or(usize::MAX);
-    let found = alike(&list, args[1], rank < 0)
+    let found = matching_indexes(&list, args[1], rank < 0)
         .take_while(is_near)
         .skip(before);
     let found = found.take(count.map_or(1, all));
     let found = found.collect::<Result<Vec<usize>, _>>()?;
     match (count, found.first()) {
         (Some(_), _) => {
-            reply.list(found.len());
+            reply.array(found.len());
             found.iter().for_each(|at| reply.count(*at));
         }
         (None, Some(at)) => reply.count(*at),
-        (None, None) => reply.nothing(),
+        (None, None) => reply.null(),
     }
     Ok(())
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
+    &mut Writer<'_, '_> => CommandResult;
     lpush = push_all(End::Left);
     rpush = push_all(End::Right);
-    lpushx = push_if_there(End::Left);
-    rpushx = push_if_there(End::Right);
+    lpushx = push_if_exists(End::Left);
+    rpushx = push_if_exists(End::Right);
     lpop = pop(End::Left);
     rpop = pop(End::Right);
 }

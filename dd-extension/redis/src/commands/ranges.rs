@@ -3,25 +3,25 @@
 use std::ops::Range;
 
 use crate::keyspace::ranks::{Limit, Ranked, Ranks};
-use crate::protocol::arguments::{Arguments, is, places, to_float, to_integer, value_of};
+use crate::protocol::arguments::{Arguments, index_range, is, to_float, to_integer, value_of};
 use crate::protocol::error_reply::ErrorReply;
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// Parses a score bound. A leading `(` makes it exclusive.
-fn score_limit(word: &[u8]) -> Result<Limit<f64>, ErrorReply> {
+fn score_limit(arg: &[u8]) -> Result<Limit<f64>, ErrorReply> {
     let not_float = || ErrorReply::new("ERR min or max is not a float");
-    let number = |word| to_float(word).map_err(|_| not_float());
-    match word {
-        [b'(', word @ ..] => number(word).map(Limit::Excluded),
-        word => number(word).map(Limit::Included),
+    let number = |arg| to_float(arg).map_err(|_| not_float());
+    match arg {
+        [b'(', arg @ ..] => number(arg).map(Limit::Excluded),
+        arg => number(arg).map(Limit::Included),
     }
 }
 
 /// Parses a lexicographic bound: `[member` is inclusive, `(member` is exclusive, and `-` and `+`
 /// are unbounded.
-fn member_limit(word: &[u8]) -> Result<Limit<&[u8]>, ErrorReply> {
-    match word {
+fn member_limit(arg: &[u8]) -> Result<Limit<&[u8]>, ErrorReply> {
+    match arg {
         b"-" => Ok(Limit::First),
         b"+" => Ok(Limit::Last),
         [b'[', member @ ..] => Ok(Limit::Included(member)),
@@ -42,13 +42,13 @@ pub(super) enum By {
 
 /// The bounds of a range. Score and member bounds are stored as `(min, max)`, and ranks in argument
 /// order.
-pub(super) enum Limits<'a> {
+pub(super) enum Bounds<'a> {
     Ranks(i64, i64),
     Scores(Limit<f64>, Limit<f64>),
     Members(Limit<&'a [u8]>, Limit<&'a [u8]>),
 }
 
-impl<'a> Limits<'a> {
+impl<'a> Bounds<'a> {
     pub(super) fn parse(
         by: By,
         first: &'a [u8],
@@ -68,11 +68,11 @@ impl<'a> Limits<'a> {
     }
 
     /// Returns the selected ranks, counted from the lowest member.
-    pub(super) fn places(&self, ranks: &Ranks, is_reversed: bool) -> Range<usize> {
+    pub(super) fn rank_range(&self, ranks: &Ranks, is_reversed: bool) -> Range<usize> {
         match *self {
             Self::Ranks(first, last) => {
                 let len = ranks.len();
-                let range = places(first, last, len).unwrap_or(0..0);
+                let range = index_range(first, last, len).unwrap_or(0..0);
                 if is_reversed {
                     len - range.end..len - range.start
                 } else {
@@ -87,19 +87,19 @@ impl<'a> Limits<'a> {
 
 /// The output options of a range query.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Show {
+pub(super) struct RangeOptions {
     pub(super) is_reversed: bool,
     pub(super) has_scores: bool,
     /// `LIMIT offset count`. A negative count means no limit.
     pub(super) limit: Option<(i64, i64)>,
 }
 
-impl Show {
+impl RangeOptions {
     pub(super) fn parse<'a>(
         &mut self,
         option: &[u8],
         rest: &mut impl Iterator<Item = &'a &'a [u8]>,
-    ) -> Done {
+    ) -> CommandResult {
         if is(option, "WITHSCORES") {
             self.has_scores = true;
         } else if is(option, "LIMIT") {
@@ -111,19 +111,19 @@ impl Show {
         Ok(())
     }
 
-    pub(super) fn members(self, ranks: &Ranks, places: Range<usize>) -> Vec<Ranked> {
+    pub(super) fn members(self, ranks: &Ranks, selected: Range<usize>) -> Vec<Ranked> {
         let (offset, count) = self.limit.unwrap_or((0, -1));
         let offset = usize::try_from(offset)
             .unwrap_or(usize::MAX)
-            .min(places.len());
+            .min(selected.len());
         let count = usize::try_from(count)
             .unwrap_or(usize::MAX)
-            .min(places.len() - offset);
+            .min(selected.len() - offset);
         if !self.is_reversed {
-            let start = places.start + offset;
+            let start = selected.start + offset;
             return ranks.at(start..start + count);
         }
-        let end = places.end - offset;
+        let end = selected.end - offset;
         let mut members = ranks.at(end - count..end);
         members.reverse();
         members
@@ -131,30 +131,30 @@ impl Show {
 }
 
 /// Parses the options that follow the bounds in `ZRANGE` and `ZRANGESTORE`.
-pub(super) fn range_options(args: Arguments<'_>) -> Result<(By, Show), ErrorReply> {
-    let (mut by, mut shown) = (None, Show::default());
+pub(super) fn range_options(args: Arguments<'_>) -> Result<(By, RangeOptions), ErrorReply> {
+    let (mut by, mut options) = (None, RangeOptions::default());
     let mut rest = args.iter();
     while let Some(option) = rest.next() {
         if is(option, "BYSCORE") && by.is_none() {
             by = Some(By::Score);
         } else if is(option, "BYLEX") && by.is_none() {
             by = Some(By::Member);
-        } else if is(option, "REV") && !shown.is_reversed {
-            shown.is_reversed = true;
+        } else if is(option, "REV") && !options.is_reversed {
+            options.is_reversed = true;
         } else {
-            shown.parse(option, &mut rest)?;
+            options.parse(option, &mut rest)?;
         }
     }
     let by = by.unwrap_or(By::Rank);
-    if shown.limit.is_some() && by == By::Rank {
+    if options.limit.is_some() && by == By::Rank {
         return Err(ErrorReply::new(
             "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
         ));
     }
-    if shown.has_scores && by == By::Member {
+    if options.has_scores && by == By::Member {
         return Err(ErrorReply::new(
             "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
-    Ok((by, shown))
+    Ok((by, options))
 }

@@ -15,11 +15,11 @@ const LAST_VERSION: u16 = 12;
 /// Size in bytes of the payload footer, which holds the version and a checksum.
 const FOOTER: usize = 10;
 
-const DAMAGED: ErrorReply = ErrorReply::of("ERR Bad data format");
-const STREAM: ErrorReply = ErrorReply::of(
+const BAD_FORMAT: ErrorReply = ErrorReply::from_static("ERR Bad data format");
+const STREAM: ErrorReply = ErrorReply::from_static(
     "ERR streams are not read or written as bytes here: copy their entries with XRANGE and XADD",
 );
-const HYPER_LOG_LOG: ErrorReply = ErrorReply::of(
+const HYPER_LOG_LOG: ErrorReply = ErrorReply::from_static(
     "ERR what PFADD wrote is not read or written as bytes here: add the elements anew",
 );
 
@@ -148,7 +148,7 @@ fn write_text(text: &[u8], out: &mut Vec<u8>) {
 }
 
 pub(super) fn read(payload: &[u8]) -> Result<Value, ErrorReply> {
-    let wrong = ErrorReply::of("ERR DUMP payload version or checksum are wrong");
+    let wrong = ErrorReply::from_static("ERR DUMP payload version or checksum are wrong");
     let body = payload.len().checked_sub(FOOTER).ok_or(wrong.clone())?;
     let (body, mut footer) = payload.split_at(body);
     let version = take_u16(&mut footer);
@@ -162,17 +162,17 @@ pub(super) fn read(payload: &[u8]) -> Result<Value, ErrorReply> {
     {
         return Err(STREAM);
     }
-    let mut source = Source {
+    let mut decoder = Decoder {
         rest: body,
-        room: MAX_STRING,
+        budget: MAX_STRING,
     };
-    let value = source.value().ok_or(DAMAGED)?;
-    match source.rest {
+    let value = decoder.value().ok_or(BAD_FORMAT)?;
+    match decoder.rest {
         [] if matches!(&value, Value::Text(text) if text.starts_with(b"HYLL\0") || text.starts_with(b"HYLL\x01")) => {
             Err(HYPER_LOG_LOG)
         }
         [] => Ok(value),
-        _ => Err(DAMAGED),
+        _ => Err(BAD_FORMAT),
     }
 }
 
@@ -206,13 +206,13 @@ fn text_of(number: i64) -> Vec<u8> {
 }
 
 /// A decoder for one serialized value.
-struct Source<'a> {
+struct Decoder<'a> {
     rest: &'a [u8],
     /// Remaining budget for decompressed bytes, since a small input can expand to a huge output.
-    room: usize,
+    budget: usize,
 }
 
-impl Source<'_> {
+impl Decoder<'_> {
     fn value(&mut self) -> Option<Value> {
         Some(match take_byte(&mut self.rest)? {
             kind::STRING => Value::Text(self.text()?),
@@ -311,8 +311,8 @@ impl Source<'_> {
             Err(form @ 0..=2) => take_integer(&mut self.rest, 1 << form).map(text_of),
             Err(3) => {
                 let (packed, len) = (self.len()?, self.len()?);
-                self.room = self.room.checked_sub(len)?;
-                unpack(take(&mut self.rest, packed)?, len)
+                self.budget = self.budget.checked_sub(len)?;
+                decompress_lzf(take(&mut self.rest, packed)?, len)
             }
             Err(_) => None,
         }
@@ -339,7 +339,7 @@ impl Source<'_> {
 }
 
 /// Decompresses LZF data, which must expand to exactly `len` bytes.
-fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
+fn decompress_lzf(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     while let Some(first) = take_byte(&mut packed) {
         if first < 0x20 {
@@ -365,8 +365,8 @@ fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
 
 /// Decodes a listpack, the packed encoding of Redis 7.
 fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
-    const HEAD: usize = 6;
-    let (mut rest, mut all) = (packed.get(HEAD..)?, Vec::new());
+    const HEADER_LEN: usize = 6;
+    let (mut rest, mut all) = (packed.get(HEADER_LEN..)?, Vec::new());
     loop {
         let before = rest.len();
         let first = take_byte(&mut rest)?;
@@ -407,8 +407,8 @@ fn listpack(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
 
 /// Decodes a ziplist, the packed encoding used before Redis 7.
 fn ziplist(packed: &[u8]) -> Option<Vec<Vec<u8>>> {
-    const HEAD: usize = 10;
-    let (mut rest, mut all) = (packed.get(HEAD..)?, Vec::new());
+    const HEADER_LEN: usize = 10;
+    let (mut rest, mut all) = (packed.get(HEADER_LEN..)?, Vec::new());
     loop {
         // Skip the length of the previous entry.
         match take_byte(&mut rest)? {
@@ -460,8 +460,8 @@ fn scored(texts: Vec<Vec<u8>>) -> Option<Vec<(Vec<u8>, f64)>> {
 }
 
 fn sorted_set(scores: Vec<(Vec<u8>, f64)>) -> Option<Value> {
-    let is_right = !scores.is_empty() && scores.iter().all(|(_, score)| !score.is_nan());
-    is_right.then_some(Value::Scores(scores))
+    let is_valid = !scores.is_empty() && scores.iter().all(|(_, score)| !score.is_nan());
+    is_valid.then_some(Value::Scores(scores))
 }
 
 fn pairs(texts: Vec<Vec<u8>>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
@@ -477,7 +477,7 @@ fn pairs(texts: Vec<Vec<u8>>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
 mod tests {
     use super::*;
 
-    fn sealed(body: &[u8]) -> Vec<u8> {
+    fn with_footer(body: &[u8]) -> Vec<u8> {
         let mut payload = [body, &VERSION.to_le_bytes()].concat();
         payload.extend_from_slice(&checksum(&payload).to_le_bytes());
         payload
@@ -495,7 +495,8 @@ mod tests {
 
     #[test]
     fn values_of_redis_are_read() {
-        let [hash, scores, list, integers, text] = WRITTEN.map(|body| read(&sealed(body)).unwrap());
+        let [hash, scores, list, integers, text] =
+            WRITTEN.map(|body| read(&with_footer(body)).unwrap());
         let Value::Hash(fields) = hash else { panic!() };
         let values: Vec<_> = fields.iter().map(|(_, value)| &value[..]).collect();
         let expected = "v -5 4000 30000 8000000 2000000000 9000000000000000000";
@@ -507,8 +508,8 @@ mod tests {
         assert!(matches!(integers, Value::Set(members) if members == expected));
         assert!(matches!(text, Value::Text(text) if text == b"ab".repeat(50)));
         // A ziplist, as written by Redis 6.
-        let former = b"\x0a\x13\0\0\0\0\0\0\0\0\0\0\0\x01a\x03\xf2\x02\xfe\xfb\xff";
-        let Value::List(items) = read(&sealed(former)).unwrap() else {
+        let previous = b"\x0a\x13\0\0\0\0\0\0\0\0\0\0\0\x01a\x03\xf2\x02\xfe\xfb\xff";
+        let Value::List(items) = read(&with_footer(previous)).unwrap() else {
             panic!()
         };
         let items: Vec<_> = items.iter().map(|Blob(item)| &item[..]).collect();
@@ -519,15 +520,15 @@ mod tests {
     fn damaged_values_are_refused() {
         for body in WRITTEN {
             for len in 0..body.len() {
-                assert!(read(&sealed(&body[..len])).is_err());
+                assert!(read(&with_footer(&body[..len])).is_err());
                 for byte in [0, 0x7f, 0x80, 0xff] {
                     let mut other = body.to_vec();
                     other[len] = byte;
                     // The result may be a different value or an error, but decoding must not panic.
-                    let _ = read(&sealed(&other));
+                    let _ = read(&with_footer(&other));
                 }
             }
-            let mut payload = sealed(body);
+            let mut payload = with_footer(body);
             payload[0] ^= 1;
             assert!(read(&payload).is_err());
         }
@@ -535,14 +536,14 @@ mod tests {
 
     #[test]
     fn what_is_unpacked_has_a_limit() {
-        let mut source = Source {
+        let mut decoder = Decoder {
             rest: b"\xc3\x04\x04\x02abc\xc3\x04\x04\x02abc",
-            room: 0,
+            budget: 0,
         };
-        assert_eq!(source.text(), None);
+        assert_eq!(decoder.text(), None);
         let packed = b"\xc3\x04\x03\x02abc\xc3\x04\x03\x02abc";
-        (source.rest, source.room) = (packed, 5);
-        assert_eq!(source.text().as_deref(), Some(&b"abc"[..]));
-        assert_eq!(source.text(), None);
+        (decoder.rest, decoder.budget) = (packed, 5);
+        assert_eq!(decoder.text().as_deref(), Some(&b"abc"[..]));
+        assert_eq!(decoder.text(), None);
     }
 }

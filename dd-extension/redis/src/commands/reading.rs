@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::groups::{Member, group_of, room_for_pending};
-use super::streams::show;
+use super::groups::{Consumer, group_of, pending_capacity};
+use super::streams::reply_entry;
 use crate::keyspace::recent_positions::RecentPositions;
 use crate::keyspace::{Reader, Writer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::types::stream::{Id, Pending, Position, RedisStream};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// Maximum number of streams for which a connection remembers its read position.
 pub const MAX_PLACES: usize = 1000;
@@ -27,19 +27,19 @@ pub const MAX_PLACES: usize = 1000;
 pub(crate) struct StreamPositions(Mutex<HashMap<Vec<u8>, (Id, Position)>>);
 
 impl StreamPositions {
-    fn note(&self, name: &[u8], last: Id, had: Position) {
-        let mut places = self.0.lock();
-        if places.len() >= MAX_PLACES {
+    fn record(&self, name: &[u8], last: Id, position: Position) {
+        let mut positions = self.0.lock();
+        if positions.len() >= MAX_PLACES {
             // The evicted streams fall back to the node-wide `RecentPositions`.
-            places.clear();
+            positions.clear();
         }
-        places.insert(name.to_vec(), (last, had));
+        positions.insert(name.to_vec(), (last, position));
     }
 
     /// Returns this connection's position if `id` is the last or the greatest ID that it received.
-    fn behind(&self, name: &[u8], id: Id) -> Option<Position> {
-        let places = self.0.lock();
-        let (last, position) = places.get(name)?;
+    fn after(&self, name: &[u8], id: Id) -> Option<Position> {
+        let positions = self.0.lock();
+        let (last, position) = positions.get(name)?;
         (*last == id || position.last() == id).then(|| position.clone())
     }
 }
@@ -47,63 +47,63 @@ impl StreamPositions {
 /// Where to start reading a stream.
 #[derive(Clone, Debug)]
 pub(super) enum Start {
-    Behind(Id),
+    After(Id),
     /// After all entries that exist when the command arrives (`$`).
     Newest,
-    /// After an exact position, resolved from `Newest` or `Behind`. Includes the ID that the client
+    /// After an exact position, resolved from `Newest` or `After`. Includes the ID that the client
     /// gave, if any.
-    Had(Position, Option<Id>),
+    Exact(Position, Option<Id>),
     /// After the entries already delivered to the group (`>`).
     New,
 }
 
 /// A parsed `XREAD` or `XREADGROUP` request.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct StreamRead {
     /// The start position for each stream.
     pub(super) starts: Vec<Start>,
     pub(super) count: usize,
-    pub(super) member: Option<Member>,
-    pub(super) places: Arc<StreamPositions>,
+    pub(super) member: Option<Consumer>,
+    pub(super) positions: Arc<StreamPositions>,
     pub(super) recent: Arc<RecentPositions>,
 }
 
 /// Writes the reply header for the entries of one stream.
-fn show_stream(name: &[u8], entries: usize, reply: &mut Reply) {
+fn reply_stream_header(name: &[u8], entries: usize, reply: &mut Reply) {
     if reply.protocol == Protocol::Resp2 {
-        reply.list(2);
+        reply.array(2);
     }
-    reply.bytes_of(name);
-    reply.list(entries);
+    reply.bulk(name);
+    reply.array(entries);
 }
 
-fn show_streams(streams: usize, reply: &mut Reply) {
+fn reply_streams_header(streams: usize, reply: &mut Reply) {
     match reply.protocol {
-        Protocol::Resp2 => reply.list(streams),
+        Protocol::Resp2 => reply.array(streams),
         Protocol::Resp3 => reply.map(streams),
     }
 }
 
-impl Reading {
+impl StreamRead {
     /// Resolves `$` and the IDs given to `XREAD` into exact positions.
-    pub(crate) fn begin(
+    pub(crate) fn resolve_starts(
         &mut self,
         r: Reader<'_>,
         names: &[Vec<u8>],
-        places: &Arc<StreamPositions>,
+        positions: &Arc<StreamPositions>,
         recent: &Arc<RecentPositions>,
-    ) -> Done {
-        self.places = Arc::clone(places);
+    ) -> CommandResult {
+        self.positions = Arc::clone(positions);
         self.recent = Arc::clone(recent);
         for (name, start) in names.iter().zip(&mut self.starts) {
             *start = match *start {
                 Start::Newest => {
                     let stream = r.view::<RedisStream>(name)?;
-                    Start::Had(stream.end_position(&r.horizon())?, None)
+                    Start::Exact(stream.end_position(&r.horizon())?, None)
                 }
-                Start::Behind(id) if self.member.is_none() => {
-                    let own = places.behind(name, id);
-                    Start::Had(own.unwrap_or_else(|| recent.after(name, id)), Some(id))
+                Start::After(id) if self.member.is_none() => {
+                    let own = positions.after(name, id);
+                    Start::Exact(own.unwrap_or_else(|| recent.after(name, id)), Some(id))
                 }
                 _ => continue,
             };
@@ -112,7 +112,7 @@ impl Reading {
     }
 
     /// Returns true if the request does not write to the store.
-    pub(crate) fn only_reads(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.member.is_none()
     }
 
@@ -129,8 +129,8 @@ impl Reading {
         for (name, start) in names.iter().zip(&self.starts) {
             let stream = r.view::<RedisStream>(name)?;
             let (position, from) = match start {
-                Start::Had(position, from) => (position.clone(), *from),
-                Start::Behind(id) => (Position::after(*id), Some(*id)),
+                Start::Exact(position, from) => (position.clone(), *from),
+                Start::After(id) => (Position::after(*id), Some(*id)),
                 // For a read that doesn't block, there is nothing after the newest entry.
                 Start::Newest | Start::New => continue,
             };
@@ -143,14 +143,16 @@ impl Reading {
         if found.is_empty() {
             return Ok(false);
         }
-        show_streams(found.len(), reply);
+        reply_streams_header(found.len(), reply);
         for (name, stream, mut position, from, entries) in found {
-            show_stream(name, entries.len(), reply);
-            entries.iter().try_for_each(|entry| show(entry, reply))?;
+            reply_stream_header(name, entries.len(), reply);
+            entries
+                .iter()
+                .try_for_each(|entry| reply_entry(entry, reply))?;
             position.advance(&stream, &entries, &horizon)?;
             let last = entries.last().map_or(Id::default(), |entry| entry.id);
-            self.recent.note(name, from, last, &position);
-            self.places.note(name, last, position);
+            self.recent.record(name, from, last, &position);
+            self.positions.record(name, last, position);
         }
         Ok(true)
     }
@@ -185,7 +187,7 @@ impl Reading {
                 }
                 _ => true,
             };
-            member.come(w, name, false)?;
+            member.touch(w, name, false)?;
             if has_any {
                 found.push((name, start));
             }
@@ -193,49 +195,51 @@ impl Reading {
         if found.is_empty() {
             return Ok(false);
         }
-        show_streams(found.len(), reply);
+        reply_streams_header(found.len(), reply);
         for (name, start) in found {
             match start {
-                Start::Behind(id) => self.show_again(w, name, member, *id, reply)?,
-                _ => self.show_new(w, name, member, reply)?,
+                Start::After(id) => self.redeliver(w, name, member, *id, reply)?,
+                _ => self.deliver_new(w, name, member, reply)?,
             }
         }
         Ok(true)
     }
 
     /// Delivers entries that no consumer in the group has received yet.
-    fn show_new(
+    fn deliver_new(
         &self,
         w: &mut Writer<'_, '_>,
         name: &[u8],
-        member: &Member,
+        member: &Consumer,
         reply: &mut Reply,
-    ) -> Done {
+    ) -> CommandResult {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
-            return Err(ErrorReply::NO_KEY);
+            return Err(ErrorReply::NO_SUCH_KEY);
         };
         let mut horizon = w.read().horizon();
         horizon.may_lack_logs = w.tx.is_syncing();
         let before = group.position()?;
         let entries = stream.entries().deliverable(&before, &horizon);
         let count = if member.acknowledges {
-            self.count.min(room_for_pending(&group)?)
+            self.count.min(pending_capacity(&group)?)
         } else {
             self.count
         };
         let entries: Vec<_> = entries.take(count).collect();
-        show_stream(name, entries.len(), reply);
-        entries.iter().try_for_each(|entry| show(entry, reply))?;
+        reply_stream_header(name, entries.len(), reply);
+        entries
+            .iter()
+            .try_for_each(|entry| reply_entry(entry, reply))?;
         let mut after = before.clone();
         after.advance(&stream, &entries, &horizon)?;
-        let given: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
+        let delivered: Vec<Id> = entries.iter().map(|entry| entry.id).collect();
         let at = w.wall;
         let mut stream = w.edit::<RedisStream>(name)?;
         let mut groups = stream.groups();
         let mut group = groups.entry(&member.group);
         group.advance(&before, &after)?;
         if member.acknowledges {
-            for id in given {
+            for id in delivered {
                 group.pending().insert(
                     &id.0,
                     &Pending {
@@ -246,20 +250,20 @@ impl Reading {
                 );
             }
         }
-        member.come(w, name, true)
+        member.touch(w, name, true)
     }
 
     /// Redelivers the consumer's pending entries with IDs greater than `from`.
-    fn show_again(
+    fn redeliver(
         &self,
         w: &mut Writer<'_, '_>,
         name: &[u8],
-        member: &Member,
+        member: &Consumer,
         from: Id,
         reply: &mut Reply,
-    ) -> Done {
+    ) -> CommandResult {
         let Some((stream, group)) = group_of(w.read(), name, &member.group) else {
-            return Err(ErrorReply::NO_KEY);
+            return Err(ErrorReply::NO_SUCH_KEY);
         };
         let mut own = Vec::new();
         if let Some(next) = from.0.checked_add(1) {
@@ -273,18 +277,18 @@ impl Reading {
                 }
             }
         }
-        show_stream(name, own.len(), reply);
-        let mut given = Vec::new();
+        reply_stream_header(name, own.len(), reply);
+        let mut delivered = Vec::new();
         for (id, pending) in own {
             match stream.entries().between(id, id).next() {
                 Some(entry) => {
-                    show(&entry, reply)?;
-                    given.push((id, pending));
+                    reply_entry(&entry, reply)?;
+                    delivered.push((id, pending));
                 }
                 None => {
-                    reply.list(2);
-                    reply.text(&id.to_string());
-                    reply.no_list();
+                    reply.array(2);
+                    reply.bulk_str(&id.to_string());
+                    reply.null_array();
                 }
             }
         }
@@ -292,7 +296,7 @@ impl Reading {
         let mut stream = w.edit::<RedisStream>(name)?;
         let mut groups = stream.groups();
         let mut group = groups.entry(&member.group);
-        for (id, pending) in given {
+        for (id, pending) in delivered {
             let times = pending.times + 1;
             group.pending().insert(
                 &id.0,
@@ -313,15 +317,18 @@ mod tests {
 
     #[test]
     fn places_in_so_many_streams_are_remembered() {
-        let (places, id) = (StreamPositions::default(), Id::new(5, 0));
-        let had = Position::after(Id::new(1, 0));
+        let (positions, id) = (StreamPositions::default(), Id::new(5, 0));
+        let position = Position::after(Id::new(1, 0));
         for stream in 0..MAX_PLACES {
-            places.note(&stream.to_be_bytes(), id, had.clone());
+            positions.record(&stream.to_be_bytes(), id, position.clone());
         }
-        let place = |stream: usize, id| places.behind(&stream.to_be_bytes(), id);
-        assert_eq!(place(0, id), Some(had.clone()));
-        assert_eq!(place(0, Id::new(4, 0)), None);
-        places.note(&MAX_PLACES.to_be_bytes(), id, had.clone());
-        assert_eq!([place(0, id), place(MAX_PLACES, id)], [None, Some(had)]);
+        let position_in = |stream: usize, id| positions.after(&stream.to_be_bytes(), id);
+        assert_eq!(position_in(0, id), Some(position.clone()));
+        assert_eq!(position_in(0, Id::new(4, 0)), None);
+        positions.record(&MAX_PLACES.to_be_bytes(), id, position.clone());
+        assert_eq!(
+            [position_in(0, id), position_in(MAX_PLACES, id)],
+            [None, Some(position)]
+        );
     }
 }

@@ -9,16 +9,16 @@ use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 
 /// Number of elements to examine per call if the client gives no `COUNT`.
-const USUAL: usize = 10;
+const DEFAULT_COUNT: usize = 10;
 /// Maximum number of elements to examine per call, regardless of `COUNT`.
 const MAX_COUNT: usize = 100_000;
 
 /// Replies with a finished, empty scan. Validates the cursor but not the options.
 pub(super) fn end(cursor: &[u8], reply: &mut Reply) -> Result<(), ErrorReply> {
     number(cursor)?;
-    reply.list(2);
-    reply.text("0");
-    reply.list(0);
+    reply.array(2);
+    reply.bulk_str("0");
+    reply.array(0);
     Ok(())
 }
 
@@ -45,7 +45,7 @@ impl<'a> Scan<'a> {
         let mut scan = Self {
             after: None,
             pattern: None,
-            count: USUAL,
+            count: DEFAULT_COUNT,
             kind: None,
         };
         number(args[0])?;
@@ -66,7 +66,7 @@ impl<'a> Scan<'a> {
                 return Err(ErrorReply::SYNTAX);
             }
         }
-        scan.after = cursors.place(args[0])?;
+        scan.after = cursors.resume_after(args[0])?;
         Ok(scan)
     }
 
@@ -79,21 +79,21 @@ impl<'a> Scan<'a> {
 
     /// Takes the next page from `all`, which must start at the [resume position](Self::from), and
     /// writes the next cursor. The caller must then write the page as an array.
-    pub(super) fn part<T>(
+    pub(super) fn page<T>(
         &self,
         cursors: &Cursors,
         mut all: impl Iterator<Item = T>,
         name_of: impl Fn(&T) -> &[u8],
         reply: &mut Reply,
     ) -> Vec<T> {
-        let mut part: Vec<T> = all.by_ref().take(self.count).collect();
-        let last = part.last().filter(|_| all.next().is_some());
-        let cursor = last.map_or(0, |last| cursors.behind(name_of(last)));
+        let mut page: Vec<T> = all.by_ref().take(self.count).collect();
+        let last = page.last().filter(|_| all.next().is_some());
+        let cursor = last.map_or(0, |last| cursors.after(name_of(last)));
         if let Some(pattern) = self.pattern {
-            part.retain(|item| glob::matches(pattern, name_of(item)));
+            page.retain(|item| glob::matches(pattern, name_of(item)));
         }
-        reply.list(2);
-        reply.text(&cursor.to_string());
-        part
+        reply.array(2);
+        reply.bulk_str(&cursor.to_string());
+        page
     }
 }

@@ -12,15 +12,19 @@ use crate::protocol::reply::Reply;
 use crate::random::below;
 use crate::types::RedisSet;
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// Returns the members of a set. Each member is a child node whose name is the member's bytes.
 fn members<'a>(r: Reader<'a>, name: &[u8]) -> Result<ChildrenRef<'a>, ErrorReply> {
-    let place = r.place::<RedisSet>(name)?;
-    Ok(place.map_or(ChildrenRef::none(), NodeRef::children))
+    let node = r.node::<RedisSet>(name)?;
+    Ok(node.map_or(ChildrenRef::none(), NodeRef::children))
 }
 
-pub(crate) fn sadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sadd(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let mut set = w.edit::<RedisSet>(args[0])?;
     reply.count(
         args[1..]
@@ -31,7 +35,11 @@ pub(crate) fn sadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn srem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn srem(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let mut set = w.edit::<RedisSet>(args[0])?;
     reply.count(
         args[1..]
@@ -42,35 +50,33 @@ pub(crate) fn srem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn smembers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn smembers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let members = members(r, args[0])?;
     reply.set(members.len());
-    members
-        .iter()
-        .for_each(|(member, _)| reply.bytes_of(member));
+    members.iter().for_each(|(member, _)| reply.bulk(member));
     Ok(())
 }
 
-pub(crate) fn sismember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sismember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.flag(members(r, args[0])?.contains(args[1]));
     Ok(())
 }
 
-pub(crate) fn smismember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn smismember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let members = members(r, args[0])?;
-    reply.list(args.len() - 1);
+    reply.array(args.len() - 1);
     args[1..]
         .iter()
         .for_each(|member| reply.flag(members.contains(member)));
     Ok(())
 }
 
-pub(crate) fn scard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn scard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(members(r, args[0])?.len());
     Ok(())
 }
 
-pub(crate) fn sscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let members = members(r, args[0])?;
     if members.is_empty() {
         return scan::end(args[1], reply);
@@ -78,9 +84,9 @@ pub(crate) fn sscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Do
     let cursors = r.cursors;
     let scan = Scan::parse(cursors, &args[1..])?;
     let all = members.iter_from(scan.from()).map(|(member, _)| member);
-    let part = scan.part(cursors, all, |member| *member, reply);
-    reply.list(part.len());
-    part.into_iter().for_each(|member| reply.bytes_of(member));
+    let page = scan.page(cursors, all, |member| *member, reply);
+    reply.array(page.len());
+    page.into_iter().for_each(|member| reply.bulk(member));
     Ok(())
 }
 
@@ -98,30 +104,34 @@ pub(super) fn sample(len: usize, count: usize) -> BTreeSet<usize> {
     sample
 }
 
-/// Returns the children at the indexes `places`, in order.
-pub(super) fn at_places<'a>(
+/// Returns the children at the indexes `indexes`, in order.
+pub(super) fn at_indexes<'a>(
     all: ChildrenRef<'a>,
-    places: &BTreeSet<usize>,
+    indexes: &BTreeSet<usize>,
 ) -> Vec<(&'a [u8], NodeRef<'a>)> {
     /// From this many indexes on, a full iteration is faster than individual lookups.
-    const MANY: usize = 64;
-    if places.len() < MANY {
-        return places.iter().filter_map(|place| all.nth(*place)).collect();
+    const SCAN_THRESHOLD: usize = 64;
+    if indexes.len() < SCAN_THRESHOLD {
+        return indexes.iter().filter_map(|index| all.nth(*index)).collect();
     }
     let numbered = all.iter().enumerate();
-    let chosen = numbered.filter(|(place, _)| places.contains(place));
+    let chosen = numbered.filter(|(index, _)| indexes.contains(index));
     chosen.map(|(_, item)| item).collect()
 }
 
-pub(crate) fn spop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn spop(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let count = match &args[1..] {
         [] => None,
         [count] => Some(to_count(count)?),
         _ => return Err(ErrorReply::SYNTAX),
     };
     let all = members(w.read(), args[0])?;
-    let places = sample(all.len(), count.unwrap_or(1));
-    let chosen: Vec<Vec<u8>> = at_places(all, &places)
+    let indexes = sample(all.len(), count.unwrap_or(1));
+    let chosen: Vec<Vec<u8>> = at_indexes(all, &indexes)
         .into_iter()
         .map(|(name, _)| name.to_vec())
         .collect();
@@ -133,17 +143,17 @@ pub(crate) fn spop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     }
     if count.is_some() {
         reply.set(chosen.len());
-        chosen.iter().for_each(|member| reply.bytes_of(member));
+        chosen.iter().for_each(|member| reply.bulk(member));
     } else {
-        reply.maybe(chosen.first().map(Vec::as_slice));
+        reply.bulk_or_null(chosen.first().map(Vec::as_slice));
     }
     Ok(())
 }
 
 /// Parses the count of a random-element command. `are_pairs` halves the allowed range, because each
 /// element then produces two replies.
-pub(super) fn random_count(word: &[u8], are_pairs: bool) -> Result<i64, ErrorReply> {
-    let count = to_integer(word)?;
+pub(super) fn random_count(arg: &[u8], are_pairs: bool) -> Result<i64, ErrorReply> {
+    let count = to_integer(arg)?;
     if count == i64::MIN {
         return Err(ErrorReply::new(
             "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -166,7 +176,7 @@ pub(super) fn random<'a>(
     const MAX_REPEATED: u64 = 1_000_000;
     if count >= 0 {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        return Ok(at_places(all, &sample(all.len(), count)));
+        return Ok(at_indexes(all, &sample(all.len(), count)));
     }
     if count.unsigned_abs() > MAX_REPEATED {
         return Err(ErrorReply::new("ERR value is out of range"));
@@ -175,38 +185,42 @@ pub(super) fn random<'a>(
     Ok(drawn.collect())
 }
 
-pub(crate) fn srandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn srandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let all = members(r, args[0])?;
     let count = match &args[1..] {
         [] => {
-            reply.maybe(all.nth(below(all.len())).map(|(member, _)| member));
+            reply.bulk_or_null(all.nth(below(all.len())).map(|(member, _)| member));
             return Ok(());
         }
         [count] => count,
         _ => return Err(ErrorReply::SYNTAX),
     };
     let chosen = random(all, random_count(count, false)?)?;
-    reply.list(chosen.len());
+    reply.array(chosen.len());
     chosen
         .into_iter()
-        .for_each(|(member, _)| reply.bytes_of(member));
+        .for_each(|(member, _)| reply.bulk(member));
     Ok(())
 }
 
-pub(crate) fn smove(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn smove(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let [from, to, member] = *args else {
-        return Err(ErrorReply::arity("smove"));
+        return Err(ErrorReply::wrong_arity("smove"));
     };
     let is_empty = !w.read().exists(from);
     if !is_empty {
         members(w.read(), to)?;
     }
-    let is_there = members(w.read(), from)?.contains(member);
-    if is_there && from != to {
+    let exists = members(w.read(), from)?.contains(member);
+    if exists && from != to {
         w.edit::<RedisSet>(from)?.remove(member);
         w.edit::<RedisSet>(to)?.insert(member);
     }
-    reply.flag(is_there);
+    reply.flag(exists);
     Ok(())
 }
 
@@ -245,16 +259,24 @@ fn combined<'a>(
     Ok(all(*first).filter(stays).collect())
 }
 
-fn show(r: Reader<'_>, names: Arguments<'_>, reply: &mut Reply, how: Combine) -> Done {
+fn reply_combined(
+    r: Reader<'_>,
+    names: Arguments<'_>,
+    reply: &mut Reply,
+    how: Combine,
+) -> CommandResult {
     let members = combined(r, names, how)?;
     reply.set(members.len());
-    members
-        .into_iter()
-        .for_each(|member| reply.bytes_of(member));
+    members.into_iter().for_each(|member| reply.bulk(member));
     Ok(())
 }
 
-fn store(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, how: Combine) -> Done {
+fn store(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    how: Combine,
+) -> CommandResult {
     let members = combined(w.read(), &args[1..], how)?;
     let members: Vec<Vec<u8>> = members.into_iter().map(<[u8]>::to_vec).collect();
     w.delete(args[0]);
@@ -267,20 +289,20 @@ fn store(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, how: Co
 }
 
 variants! {
-    Reader<'_> => Done;
-    sinter = show(Combine::Intersection);
-    sunion = show(Combine::Union);
-    sdiff = show(Combine::Difference);
+    Reader<'_> => CommandResult;
+    sinter = reply_combined(Combine::Intersection);
+    sunion = reply_combined(Combine::Union);
+    sdiff = reply_combined(Combine::Difference);
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
+    &mut Writer<'_, '_> => CommandResult;
     sinterstore = store(Combine::Intersection);
     sunionstore = store(Combine::Union);
     sdiffstore = store(Combine::Difference);
 }
 
-pub(crate) fn sintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sintercard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (names, rest) = names_after_count(args)?;
     let limit = match rest {
         [] => 0,

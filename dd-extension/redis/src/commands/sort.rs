@@ -12,7 +12,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::{Hash, Items, Kind, RedisSet, RedisSortedSet, text};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// The options of a `SORT` command.
 #[derive(Default)]
@@ -160,14 +160,14 @@ fn look_up(r: Reader<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u
     let Some(star) = pattern.iter().position(|byte| *byte == b'*') else {
         return Ok(None);
     };
-    let (before, behind) = (&pattern[..star], &pattern[star + 1..]);
-    let arrow = behind.windows(2).position(|two| two == b"->");
-    let arrow = arrow.filter(|at| at + 2 < behind.len());
-    let (behind, field) = match arrow {
-        Some(at) => (&behind[..at], Some(&behind[at + 2..])),
-        None => (behind, None),
+    let (before, suffix) = (&pattern[..star], &pattern[star + 1..]);
+    let arrow = suffix.windows(2).position(|two| two == b"->");
+    let arrow = arrow.filter(|at| at + 2 < suffix.len());
+    let (suffix, field) = match arrow {
+        Some(at) => (&suffix[..at], Some(&suffix[at + 2..])),
+        None => (suffix, None),
     };
-    let name = [before, element, behind].concat();
+    let name = [before, element, suffix].concat();
     let value = match field {
         // A key of the wrong type is treated as missing.
         None => return Ok(r.string(&name).ok().flatten().map(Cow::into_owned)),
@@ -179,24 +179,28 @@ fn look_up(r: Reader<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Vec<u
     Ok(value.as_ref().map(text).transpose()?)
 }
 
-fn show(results: &[Option<Vec<u8>>], reply: &mut Reply) {
-    reply.list(results.len());
+fn reply_results(results: &[Option<Vec<u8>>], reply: &mut Reply) {
+    reply.array(results.len());
     results
         .iter()
-        .for_each(|result| reply.maybe(result.as_deref()));
+        .for_each(|result| reply.bulk_or_null(result.as_deref()));
 }
 
-pub(crate) fn sort_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sort_ro(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let sort = Sort::parse(&args[1..], false)?;
-    show(&sort.results(r, args[0])?, reply);
+    reply_results(&sort.results(r, args[0])?, reply);
     Ok(())
 }
 
-pub(crate) fn sort(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn sort(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let sort = Sort::parse(&args[1..], true)?;
     let results = sort.results(w.read(), args[0])?;
     let Some(to) = sort.to else {
-        show(&results, reply);
+        reply_results(&results, reply);
         return Ok(());
     };
     w.delete(to);

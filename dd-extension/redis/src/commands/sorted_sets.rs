@@ -3,7 +3,7 @@
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{CountedRegisterEdit, Crdt};
 
-use super::ranges::{By, Limits, Show, range_options};
+use super::ranges::{Bounds, By, RangeOptions, range_options};
 use super::scan::{self, Scan};
 use super::sets::{random, random_count};
 use crate::keyspace::ranks::{Ranked, Ranks};
@@ -15,15 +15,15 @@ use crate::protocol::reply::{Protocol, Reply};
 use crate::random::below;
 use crate::types::{RedisScore, RedisSortedSet, score};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 fn members<'a>(r: Reader<'a>, name: &[u8]) -> Result<ChildrenRef<'a>, ErrorReply> {
-    let place = r.place::<RedisSortedSet>(name)?;
-    Ok(place.map_or(ChildrenRef::none(), NodeRef::children))
+    let node = r.node::<RedisSortedSet>(name)?;
+    Ok(node.map_or(ChildrenRef::none(), NodeRef::children))
 }
 
-fn score_at(place: NodeRef<'_>) -> Result<f64, ErrorReply> {
-    Ok(score(&RedisScore::view(Some(place)))?)
+fn score_at(node: NodeRef<'_>) -> Result<f64, ErrorReply> {
+    Ok(score(&RedisScore::view(Some(node)))?)
 }
 
 fn score_of(r: Reader<'_>, name: &[u8], member: &[u8]) -> Result<Option<f64>, ErrorReply> {
@@ -31,8 +31,8 @@ fn score_of(r: Reader<'_>, name: &[u8], member: &[u8]) -> Result<Option<f64>, Er
 }
 
 pub(super) fn ranks(r: Reader<'_>, name: &[u8]) -> Result<Ranks, ErrorReply> {
-    let place = r.place::<RedisSortedSet>(name)?;
-    r.indexes.ranks(name, place)
+    let node = r.node::<RedisSortedSet>(name)?;
+    r.indexes.ranks(name, node)
 }
 
 /// Adds `by` to a score and returns the result. If the counter can't represent `by`, the score is
@@ -51,8 +51,8 @@ fn add(mut edit: CountedRegisterEdit<'_, f64>, by: f64) -> Result<f64, ErrorRepl
 
 #[derive(Default)]
 struct AddOptions {
-    only_new: bool,
-    only_old: bool,
+    only_if_missing: bool,
+    only_if_exists: bool,
     only_greater: bool,
     only_less: bool,
     counts_changes: bool,
@@ -64,10 +64,10 @@ impl AddOptions {
     fn parse(args: Arguments<'_>) -> Result<(Self, usize), ErrorReply> {
         let mut options = Self::default();
         let mut count = 0;
-        for word in args {
-            let option = match word.to_ascii_uppercase().as_slice() {
-                b"NX" => &mut options.only_new,
-                b"XX" => &mut options.only_old,
+        for arg in args {
+            let option = match arg.to_ascii_uppercase().as_slice() {
+                b"NX" => &mut options.only_if_missing,
+                b"XX" => &mut options.only_if_exists,
                 b"GT" => &mut options.only_greater,
                 b"LT" => &mut options.only_less,
                 b"CH" => &mut options.counts_changes,
@@ -77,13 +77,13 @@ impl AddOptions {
             *option = true;
             count += 1;
         }
-        if options.only_new && options.only_old {
+        if options.only_if_missing && options.only_if_exists {
             return Err(ErrorReply::new(
                 "ERR XX and NX options at the same time are not compatible",
             ));
         }
         let compares = options.only_greater || options.only_less;
-        if options.only_new && compares || options.only_greater && options.only_less {
+        if options.only_if_missing && compares || options.only_greater && options.only_less {
             return Err(ErrorReply::new(
                 "ERR GT, LT, and/or NX options at the same time are not compatible",
             ));
@@ -91,19 +91,23 @@ impl AddOptions {
         Ok((options, count))
     }
 
-    fn allow(&self, former: Option<f64>, score: f64) -> bool {
-        match former {
-            None => !self.only_old,
-            Some(former) => {
-                !self.only_new
-                    && (!self.only_greater || score > former)
-                    && (!self.only_less || score < former)
+    fn allow(&self, previous: Option<f64>, score: f64) -> bool {
+        match previous {
+            None => !self.only_if_exists,
+            Some(previous) => {
+                !self.only_if_missing
+                    && (!self.only_greater || score > previous)
+                    && (!self.only_less || score < previous)
             }
         }
     }
 }
 
-pub(crate) fn zadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zadd(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (options, skipped) = AddOptions::parse(&args[1..])?;
     let pairs = args[1 + skipped..].chunks_exact(2);
     if pairs.len() == 0 || !pairs.remainder().is_empty() {
@@ -120,13 +124,13 @@ pub(crate) fn zadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     let (mut added, mut changed, mut sum) = (0, 0, None);
     for (pair, given) in pairs.zip(scores) {
         let member = pair[1];
-        let former = set.view().get(member).as_ref().map(score).transpose()?;
+        let previous = set.view().get(member).as_ref().map(score).transpose()?;
         let new = if options.adds {
-            former.unwrap_or(0.0) + given
+            previous.unwrap_or(0.0) + given
         } else {
             given
         };
-        if !options.allow(former, new) {
+        if !options.allow(previous, new) {
             continue;
         }
         if options.adds {
@@ -134,12 +138,12 @@ pub(crate) fn zadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
         } else {
             set.entry(member).set(&new);
         }
-        added += usize::from(former.is_none());
-        changed += usize::from(former != Some(new));
+        added += usize::from(previous.is_none());
+        changed += usize::from(previous != Some(new));
     }
     match (options.adds, sum) {
         (true, Some(sum)) => reply.float(sum),
-        (true, None) => reply.nothing(),
+        (true, None) => reply.null(),
         (false, _) => reply.count(if options.counts_changes {
             changed
         } else {
@@ -149,14 +153,22 @@ pub(crate) fn zadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn zincrby(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zincrby(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let by = to_float(args[1])?;
     let sum = add(w.edit::<RedisSortedSet>(args[0])?.entry(args[2]), by)?;
     reply.float(sum);
     Ok(())
 }
 
-pub(crate) fn zrem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zrem(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let mut set = w.edit::<RedisSortedSet>(args[0])?;
     reply.count(
         args[1..]
@@ -167,45 +179,45 @@ pub(crate) fn zrem(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-fn show_score(score: Option<f64>, reply: &mut Reply) {
+fn reply_score(score: Option<f64>, reply: &mut Reply) {
     match score {
         Some(score) => reply.float(score),
-        None => reply.nothing(),
+        None => reply.null(),
     }
 }
 
-pub(crate) fn zscore(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    show_score(score_of(r, args[0], args[1])?, reply);
+pub(crate) fn zscore(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply_score(score_of(r, args[0], args[1])?, reply);
     Ok(())
 }
 
-pub(crate) fn zmscore(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.list(args.len() - 1);
+pub(crate) fn zmscore(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.array(args.len() - 1);
     for member in &args[1..] {
-        show_score(score_of(r, args[0], member)?, reply);
+        reply_score(score_of(r, args[0], member)?, reply);
     }
     Ok(())
 }
 
-pub(crate) fn zcard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zcard(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(members(r, args[0])?.len());
     Ok(())
 }
 
 /// Writes `members`, optionally with their scores. RESP3 nests each pair in its own array.
-pub(super) fn show(members: &[Ranked], has_scores: bool, reply: &mut Reply) {
+pub(super) fn reply_members(members: &[Ranked], has_scores: bool, reply: &mut Reply) {
     let are_pairs = has_scores && reply.protocol == Protocol::Resp3;
     let replies = if has_scores && !are_pairs {
         members.len() * 2
     } else {
         members.len()
     };
-    reply.list(replies);
+    reply.array(replies);
     for ranked in members {
         if are_pairs {
-            reply.list(2);
+            reply.array(2);
         }
-        reply.bytes_of(&ranked.member);
+        reply.bulk(&ranked.member);
         if has_scores {
             reply.float(ranked.score());
         }
@@ -213,7 +225,7 @@ pub(super) fn show(members: &[Ranked], has_scores: bool, reply: &mut Reply) {
 }
 
 /// Stores `members` as the sorted set `name`, replacing any existing value.
-pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> Done {
+pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> CommandResult {
     w.delete(name);
     if !members.is_empty() {
         let mut set = w.edit::<RedisSortedSet>(name)?;
@@ -224,17 +236,21 @@ pub(super) fn write_all(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked])
     Ok(())
 }
 
-pub(crate) fn zrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let (by, shown) = range_options(&args[3..])?;
-    list(r, args, reply, by, shown)
+pub(crate) fn zrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let (by, options) = range_options(&args[3..])?;
+    list(r, args, reply, by, options)
 }
 
-pub(crate) fn zrangestore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let (by, shown) = range_options(&args[4..])?;
-    if shown.has_scores {
+pub(crate) fn zrangestore(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let (by, options) = range_options(&args[4..])?;
+    if options.has_scores {
         return Err(ErrorReply::SYNTAX);
     }
-    let mut members = found(w.read(), &args[1..], by, shown)?;
+    let mut members = members_in_range(w.read(), &args[1..], by, options)?;
     members.sort_unstable();
     write_all(w, args[0], &members)?;
     reply.count(members.len());
@@ -242,21 +258,31 @@ pub(crate) fn zrangestore(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &m
 }
 
 /// Returns the members in a range. `args` starts with the key and the two bounds.
-fn found(
+fn members_in_range(
     r: Reader<'_>,
     args: Arguments<'_>,
     by: By,
-    shown: Show,
+    options: RangeOptions,
 ) -> Result<Vec<Ranked>, ErrorReply> {
     // Invalid bounds take precedence over a wrong key type.
-    let limits = Limits::parse(by, args[1], args[2], shown.is_reversed)?;
+    let bounds = Bounds::parse(by, args[1], args[2], options.is_reversed)?;
     let ranks = ranks(r, args[0])?;
-    let places = limits.places(&ranks, shown.is_reversed);
-    Ok(shown.members(&ranks, places))
+    let selected = bounds.rank_range(&ranks, options.is_reversed);
+    Ok(options.members(&ranks, selected))
 }
 
-fn list(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By, shown: Show) -> Done {
-    show(&found(r, args, by, shown)?, shown.has_scores, reply);
+fn list(
+    r: Reader<'_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: By,
+    options: RangeOptions,
+) -> CommandResult {
+    reply_members(
+        &members_in_range(r, args, by, options)?,
+        options.has_scores,
+        reply,
+    );
     Ok(())
 }
 
@@ -267,20 +293,20 @@ fn list_as(
     reply: &mut Reply,
     by: By,
     is_reversed: bool,
-) -> Done {
-    let mut shown = Show {
+) -> CommandResult {
+    let mut options = RangeOptions {
         is_reversed,
-        ..Show::default()
+        ..RangeOptions::default()
     };
     let mut rest = args[3..].iter();
     while let Some(option) = rest.next() {
-        shown.parse(option, &mut rest)?;
+        options.parse(option, &mut rest)?;
     }
-    list(r, args, reply, by, shown)
+    list(r, args, reply, by, options)
 }
 
 variants! {
-    Reader<'_> => Done;
+    Reader<'_> => CommandResult;
     zrevrange = list_as(By::Rank, true);
     zrangebyscore = list_as(By::Score, false);
     zrevrangebyscore = list_as(By::Score, true);
@@ -292,14 +318,14 @@ variants! {
     zrevrank = rank(true);
 }
 
-fn count(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By) -> Done {
-    let limits = Limits::parse(by, args[1], args[2], false)?;
+fn count(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, by: By) -> CommandResult {
+    let bounds = Bounds::parse(by, args[1], args[2], false)?;
     let ranks = ranks(r, args[0])?;
-    reply.count(limits.places(&ranks, false).len());
+    reply.count(bounds.rank_range(&ranks, false).len());
     Ok(())
 }
 
-fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> Done {
+fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> CommandResult {
     let has_score = match &args[2..] {
         [] => false,
         [option] if is(option, "WITHSCORE") => true,
@@ -307,9 +333,9 @@ fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool
     };
     let Some(score) = score_of(r, args[0], args[1])? else {
         if has_score {
-            reply.no_list();
+            reply.null_array();
         } else {
-            reply.nothing();
+            reply.null();
         }
         return Ok(());
     };
@@ -321,7 +347,7 @@ fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool
         rank
     };
     if has_score {
-        reply.list(2);
+        reply.array(2);
     }
     reply.count(rank);
     if has_score {
@@ -330,7 +356,7 @@ fn rank(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool
     Ok(())
 }
 
-fn remove(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> Done {
+fn remove(w: &mut Writer<'_, '_>, name: &[u8], members: &[Ranked]) -> CommandResult {
     if !members.is_empty() {
         let mut set = w.edit::<RedisSortedSet>(name)?;
         for ranked in members {
@@ -348,10 +374,10 @@ fn take(
     is_reversed: bool,
 ) -> Result<Vec<Ranked>, ErrorReply> {
     let ranks = ranks(w.read(), name)?;
-    let taken = Show {
+    let taken = RangeOptions {
         is_reversed,
         limit: Some((0, i64::try_from(count).unwrap_or(i64::MAX))),
-        ..Show::default()
+        ..RangeOptions::default()
     };
     let members = taken.members(&ranks, 0..ranks.len());
     remove(w, name, &members)?;
@@ -364,17 +390,22 @@ pub(super) fn take_one(
     name: &[u8],
     is_reversed: bool,
     reply: &mut Reply,
-) -> Done {
+) -> CommandResult {
     for ranked in take(w, name, 1, is_reversed)? {
-        reply.list(3);
-        reply.bytes_of(name);
-        reply.bytes_of(&ranked.member);
+        reply.array(3);
+        reply.bulk(name);
+        reply.bulk(&ranked.member);
         reply.float(ranked.score());
     }
     Ok(())
 }
 
-fn pop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> Done {
+fn pop(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    is_reversed: bool,
+) -> CommandResult {
     let count = match args[1..] {
         [] => None,
         [count] => Some(to_count(count)?),
@@ -387,17 +418,17 @@ fn pop(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, is_revers
     {
         // Without a count, the RESP3 reply is a single pair instead of an array of pairs.
         Some(only) => {
-            reply.list(2);
-            reply.bytes_of(&only.member);
+            reply.array(2);
+            reply.bulk(&only.member);
             reply.float(only.score());
         }
-        None => show(&members, true, reply),
+        None => reply_members(&members, true, reply),
     }
     Ok(())
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
+    &mut Writer<'_, '_> => CommandResult;
     zpopmin = pop(false);
     zpopmax = pop(true);
     zremrangebyrank = remove_range(By::Rank);
@@ -405,10 +436,15 @@ variants! {
     zremrangebylex = remove_range(By::Member);
 }
 
-fn remove_range(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply, by: By) -> Done {
-    let limits = Limits::parse(by, args[1], args[2], false)?;
+fn remove_range(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: By,
+) -> CommandResult {
+    let bounds = Bounds::parse(by, args[1], args[2], false)?;
     let ranks = ranks(w.read(), args[0])?;
-    let members = ranks.at(limits.places(&ranks, false));
+    let members = ranks.at(bounds.rank_range(&ranks, false));
     remove(w, args[0], &members)?;
     reply.count(members.len());
     Ok(())
@@ -421,24 +457,24 @@ pub(super) fn take_some(
     count: usize,
     is_reversed: bool,
     reply: &mut Reply,
-) -> Done {
+) -> CommandResult {
     let taken = take(w, name, count, is_reversed)?;
-    reply.list(2);
-    reply.bytes_of(name);
-    reply.list(taken.len());
+    reply.array(2);
+    reply.bulk(name);
+    reply.array(taken.len());
     for ranked in &taken {
-        reply.list(2);
-        reply.bytes_of(&ranked.member);
+        reply.array(2);
+        reply.bulk(&ranked.member);
         reply.float(ranked.score());
     }
     Ok(())
 }
 
-pub(crate) fn zrandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zrandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (count, has_scores) = match args[1..] {
         [] => {
             let all = members(r, args[0])?;
-            reply.maybe(all.nth(below(all.len())).map(|(member, _)| member));
+            reply.bulk_or_null(all.nth(below(all.len())).map(|(member, _)| member));
             return Ok(());
         }
         [count] => (count, false),
@@ -447,8 +483,8 @@ pub(crate) fn zrandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
     };
     let count = random_count(count, has_scores)?;
     let chosen = random(members(r, args[0])?, count)?.into_iter();
-    let chosen = chosen.map(|(member, place)| Ok(Ranked::new(score_at(place)?, member)));
-    show(
+    let chosen = chosen.map(|(member, node)| Ok(Ranked::new(score_at(node)?, member)));
+    reply_members(
         &chosen.collect::<Result<Vec<_>, ErrorReply>>()?,
         has_scores,
         reply,
@@ -456,24 +492,24 @@ pub(crate) fn zrandmember(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply)
     Ok(())
 }
 
-pub(crate) fn zscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn zscan(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let members = members(r, args[0])?;
     if members.is_empty() {
         return scan::end(args[1], reply);
     }
     let cursors = r.cursors;
     let scan = Scan::parse(cursors, &args[1..])?;
-    let part = scan.part(
+    let page = scan.page(
         cursors,
         members.iter_from(scan.from()),
         |(name, _)| *name,
         reply,
     );
-    reply.list(part.len() * 2);
-    for (name, place) in part {
-        reply.bytes_of(name);
+    reply.array(page.len() * 2);
+    for (name, node) in page {
+        reply.bulk(name);
         // The score is a bulk string even in RESP3.
-        reply.text(&crate::number::float_text(score_at(place)?));
+        reply.bulk_str(&crate::number::float_text(score_at(node)?));
     }
     Ok(())
 }

@@ -2,20 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use super::groups::{group_of, no_group, shares};
-use super::streams::{BLOCK, show};
+use super::groups::{group_of, no_group, pending_counts};
+use super::streams::{BLOCK, reply_entry};
 use crate::keyspace::Reader;
 use crate::protocol::arguments::{Arguments, is, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::types::stream::{Id, Pending, RedisStream, RedisStreamView, StreamGroupView};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
-pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let stream = r.get::<RedisStream>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
+pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let stream = r
+        .get::<RedisStream>(args[0])?
+        .ok_or(ErrorReply::NO_SUCH_KEY)?;
     // With `FULL`, the maximum number of items to show per list.
-    let most = match args[1..] {
+    let max = match args[1..] {
         [] => None,
         [full] if is(full, "FULL") => Some(10),
         [full, option, count] if is(full, "FULL") && is(option, "COUNT") => {
@@ -32,7 +34,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
     let mut entries = stream.entries().between(Id::default(), Id::MAX);
     let len = entries.count_left();
     let first = entries.clone().next();
-    reply.map(if most.is_some() { 9 } else { 10 });
+    reply.map(if max.is_some() { 9 } else { 10 });
     let blocks = len.div_ceil(BLOCK);
     // Clients expect the statistics of Redis's radix tree, so derive them from the length.
     let tree = [
@@ -40,7 +42,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
         ("radix-tree-nodes", blocks + 1),
     ];
     for (name, number) in [("length", len)].into_iter().chain(tree) {
-        reply.text(name);
+        reply.bulk_str(name);
         reply.count(number);
     }
     let deleted = Id(stream.deleted().get().unwrap_or_default());
@@ -48,30 +50,30 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> D
         ("last-generated-id", last),
         ("max-deleted-entry-id", deleted),
     ] {
-        reply.text(name);
-        reply.text(&id.to_string());
+        reply.bulk_str(name);
+        reply.bulk_str(&id.to_string());
     }
-    reply.text("entries-added");
-    reply.number(added as i64);
-    reply.text("recorded-first-entry-id");
+    reply.bulk_str("entries-added");
+    reply.integer(added as i64);
+    reply.bulk_str("recorded-first-entry-id");
     let begin = first.map_or(Id::default(), |first| first.id);
-    reply.text(&begin.to_string());
-    if let Some(most) = most {
-        reply.text("entries");
-        reply.list(len.min(most));
+    reply.bulk_str(&begin.to_string());
+    if let Some(max) = max {
+        reply.bulk_str("entries");
+        reply.array(len.min(max));
         entries
-            .take(most)
-            .try_for_each(|found| show(&found, reply))?;
-        reply.text("groups");
-        return show_all(&stream, most, reply);
+            .take(max)
+            .try_for_each(|found| reply_entry(&found, reply))?;
+        reply.bulk_str("groups");
+        return reply_full_groups(&stream, max, reply);
     }
-    reply.text("groups");
+    reply.bulk_str("groups");
     reply.count(live_groups(stream.groups().iter()).count());
     for (name, found) in [("first-entry", first), ("last-entry", entries.next_back())] {
-        reply.text(name);
+        reply.bulk_str(name);
         match found {
-            Some(found) => show(&found, reply)?,
-            None => reply.nothing(),
+            Some(found) => reply_entry(&found, reply)?,
+            None => reply.null(),
         }
     }
     Ok(())
@@ -85,62 +87,64 @@ fn live_groups<'a>(
 }
 
 /// Writes a group's progress: `last-delivered-id`, `entries-read` and `lag`.
-fn show_progress(
+fn reply_progress(
     stream: &RedisStreamView<'_>,
     group: &StreamGroupView<'_>,
     reply: &mut Reply,
-) -> Done {
-    let (had, (_, added)) = (group.position()?, stream.end()?);
-    let lag = stream.entries().unread(&had).count_left();
-    reply.text("last-delivered-id");
-    reply.text(&had.last().to_string());
-    reply.text("entries-read");
-    if had.records() == 0 {
-        reply.nothing();
+) -> CommandResult {
+    let (position, (_, added)) = (group.position()?, stream.end()?);
+    let lag = stream.entries().unread(&position).count_left();
+    reply.bulk_str("last-delivered-id");
+    reply.bulk_str(&position.last().to_string());
+    reply.bulk_str("entries-read");
+    if position.records() == 0 {
+        reply.null();
     } else {
-        reply.number(added as i64 - lag as i64);
+        reply.integer(added as i64 - lag as i64);
     }
-    reply.text("lag");
+    reply.bulk_str("lag");
     reply.count(lag);
     Ok(())
 }
 
-pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let stream = r.get::<RedisStream>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
-    reply.list(live_groups(stream.groups().iter()).count());
+pub(crate) fn groups(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    let stream = r
+        .get::<RedisStream>(args[0])?
+        .ok_or(ErrorReply::NO_SUCH_KEY)?;
+    reply.array(live_groups(stream.groups().iter()).count());
     for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(6);
-        reply.text("name");
-        reply.bytes_of(&name);
-        reply.text("consumers");
+        reply.bulk_str("name");
+        reply.bulk(&name);
+        reply.bulk_str("consumers");
         reply.count(group.consumers().len());
-        reply.text("pending");
+        reply.bulk_str("pending");
         reply.count(group.pending().len());
-        show_progress(&stream, &group, reply)?;
+        reply_progress(&stream, &group, reply)?;
     }
     Ok(())
 }
 
-/// Writes all groups of `stream`, listing up to `most` pending entries per group and per consumer.
-fn show_all(stream: &RedisStreamView<'_>, most: usize, reply: &mut Reply) -> Done {
-    reply.list(live_groups(stream.groups().iter()).count());
+/// Writes all groups of `stream`, listing up to `max` pending entries per group and per consumer.
+fn reply_full_groups(stream: &RedisStreamView<'_>, max: usize, reply: &mut Reply) -> CommandResult {
+    reply.array(live_groups(stream.groups().iter()).count());
     for (name, group) in live_groups(stream.groups().iter()) {
         reply.map(7);
-        reply.text("name");
-        reply.bytes_of(&name);
-        show_progress(stream, &group, reply)?;
+        reply.bulk_str("name");
+        reply.bulk(&name);
+        reply_progress(stream, &group, reply)?;
         let pending = group.pending();
-        reply.text("pel-count");
+        reply.bulk_str("pel-count");
         reply.count(pending.len());
-        reply.text("pending");
-        reply.list(pending.len().min(most));
-        for (id, pending) in pending.iter().take(most) {
+        reply.bulk_str("pending");
+        reply.array(pending.len().min(max));
+        for (id, pending) in pending.iter().take(max) {
             let pending = pending?;
-            reply.list(4);
-            reply.text(&Id(id).to_string());
-            reply.bytes_of(&pending.consumer.0);
-            reply.number(pending.at as i64);
-            reply.number(pending.times as i64);
+            reply.array(4);
+            reply.bulk_str(&Id(id).to_string());
+            reply.bulk(&pending.consumer.0);
+            reply.integer(pending.at as i64);
+            reply.integer(pending.times as i64);
         }
         let mut by_consumer: BTreeMap<Vec<u8>, Vec<(Id, Pending)>> = BTreeMap::new();
         for (id, pending) in pending.iter() {
@@ -148,51 +152,52 @@ fn show_all(stream: &RedisStreamView<'_>, most: usize, reply: &mut Reply) -> Don
             let own = by_consumer.entry(pending.consumer.0.clone()).or_default();
             own.push((Id(id), pending));
         }
-        reply.text("consumers");
-        reply.list(group.consumers().len());
+        reply.bulk_str("consumers");
+        reply.array(group.consumers().len());
         for (name, seen) in group.consumers().iter() {
             let (seen, own) = (seen?, by_consumer.remove(&name).unwrap_or_default());
             reply.map(5);
-            reply.text("name");
-            reply.bytes_of(&name);
-            reply.text("seen-time");
-            reply.number(seen.asked as i64);
-            reply.text("active-time");
-            reply.number(if seen.got == 0 { -1 } else { seen.got as i64 });
-            reply.text("pel-count");
+            reply.bulk_str("name");
+            reply.bulk(&name);
+            reply.bulk_str("seen-time");
+            reply.integer(seen.asked as i64);
+            reply.bulk_str("active-time");
+            reply.integer(if seen.got == 0 { -1 } else { seen.got as i64 });
+            reply.bulk_str("pel-count");
             reply.count(own.len());
-            reply.text("pending");
-            reply.list(own.len().min(most));
-            for (id, pending) in own.iter().take(most) {
-                reply.list(3);
-                reply.text(&id.to_string());
-                reply.number(pending.at as i64);
-                reply.number(pending.times as i64);
+            reply.bulk_str("pending");
+            reply.array(own.len().min(max));
+            for (id, pending) in own.iter().take(max) {
+                reply.array(3);
+                reply.bulk_str(&id.to_string());
+                reply.integer(pending.at as i64);
+                reply.integer(pending.times as i64);
             }
         }
     }
     Ok(())
 }
 
-pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    r.get::<RedisStream>(args[0])?.ok_or(ErrorReply::NO_KEY)?;
+pub(crate) fn consumers(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    r.get::<RedisStream>(args[0])?
+        .ok_or(ErrorReply::NO_SUCH_KEY)?;
     let group = group_of(r, args[0], args[1])
         .ok_or_else(|| no_group(args[0], args[1]))?
         .1;
-    let shares = shares(&group)?;
-    reply.list(group.consumers().len());
+    let pending_counts = pending_counts(&group)?;
+    reply.array(group.consumers().len());
     for (name, seen) in group.consumers().iter() {
         let seen = seen?;
         let since = |at: u64| r.wall.saturating_sub(at) as i64;
         reply.map(4);
-        reply.text("name");
-        reply.bytes_of(&name);
-        reply.text("pending");
-        reply.count(shares.get(&name).copied().unwrap_or(0));
-        reply.text("idle");
-        reply.number(since(seen.asked));
-        reply.text("inactive");
-        reply.number(if seen.got == 0 { -1 } else { since(seen.got) });
+        reply.bulk_str("name");
+        reply.bulk(&name);
+        reply.bulk_str("pending");
+        reply.count(pending_counts.get(&name).copied().unwrap_or(0));
+        reply.bulk_str("idle");
+        reply.integer(since(seen.asked));
+        reply.bulk_str("inactive");
+        reply.integer(if seen.got == 0 { -1 } else { since(seen.got) });
     }
     Ok(())
 }

@@ -3,31 +3,31 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::groups::Member;
-use super::pops::{AT_ONCE, Request, Take};
-use super::reading::{Reading, Start};
+use super::groups::Consumer;
+use super::pops::{BlockingOp, BlockingRequest, NON_BLOCKING};
+use super::reading::{Start, StreamRead};
 use super::streams::id;
 use crate::protocol::arguments::{Arguments, is, to_integer, to_millis, value_of};
 use crate::protocol::error_reply::ErrorReply;
 
-pub(crate) fn xread(args: Arguments<'_>) -> Result<Request, ErrorReply> {
+pub(crate) fn xread(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
     parse(args, false)
 }
 
-pub(crate) fn xreadgroup(args: Arguments<'_>) -> Result<Request, ErrorReply> {
+pub(crate) fn xreadgroup(args: Arguments<'_>) -> Result<BlockingRequest, ErrorReply> {
     parse(args, true)
 }
 
-fn parse(args: Arguments<'_>, of_group: bool) -> Result<Request, ErrorReply> {
+fn parse(args: Arguments<'_>, of_group: bool) -> Result<BlockingRequest, ErrorReply> {
     // Don't block unless `BLOCK` is given.
-    let (mut within, mut count) = (AT_ONCE, usize::MAX);
+    let (mut timeout, mut count) = (NON_BLOCKING, usize::MAX);
     let (mut member, mut acknowledges, mut streams) = (None, true, None);
     let mut rest = args.iter();
     while let Some(option) = rest.next() {
         let left = rest.as_slice();
         if is(option, "BLOCK") && !left.is_empty() {
             let time = Duration::from_millis(to_millis(value_of(&mut rest)?)?);
-            within = Some(time).filter(|time| !time.is_zero());
+            timeout = Some(time).filter(|time| !time.is_zero());
         } else if is(option, "COUNT") && !left.is_empty() {
             let number = usize::try_from(to_integer(value_of(&mut rest)?)?).ok();
             count = number.filter(|count| *count > 0).unwrap_or(usize::MAX);
@@ -56,7 +56,7 @@ fn parse(args: Arguments<'_>, of_group: bool) -> Result<Request, ErrorReply> {
         return Err(ErrorReply::new("ERR Missing GROUP option for XREADGROUP"));
     }
     let (names, ids) = streams.split_at(streams.len() / 2);
-    let start = |word: &&[u8]| match (*word, of_group) {
+    let start = |arg: &&[u8]| match (*arg, of_group) {
         (b"$", false) => Ok(Start::Newest),
         (b"$", true) => Err(ErrorReply::new(
             "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
@@ -65,14 +65,18 @@ fn parse(args: Arguments<'_>, of_group: bool) -> Result<Request, ErrorReply> {
         (b">", false) => Err(ErrorReply::new(
             "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
         )),
-        (word, _) => id(word, 0).map(Start::Behind),
+        (arg, _) => id(arg, 0).map(Start::After),
     };
-    let reading = Reading {
+    let reading = StreamRead {
         starts: ids.iter().map(start).collect::<Result<_, _>>()?,
         count,
-        member: member.map(|(group, name)| Member::new(group, name, acknowledges)),
-        places: Arc::default(),
+        member: member.map(|(group, name)| Consumer::new(group, name, acknowledges)),
+        positions: Arc::default(),
         recent: Arc::default(),
     };
-    Ok(Request::new(names, Take::Entries(reading), within))
+    Ok(BlockingRequest::new(
+        names,
+        BlockingOp::Entries(reading),
+        timeout,
+    ))
 }

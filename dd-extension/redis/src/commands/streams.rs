@@ -10,11 +10,11 @@ use crate::protocol::reply::Reply;
 use crate::types::Blob;
 use crate::types::stream::{Found, Id, RedisStream};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 const BAD_ID: ErrorReply =
-    ErrorReply::of("ERR Invalid stream ID specified as stream command argument");
-const NOT_GREATER: ErrorReply = ErrorReply::of(
+    ErrorReply::from_static("ERR Invalid stream ID specified as stream command argument");
+const NOT_GREATER: ErrorReply = ErrorReply::from_static(
     "ERR The ID specified in XADD is equal or smaller than the target stream top item",
 );
 
@@ -23,15 +23,15 @@ const NOT_GREATER: ErrorReply = ErrorReply::of(
 pub(super) const BLOCK: usize = 100;
 
 /// Parses one of the two components of an ID.
-fn number(word: &[u8]) -> Result<u64, ErrorReply> {
-    let is_number = word.iter().all(u8::is_ascii_digit);
-    let text = std::str::from_utf8(word).ok().filter(|_| is_number);
+fn number(arg: &[u8]) -> Result<u64, ErrorReply> {
+    let is_number = arg.iter().all(u8::is_ascii_digit);
+    let text = std::str::from_utf8(arg).ok().filter(|_| is_number);
     text.and_then(|text| text.parse().ok()).ok_or(BAD_ID)
 }
 
 /// Parses an ID. If the sequence number is omitted, it defaults to `missing`.
-pub(super) fn id(word: &[u8], missing: u64) -> Result<Id, ErrorReply> {
-    let mut parts = word.splitn(2, |byte| *byte == b'-');
+pub(super) fn id(arg: &[u8], missing: u64) -> Result<Id, ErrorReply> {
+    let mut parts = arg.splitn(2, |byte| *byte == b'-');
     let millis = number(parts.next().unwrap_or_default())?;
     Ok(Id::new(millis, parts.next().map_or(Ok(missing), number)?))
 }
@@ -39,11 +39,11 @@ pub(super) fn id(word: &[u8], missing: u64) -> Result<Id, ErrorReply> {
 /// Parses the bounds of an ID range. `-` is the smallest ID, `+` is the greatest, and a `(` prefix
 /// makes a bound exclusive.
 pub(super) fn range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<Id>, ErrorReply> {
-    let limit = |word: &[u8], missing| match word {
+    let limit = |arg: &[u8], missing| match arg {
         b"-" => Ok::<_, ErrorReply>((Id::default(), false)),
         b"+" => Ok((Id::MAX, false)),
-        [b'(', word @ ..] => Ok((id(word, missing)?, true)),
-        word => Ok((id(word, missing)?, false)),
+        [b'(', arg @ ..] => Ok((id(arg, missing)?, true)),
+        arg => Ok((id(arg, missing)?, false)),
     };
     let (first, without_first) = limit(first, 0)?;
     let (last, without_last) = limit(last, u64::MAX)?;
@@ -55,30 +55,30 @@ pub(super) fn range(first: &[u8], last: &[u8]) -> Result<RangeInclusive<Id>, Err
 }
 
 /// Writes an entry to `reply`: its ID, followed by its fields and values.
-pub(super) fn show(found: &Found<'_>, reply: &mut Reply) -> Done {
+pub(super) fn reply_entry(found: &Found<'_>, reply: &mut Reply) -> CommandResult {
     let fields = found.fields()?;
-    reply.list(2);
-    reply.text(&found.id.to_string());
-    reply.list(fields.len());
-    fields.iter().for_each(|field| reply.bytes_of(field));
+    reply.array(2);
+    reply.bulk_str(&found.id.to_string());
+    reply.array(fields.len());
+    fields.iter().for_each(|field| reply.bulk(field));
     Ok(())
 }
 
 /// Which entries a trim keeps.
 #[derive(Clone, Copy, Debug)]
-enum Kept {
+enum TrimStrategy {
     /// The given number of newest entries (`MAXLEN`).
-    Last(usize),
-    From(Id),
+    MaxLen(usize),
+    MinId(Id),
 }
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
 struct Options {
-    only_old: bool,
-    kept: Option<Kept>,
+    only_if_exists: bool,
+    strategy: Option<TrimStrategy>,
     /// Whether trimming is approximate (`~`), and may keep extra entries.
-    is_rough: bool,
+    is_approximate: bool,
     limit: Option<usize>,
 }
 
@@ -91,29 +91,29 @@ impl Options {
         while let Some(option) = rest.next() {
             let has_value = !rest.as_slice().is_empty();
             if has_value && (is(option, "MAXLEN") || is(option, "MINID")) {
-                if options.kept.is_some() {
+                if options.strategy.is_some() {
                     return Err(ErrorReply::new(
                         "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
                     ));
                 }
                 let mut value = value_of(&mut rest)?;
                 if !rest.as_slice().is_empty() && [&b"~"[..], b"="].contains(&value) {
-                    options.is_rough = value == b"~";
+                    options.is_approximate = value == b"~";
                     value = value_of(&mut rest)?;
                 }
-                options.kept = Some(if is(option, "MINID") {
-                    Kept::From(id(value, 0)?)
+                options.strategy = Some(if is(option, "MINID") {
+                    TrimStrategy::MinId(id(value, 0)?)
                 } else {
                     let error = "ERR The MAXLEN argument must be >= 0.";
                     let len = usize::try_from(to_integer(value)?);
-                    Kept::Last(len.map_err(|_| ErrorReply::new(error))?)
+                    TrimStrategy::MaxLen(len.map_err(|_| ErrorReply::new(error))?)
                 });
             } else if has_value && is(option, "LIMIT") {
                 let limit = usize::try_from(to_integer(value_of(&mut rest)?)?);
                 let error = "ERR The LIMIT argument must be >= 0.";
                 options.limit = Some(limit.map_err(|_| ErrorReply::new(error))?);
             } else if adds && is(option, "NOMKSTREAM") {
-                options.only_old = true;
+                options.only_if_exists = true;
             } else if adds {
                 break;
             } else {
@@ -121,12 +121,12 @@ impl Options {
             }
             read = args.len() - rest.as_slice().len();
         }
-        let error = match (options.kept, options.limit) {
+        let error = match (options.strategy, options.limit) {
             (None, Some(_)) => {
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy"
             }
             (None, None) if !adds => "ERR syntax error, XTRIM must be called with MAXLEN or MINID",
-            (Some(_), Some(_)) if !options.is_rough => {
+            (Some(_), Some(_)) if !options.is_approximate => {
                 "ERR syntax error, LIMIT cannot be used without the special ~ option"
             }
             _ => return Ok((options, read)),
@@ -138,27 +138,27 @@ impl Options {
     fn removed(&self, r: Reader<'_>, name: &[u8]) -> Result<Vec<(u64, Id)>, ErrorReply> {
         let entries = r.view::<RedisStream>(name)?.entries();
         let all = entries.between(Id::default(), Id::MAX);
-        let count = match self.kept {
+        let count = match self.strategy {
             None => 0,
-            Some(Kept::Last(len)) => entries.len().saturating_sub(len),
-            Some(Kept::From(id)) => match id.0.checked_sub(1) {
+            Some(TrimStrategy::MaxLen(len)) => entries.len().saturating_sub(len),
+            Some(TrimStrategy::MinId(id)) => match id.0.checked_sub(1) {
                 Some(last) => entries.between(Id::default(), Id(last)).count_left(),
                 None => 0,
             },
         };
-        let spared = match self.kept {
-            Some(Kept::From(id)) if count > 0 => undelivered_below(r, name, id)?,
+        let spared = match self.strategy {
+            Some(TrimStrategy::MinId(id)) if count > 0 => undelivered_below(r, name, id)?,
             _ => BTreeSet::new(),
         };
         let count = count.saturating_sub(spared.len());
-        let most = match self.limit {
-            None if self.is_rough => BLOCK * BLOCK,
+        let max = match self.limit {
+            None if self.is_approximate => BLOCK * BLOCK,
             None | Some(0) => usize::MAX,
             Some(limit) => limit,
         };
-        let is_all = count == entries.len() && count <= most;
-        let count = count.min(most);
-        let left = if self.is_rough && !is_all {
+        let is_all = count == entries.len() && count <= max;
+        let count = count.min(max);
+        let left = if self.is_approximate && !is_all {
             count % BLOCK
         } else {
             0
@@ -181,11 +181,11 @@ fn undelivered_below(
     let stream = r.view::<RedisStream>(name)?;
     let mut undelivered = BTreeSet::new();
     for group in stream.groups().values().filter(|group| group.exists()) {
-        let had = group.position()?;
-        let last = had.last();
+        let position = group.position()?;
+        let last = position.last();
         let late = stream
             .entries()
-            .unread(&had)
+            .unread(&position)
             .take_while(|found| found.id < min_id && found.id <= last);
         undelivered.extend(late.map(|found| (found.node, found.id)));
     }
@@ -207,7 +207,7 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<
 }
 
 /// Drops the records of sealed incarnations that have no entries left.
-fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> Done {
+fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> CommandResult {
     let r = w.read();
     for (log, node) in r.view::<RedisStream>(name)?.finished_logs(r.context) {
         w.edit::<RedisStream>(name)?.retire(log, node);
@@ -215,7 +215,9 @@ fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> Done {
     Ok(())
 }
 
-fn places(entries: impl Iterator<Item = impl std::borrow::Borrow<(u64, Id)>>) -> Vec<(u64, Id)> {
+fn collect_entries(
+    entries: impl Iterator<Item = impl std::borrow::Borrow<(u64, Id)>>,
+) -> Vec<(u64, Id)> {
     entries.map(|entry| *entry.borrow()).collect()
 }
 
@@ -225,36 +227,36 @@ fn trim(w: &mut Writer<'_, '_>, name: &[u8], options: &Options) -> Result<usize,
 }
 
 /// The ID argument of `XADD`.
-enum EventKinds {
-    Any,
+enum IdArgument {
+    Auto,
     /// An automatic sequence number within the given millisecond (`<ms>-*`).
-    In(u64),
-    This(Id),
+    AutoSequence(u64),
+    Explicit(Id),
 }
 
 /// Number of low bits of the sequence number that identify the writer. Chosen so that the whole
 /// sequence number still fits in a JavaScript number.
-const NODE: u32 = 32;
+const WRITER_BITS: u32 = 32;
 
 /// Returns the ID for a new entry that follows `last`.
 ///
 /// In a cluster, `node` is the key of the writer's log, and a generated ID ends with bits taken
 /// from it. Two processes can only generate the same ID if those bits are equal.
-fn next_id(last: Id, wanted: &EventKinds, wall: u64, node: Option<u64>) -> Option<Id> {
-    let begin = match wanted {
-        EventKinds::This(id) => return Some(*id),
-        EventKinds::In(millis) => Id::new(*millis, 0),
-        EventKinds::Any => Id::new(wall, 0),
+fn next_id(last: Id, requested: &IdArgument, wall: u64, node: Option<u64>) -> Option<Id> {
+    let begin = match requested {
+        IdArgument::Explicit(id) => return Some(*id),
+        IdArgument::AutoSequence(millis) => Id::new(*millis, 0),
+        IdArgument::Auto => Id::new(wall, 0),
     };
-    let least = begin.0.max(last.0.checked_add(1)?);
+    let min = begin.0.max(last.0.checked_add(1)?);
     let next = match node {
-        None => least,
+        None => min,
         Some(node) => {
-            let mask = (1u128 << NODE) - 1;
+            let mask = (1u128 << WRITER_BITS) - 1;
             // Avoid 0, which is where a single node starts its sequence numbers.
-            let own = u128::from(node >> (u64::BITS - NODE)).max(1);
-            let next = least & !mask | own;
-            if next < least {
+            let writer_bits = u128::from(node >> (u64::BITS - WRITER_BITS)).max(1);
+            let next = min & !mask | writer_bits;
+            if next < min {
                 next.checked_add(mask + 1)?
             } else {
                 next
@@ -262,32 +264,37 @@ fn next_id(last: Id, wanted: &EventKinds, wall: u64, node: Option<u64>) -> Optio
         }
     };
     let next = Id(next);
-    let is_wanted = !matches!(wanted, EventKinds::In(millis) if *millis != next.millis());
-    is_wanted.then_some(next)
+    let is_valid =
+        !matches!(requested, IdArgument::AutoSequence(millis) if *millis != next.millis());
+    is_valid.then_some(next)
 }
 
-pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xadd(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let name = args[0];
     let (options, read) = Options::parse(&args[1..], true)?;
-    let Some((wanted, fields)) = args[1 + read..].split_first() else {
-        return Err(ErrorReply::arity("xadd"));
+    let Some((requested, fields)) = args[1 + read..].split_first() else {
+        return Err(ErrorReply::wrong_arity("xadd"));
     };
-    let wanted = match *wanted {
-        b"*" => EventKinds::Any,
-        [millis @ .., b'-', b'*'] => EventKinds::In(number(millis)?),
-        word => EventKinds::This(id(word, 0)?),
+    let requested = match *requested {
+        b"*" => IdArgument::Auto,
+        [millis @ .., b'-', b'*'] => IdArgument::AutoSequence(number(millis)?),
+        arg => IdArgument::Explicit(id(arg, 0)?),
     };
     if fields.is_empty() || fields.len() % 2 == 1 {
-        return Err(ErrorReply::arity("xadd"));
+        return Err(ErrorReply::wrong_arity("xadd"));
     }
-    if matches!(wanted, EventKinds::This(Id(0))) {
+    if matches!(requested, IdArgument::Explicit(Id(0))) {
         return Err(ErrorReply::new(
             "ERR The ID specified in XADD must be greater than 0-0",
         ));
     }
     let stream = w.read().get::<RedisStream>(name)?;
-    if options.only_old && stream.is_none() {
-        reply.nothing();
+    if options.only_if_exists && stream.is_none() {
+        reply.null();
         return Ok(());
     }
     let (last, _) = stream.map_or(Ok(Default::default()), |stream| stream.end())?;
@@ -299,7 +306,7 @@ pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     let (wall, is_alone) = (w.wall, w.is_alone);
     let mut stream = w.edit::<RedisStream>(name)?;
     let node = (!is_alone).then(|| stream.entries().incarnation_log());
-    let id = next_id(last, &wanted, wall, node).filter(|id| *id > last);
+    let id = next_id(last, &requested, wall, node).filter(|id| *id > last);
     let id = id.ok_or(NOT_GREATER)?;
     let log = node.map_or_else(|| stream.claim_log(), Ok)?;
     let fields = fields.iter().map(|field| Blob(field.to_vec()));
@@ -307,29 +314,33 @@ pub(crate) fn xadd(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     if trim(w, name, &options)? == 0 {
         retire_logs(w, name)?;
     }
-    w.note_filled(name);
-    reply.text(&id.to_string());
+    w.mark_ready(name);
+    reply.bulk_str(&id.to_string());
     Ok(())
 }
 
-pub(crate) fn xtrim(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xtrim(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let (options, _) = Options::parse(&args[1..], false)?;
     reply.count(trim(w, args[0], &options)?);
     Ok(())
 }
 
-pub(crate) fn xlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(r.view::<RedisStream>(args[0])?.entries().len());
     Ok(())
 }
 
 variants! {
-    Reader<'_> => Done;
+    Reader<'_> => CommandResult;
     xrange = list(false);
     xrevrange = list(true);
 }
 
-fn list(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> Done {
+fn list(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool) -> CommandResult {
     let limits = if is_reversed {
         range(args[2], args[1])
     } else {
@@ -342,39 +353,43 @@ fn list(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply, is_reversed: bool
         _ => return Err(ErrorReply::SYNTAX),
     };
     let Some(stream) = r.get::<RedisStream>(args[0])? else {
-        reply.list(0);
+        reply.array(0);
         return Ok(());
     };
     if count == 0 {
-        reply.no_list();
+        reply.null_array();
         return Ok(());
     }
     let entries = stream.entries().between(first, last);
-    reply.list(entries.count_left().min(count));
+    reply.array(entries.count_left().min(count));
     if is_reversed {
         entries
             .rev()
             .take(count)
-            .try_for_each(|found| show(&found, reply))
+            .try_for_each(|found| reply_entry(&found, reply))
     } else {
         let mut entries = entries;
         entries
             .by_ref()
             .take(count)
-            .try_for_each(|found| show(&found, reply))
+            .try_for_each(|found| reply_entry(&found, reply))
     }
 }
 
-pub(crate) fn xdel(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xdel(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let Some(stream) = w.read().get::<RedisStream>(args[0])? else {
         reply.count(0);
         return Ok(());
     };
-    let ids = args[1..].iter().map(|word| id(word, 0));
+    let ids = args[1..].iter().map(|arg| id(arg, 0));
     let ids = ids.collect::<Result<Vec<Id>, _>>()?;
     let entries = stream.entries();
     let found = ids.iter().flat_map(|id| entries.between(*id, *id));
-    let found = places(found.map(|found| (found.node, found.id)));
+    let found = collect_entries(found.map(|found| (found.node, found.id)));
     let removed = remove(w, args[0], &found)?;
     if let Some(last) = found.iter().map(|(_, id)| id.0).max() {
         w.edit::<RedisStream>(args[0])?.deleted().ensure(&last);
@@ -383,7 +398,11 @@ pub(crate) fn xdel(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Repl
     Ok(())
 }
 
-pub(crate) fn xsetid(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn xsetid(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let last = id(args[1], 0)?;
     let (mut added, mut deleted) = (None, None);
     let mut rest = args[2..].iter();
@@ -407,7 +426,7 @@ pub(crate) fn xsetid(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Re
     let stream = w
         .read()
         .get::<RedisStream>(args[0])?
-        .ok_or(ErrorReply::NO_KEY)?;
+        .ok_or(ErrorReply::NO_SUCH_KEY)?;
     let entries = stream.entries();
     let newest = entries.between(Id::default(), Id::MAX).next_back();
     if newest.is_some_and(|newest| last < newest.id) {

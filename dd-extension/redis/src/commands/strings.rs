@@ -4,10 +4,11 @@ use std::borrow::Cow;
 
 use crate::MAX_STRING;
 use crate::extended::Extended;
-use crate::keyspace::{Ends, Reader, Writer};
+use crate::keyspace::{Reader, Ttl, Writer};
 use crate::number::{ONE, billionths, decimal_text, float, integer};
 use crate::protocol::arguments::{
-    Arguments, Since, Unit, deadline, expiry_option, is, new_deadline, places, to_integer, value_of,
+    Arguments, TimeOrigin, Unit, deadline, expiry_option, index_range, is, new_deadline,
+    to_integer, value_of,
 };
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
@@ -15,20 +16,20 @@ use crate::types::{Text, TextView, bytes_of, text};
 use crdt_core::kernel::NodeRef;
 use crdt_core::{CountedRegisterEdit, Crdt};
 
-type Done = Result<(), ErrorReply>;
+type CommandResult = Result<(), ErrorReply>;
 
 /// Returns a copy of the string at the key `name`.
 fn read(reader: Reader<'_>, name: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
     Ok(reader.string(name)?.map(Cow::into_owned))
 }
 
-fn put(w: &mut Writer<'_, '_>, name: &[u8], value: &[u8], ends: Ends) -> Done {
+fn put(w: &mut Writer<'_, '_>, name: &[u8], value: &[u8], ttl: Ttl) -> CommandResult {
     check_len(value.len())?;
-    w.set(name, value, ends);
+    w.set(name, value, ttl);
     Ok(())
 }
 
-fn check_len(len: usize) -> Done {
+fn check_len(len: usize) -> CommandResult {
     if len > MAX_STRING {
         return Err(ErrorReply::new(
             "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
@@ -37,73 +38,77 @@ fn check_len(len: usize) -> Done {
     Ok(())
 }
 
-pub(crate) fn get(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.maybe(r.string(args[0])?.as_deref());
+pub(crate) fn get(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.bulk_or_null(r.string(args[0])?.as_deref());
     Ok(())
 }
 
 /// The expiry option of a `SET` command, before its number is parsed.
-enum Stated<'a> {
-    Kept,
-    At(&'a [u8], (Unit, Since)),
+enum TtlOption<'a> {
+    Keep,
+    At(&'a [u8], (Unit, TimeOrigin)),
 }
 
-pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn set(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (name, value) = (args[0], args[1]);
-    let (mut only_new, mut only_old, mut gets, mut ends) = (false, false, false, None);
+    let (mut only_if_missing, mut only_if_exists, mut gets, mut ttl) = (false, false, false, None);
     let mut rest = args[2..].iter();
     while let Some(option) = rest.next() {
-        if is(option, "NX") && !only_old {
-            only_new = true;
-        } else if is(option, "XX") && !only_new {
-            only_old = true;
+        if is(option, "NX") && !only_if_exists {
+            only_if_missing = true;
+        } else if is(option, "XX") && !only_if_missing {
+            only_if_exists = true;
         } else if is(option, "GET") {
             gets = true;
-        } else if is(option, "KEEPTTL") && matches!(ends, None | Some(Stated::Kept)) {
-            ends = Some(Stated::Kept);
-        } else if let Some(unit) = expiry_option(option).filter(|_| ends.is_none()) {
-            ends = Some(Stated::At(value_of(&mut rest)?, unit));
+        } else if is(option, "KEEPTTL") && matches!(ttl, None | Some(TtlOption::Keep)) {
+            ttl = Some(TtlOption::Keep);
+        } else if let Some(unit) = expiry_option(option).filter(|_| ttl.is_none()) {
+            ttl = Some(TtlOption::At(value_of(&mut rest)?, unit));
         } else {
             return Err(ErrorReply::SYNTAX);
         }
     }
     // Parse the expiry time last, so that syntax errors take precedence.
-    let ends = match ends {
-        None => Ends::At(None),
-        Some(Stated::Kept) => Ends::Kept,
-        Some(Stated::At(number, unit)) => {
-            Ends::At(Some(new_deadline(number, unit, w.wall, "set")?))
+    let ttl = match ttl {
+        None => Ttl::At(None),
+        Some(TtlOption::Keep) => Ttl::Keep,
+        Some(TtlOption::At(number, unit)) => {
+            Ttl::At(Some(new_deadline(number, unit, w.wall, "set")?))
         }
     };
-    if only_new && matches!(ends, Ends::At(Some(_))) {
+    if only_if_missing && matches!(ttl, Ttl::At(Some(_))) {
         // `SET NX` with a TTL is the usual way to take a lock, which only excludes all clients if
         // there are no other nodes.
         w.effects.may_be_lock |= !w.is_alone;
     }
-    let former = if gets { read(w.read(), name)? } else { None };
-    let is_set = !(only_new || only_old) || w.read().exists(name) == only_old;
+    let previous = if gets { read(w.read(), name)? } else { None };
+    let is_set = !(only_if_missing || only_if_exists) || w.read().exists(name) == only_if_exists;
     if is_set {
-        put(w, name, value, ends)?;
+        put(w, name, value, ttl)?;
     }
     match (gets, is_set) {
-        (true, _) => reply.maybe(former.as_deref()),
+        (true, _) => reply.bulk_or_null(previous.as_deref()),
         (false, true) => reply.ok(),
-        (false, false) => reply.nothing(),
+        (false, false) => reply.null(),
     }
     Ok(())
 }
 
-pub(crate) fn setnx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn setnx(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let is_new = !w.read().exists(args[0]);
     if is_new {
-        put(w, args[0], args[1], Ends::At(None))?;
+        put(w, args[0], args[1], Ttl::At(None))?;
     }
     reply.flag(is_new);
     Ok(())
 }
 
 variants! {
-    &mut Writer<'_, '_> => Done;
+    &mut Writer<'_, '_> => CommandResult;
     setex = set_for(Unit::Seconds, "setex");
     psetex = set_for(Unit::Millis, "psetex");
 }
@@ -114,30 +119,42 @@ fn set_for(
     reply: &mut Reply,
     unit: Unit,
     command: &str,
-) -> Done {
-    let at = new_deadline(args[1], (unit, Since::Now), w.wall, command)?;
-    put(w, args[0], args[2], Ends::At(Some(at)))?;
+) -> CommandResult {
+    let at = new_deadline(args[1], (unit, TimeOrigin::Now), w.wall, command)?;
+    put(w, args[0], args[2], Ttl::At(Some(at)))?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn getset(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let former = read(w.read(), args[0])?;
-    put(w, args[0], args[1], Ends::At(None))?;
-    reply.maybe(former.as_deref());
+pub(crate) fn getset(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let previous = read(w.read(), args[0])?;
+    put(w, args[0], args[1], Ttl::At(None))?;
+    reply.bulk_or_null(previous.as_deref());
     Ok(())
 }
 
-pub(crate) fn getdel(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let former = read(w.read(), args[0])?;
+pub(crate) fn getdel(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let previous = read(w.read(), args[0])?;
     w.delete(args[0]);
-    reply.maybe(former.as_deref());
+    reply.bulk_or_null(previous.as_deref());
     Ok(())
 }
 
-pub(crate) fn getex(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn getex(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let name = args[0];
-    let stated = match args[1..] {
+    let ttl_option = match args[1..] {
         [] => None,
         [option] if is(option, "PERSIST") => Some(None),
         [option, number] => Some(Some((
@@ -146,11 +163,11 @@ pub(crate) fn getex(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
         ))),
         _ => return Err(ErrorReply::SYNTAX),
     };
-    let former = read(w.read(), name)?;
-    let ends = match stated {
-        Some(Some((number, (unit, since)))) if former.is_some() => {
+    let previous = read(w.read(), name)?;
+    let ttl = match ttl_option {
+        Some(Some((number, (unit, since)))) if previous.is_some() => {
             if to_integer(number)? <= 0 {
-                return Err(ErrorReply::expiry("getex"));
+                return Err(ErrorReply::invalid_expiry("getex"));
             }
             let at = deadline(number, unit, since, w.wall, "getex")?;
             Some(Some(at as u64))
@@ -158,20 +175,20 @@ pub(crate) fn getex(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Rep
         Some(None) => Some(None),
         _ => None,
     };
-    if let Some(ends) = ends {
-        w.expire_at(name, ends);
+    if let Some(ttl) = ttl {
+        w.expire_at(name, ttl);
     }
-    reply.maybe(former.as_deref());
+    reply.bulk_or_null(previous.as_deref());
     Ok(())
 }
 
-pub(crate) fn mget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.list(args.len());
+pub(crate) fn mget(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.array(args.len());
     for name in args {
         // A key of the wrong type is treated as missing.
         match r.string(name) {
             Err(error) if error != ErrorReply::WRONG_TYPE => return Err(error),
-            value => reply.maybe(value.unwrap_or_default().as_deref()),
+            value => reply.bulk_or_null(value.unwrap_or_default().as_deref()),
         }
     }
     Ok(())
@@ -186,53 +203,65 @@ fn pairs<'a>(
     if pairs.remainder().is_empty() {
         Ok(pairs)
     } else {
-        Err(ErrorReply::arity(command))
+        Err(ErrorReply::wrong_arity(command))
     }
 }
 
-pub(crate) fn mset(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn mset(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     for pair in pairs(args, "mset")? {
-        put(w, pair[0], pair[1], Ends::At(None))?;
+        put(w, pair[0], pair[1], Ttl::At(None))?;
     }
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn msetnx(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn msetnx(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let pairs = pairs(args, "msetnx")?;
     let are_new = pairs.clone().all(|pair| !w.read().exists(pair[0]));
     if are_new {
         for pair in pairs {
-            put(w, pair[0], pair[1], Ends::At(None))?;
+            put(w, pair[0], pair[1], Ttl::At(None))?;
         }
     }
     reply.flag(are_new);
     Ok(())
 }
 
-pub(crate) fn strlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn strlen(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.count(r.string(args[0])?.map_or(0, |value| value.len()));
     Ok(())
 }
 
-pub(crate) fn append(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn append(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     w.read_whole(args[0], |_| Ok(()))?;
     // Cloning the node is O(1), and keeps the old bytes alive while the string is rewritten.
-    let place = w.read().place::<Text>(args[0])?.map(NodeRef::to_node);
-    let former = place.as_ref().map(|place| Text::view(Some(place.as_ref())));
-    let former = former
+    let node = w.read().node::<Text>(args[0])?.map(NodeRef::to_node);
+    let previous = node.as_ref().map(|node| Text::view(Some(node.as_ref())));
+    let previous = previous
         .as_ref()
         .map(bytes_of)
         .transpose()?
         .unwrap_or_default();
-    let len = former.len() + args[1].len();
+    let len = previous.len() + args[1].len();
     check_len(len)?;
-    w.set_parts(args[0], &[&former[..], args[1]], Ends::Kept);
+    w.set_parts(args[0], &[&previous[..], args[1]], Ttl::Keep);
     reply.count(len);
     Ok(())
 }
 
-pub(crate) fn getrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn getrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let (start, end) = (to_integer(args[1])?, to_integer(args[2])?);
     let value = r.string(args[0])?.unwrap_or_default();
     // An end index before the start of the string is clamped to 0, unless both indexes are negative
@@ -240,12 +269,16 @@ pub(crate) fn getrange(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
     let is_backwards = start < 0 && end < 0 && start > end;
     let is_before = end < 0 && end.saturating_add(value.len() as i64) < 0;
     let end = if is_before { 0 } else { end };
-    let range = places(start, end, value.len()).filter(|_| !is_backwards);
-    reply.bytes_of(range.and_then(|range| value.get(range)).unwrap_or_default());
+    let range = index_range(start, end, value.len()).filter(|_| !is_backwards);
+    reply.bulk(range.and_then(|range| value.get(range)).unwrap_or_default());
     Ok(())
 }
 
-pub(crate) fn setrange(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn setrange(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let Ok(start) = usize::try_from(to_integer(args[1])?) else {
         return Err(ErrorReply::new("ERR offset is out of range"));
     };
@@ -257,14 +290,18 @@ pub(crate) fn setrange(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut 
             value.resize(end, 0);
         }
         value[start..end].copy_from_slice(args[2]);
-        put(w, args[0], &value, Ends::Kept)?;
+        put(w, args[0], &value, Ttl::Keep)?;
     }
     reply.count(value.len());
     Ok(())
 }
 
 /// Returns the string's integer value plus `by`. A missing string counts as 0.
-pub(crate) fn sum(view: &TextView<'_>, by: i64, no_integer: ErrorReply) -> Result<i64, ErrorReply> {
+pub(crate) fn sum(
+    view: &TextView<'_>,
+    by: i64,
+    not_an_integer: ErrorReply,
+) -> Result<i64, ErrorReply> {
     let added = view.added();
     let number = if view.register().is_empty() && added % ONE == 0 {
         // Fast path for the common case of only integer increments, which needs no parsing.
@@ -272,7 +309,7 @@ pub(crate) fn sum(view: &TextView<'_>, by: i64, no_integer: ErrorReply) -> Resul
     } else {
         integer(&bytes_of(view)?)
     };
-    let number = number.ok_or(no_integer)?;
+    let number = number.ok_or(not_an_integer)?;
     number.checked_add(by).ok_or(ErrorReply::OVERFLOW)
 }
 
@@ -285,29 +322,29 @@ fn current(view: &TextView<'_>) -> Result<Option<Vec<u8>>, ErrorReply> {
 pub(crate) fn increment_float(
     edit: &mut CountedRegisterEdit<'_, crate::types::Blob>,
     by: &[u8],
-    no_float: ErrorReply,
+    not_a_float: ErrorReply,
 ) -> Result<String, ErrorReply> {
     let number = current(&edit.view())?.unwrap_or_else(|| b"0".to_vec());
-    if let (Some(former), Some(by)) = (billionths(&number), billionths(by)) {
+    if let (Some(previous), Some(by)) = (billionths(&number), billionths(by)) {
         // Normalize the stored number. Otherwise its original spelling would reappear whenever the
         // increments add up to 0.
-        let plain = decimal_text(former);
+        let plain = decimal_text(previous);
         if plain.as_bytes() != number {
             edit.set(plain.as_bytes());
         }
         edit.add(by);
-        return Ok(decimal_text(former + by));
+        return Ok(decimal_text(previous + by));
     }
-    let (former, added) = (Extended::parse(&number), Extended::parse(by));
-    if former.is_none() && float(&number).is_none() {
-        return Err(no_float);
+    let (previous, added) = (Extended::parse(&number), Extended::parse(by));
+    if previous.is_none() && float(&number).is_none() {
+        return Err(not_a_float);
     }
     if added.is_none() && float(by).is_none() {
-        return Err(ErrorReply::NO_FLOAT);
+        return Err(ErrorReply::NOT_A_FLOAT);
     }
     // An operand that parses as a float but not as an `Extended` is infinite.
     let infinite = || ErrorReply::new("ERR increment would produce NaN or Infinity");
-    let sum = former
+    let sum = previous
         .ok_or_else(infinite)?
         .plus(&added.ok_or_else(infinite)?);
     let sum = sum.to_string();
@@ -315,33 +352,57 @@ pub(crate) fn increment_float(
     Ok(sum)
 }
 
-fn count(w: &mut Writer<'_, '_>, name: &[u8], by: i64, reply: &mut Reply) -> Done {
-    let sum = w.read_whole(name, |string| sum(&string, by, ErrorReply::NO_INTEGER))?;
+fn count(w: &mut Writer<'_, '_>, name: &[u8], by: i64, reply: &mut Reply) -> CommandResult {
+    let sum = w.read_whole(name, |string| sum(&string, by, ErrorReply::NOT_AN_INTEGER))?;
     w.edit_known::<Text>(name).add(i128::from(by) * ONE);
-    reply.number(sum);
+    reply.integer(sum);
     Ok(())
 }
 
-pub(crate) fn incr(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn incr(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     count(w, args[0], 1, reply)
 }
 
-pub(crate) fn decr(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn decr(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     count(w, args[0], -1, reply)
 }
 
-pub(crate) fn incrby(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn incrby(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     count(w, args[0], to_integer(args[1])?, reply)
 }
 
-pub(crate) fn decrby(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn decrby(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let by = to_integer(args[1])?.checked_neg();
     let by = by.ok_or_else(|| ErrorReply::new("ERR decrement would overflow"))?;
     count(w, args[0], by, reply)
 }
 
-pub(crate) fn incrbyfloat(w: &mut Writer<'_, '_>, args: Arguments<'_>, reply: &mut Reply) -> Done {
-    let sum = increment_float(&mut w.edit_string(args[0])?, args[1], ErrorReply::NO_FLOAT)?;
-    reply.text(&sum);
+pub(crate) fn incrbyfloat(
+    w: &mut Writer<'_, '_>,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    let sum = increment_float(
+        &mut w.edit_string(args[0])?,
+        args[1],
+        ErrorReply::NOT_A_FLOAT,
+    )?;
+    reply.bulk_str(&sum);
     Ok(())
 }

@@ -9,7 +9,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 
 /// Minimum window length in milliseconds, because the nodes have to coordinate in every window.
-const LEAST_WINDOW: u128 = 1000;
+const MIN_WINDOW_MS: u128 = 1000;
 
 /// A client's request for units of a rate limit.
 pub(crate) struct Throttle {
@@ -23,11 +23,11 @@ impl Throttle {
     ///
     /// In redis-cell, a bucket holds `burst + 1` units and refills at `count` units per `period`
     /// seconds. We approximate it with a fixed window that has the same capacity and lasts as long
-    /// as the bucket takes to fill. A window shorter than `LEAST_WINDOW` is scaled up at the same
+    /// as the bucket takes to fill. A window shorter than `MIN_WINDOW_MS` is scaled up at the same
     /// rate.
     pub(crate) fn parse(args: Arguments<'_>) -> Result<Self, ErrorReply> {
-        let at_least = |least: i64, word: &[u8]| match to_integer(word)? {
-            number if number >= least => Ok(u128::from(number.unsigned_abs())),
+        let at_least = |min: i64, arg: &[u8]| match to_integer(arg)? {
+            number if number >= min => Ok(u128::from(number.unsigned_abs())),
             _ => Err(ErrorReply::NOT_POSITIVE),
         };
         let (burst, count) = (at_least(0, args[1])?, at_least(1, args[2])?);
@@ -37,7 +37,7 @@ impl Throttle {
             [units] => at_least(0, units)?,
             _ => return Err(ErrorReply::SYNTAX),
         };
-        let limit = (count * LEAST_WINDOW).div_ceil(millis).max(burst + 1);
+        let limit = (count * MIN_WINDOW_MS).div_ceil(millis).max(burst + 1);
         let limit = limit.min(MAX_UNITS.into());
         let window = limit.saturating_mul(millis).div_ceil(count);
         let limit = limit as u64;
@@ -63,7 +63,7 @@ impl Throttle {
         if !is_done {
             return Some(self);
         }
-        self.show(store, is_too_much, reply);
+        self.write_reply(store, is_too_much, reply);
         None
     }
 
@@ -71,8 +71,8 @@ impl Throttle {
     /// reply.
     pub(crate) async fn wait(self, store: &ByteStore, reply: &mut Reply) {
         match store.spend(&self.budget, self.units).await {
-            Ok(()) => self.show(store, false, reply),
-            Err(SpendError::Spent { .. }) => self.show(store, true, reply),
+            Ok(()) => self.write_reply(store, false, reply),
+            Err(SpendError::Spent { .. }) => self.write_reply(store, true, reply),
             Err(SpendError::Store(error)) => reply.error(&error.into()),
             Err(error) => reply.error(&ErrorReply::new(format!("ERR {error}"))),
         }
@@ -80,21 +80,21 @@ impl Throttle {
 
     /// Writes the five-element reply: whether the request was limited, the limit, the remaining
     /// units, the seconds until a retry, and the seconds until the limit resets.
-    fn show(&self, store: &ByteStore, is_limited: bool, reply: &mut Reply) {
-        let (left, ends) = store.left(&self.budget).unwrap_or_default();
+    fn write_reply(&self, store: &ByteStore, is_limited: bool, reply: &mut Reply) {
+        let (left, reset_in) = store.left(&self.budget).unwrap_or_default();
         let left = left.min(self.limit);
         // Round up, or the client would retry before the window has ended.
-        let ends = ends.as_millis().div_ceil(1000) as i64;
-        reply.list(5);
+        let reset_in = reset_in.as_millis().div_ceil(1000) as i64;
+        reply.array(5);
         reply.flag(is_limited);
-        reply.number(self.limit as i64);
-        reply.number(left as i64);
-        reply.number(if is_limited && self.units <= self.limit {
-            ends
+        reply.integer(self.limit as i64);
+        reply.integer(left as i64);
+        reply.integer(if is_limited && self.units <= self.limit {
+            reset_in
         } else {
             -1
         });
-        reply.number(if left == self.limit { 0 } else { ends });
+        reply.integer(if left == self.limit { 0 } else { reset_in });
     }
 }
 
@@ -118,10 +118,10 @@ mod tests {
         // A 1 ms window would end before the nodes could agree on it.
         assert_eq!(window("k 0 1000 1"), Ok((1000, 1000)));
         assert_eq!(window("k 0 7 2"), Ok((4, 1143)));
-        let most = i64::MAX;
-        let longest = window(&format!("k {most} 1 {most}"));
+        let max = i64::MAX;
+        let longest = window(&format!("k {max} 1 {max}"));
         assert_eq!(longest, Ok((MAX_UNITS, u64::MAX)));
-        let fastest = window(&format!("k {most} {most} 1"));
+        let fastest = window(&format!("k {max} {max} 1"));
         assert_eq!(fastest, Ok((MAX_UNITS, 501)));
     }
 
@@ -130,7 +130,7 @@ mod tests {
         for args in ["k -1 1 1", "k 1 0 1", "k 1 1 0", "k 1 1 1 -1"] {
             assert_eq!(window(args), Err(ErrorReply::NOT_POSITIVE), "{args}");
         }
-        assert_eq!(window("k 1 x 1"), Err(ErrorReply::NO_INTEGER));
+        assert_eq!(window("k 1 x 1"), Err(ErrorReply::NOT_AN_INTEGER));
         assert_eq!(window("k 1 1 1 1 1"), Err(ErrorReply::SYNTAX));
     }
 }

@@ -3,7 +3,7 @@
 use crdt_core::CountedRegisterView;
 use ring::digest::{Context, SHA256};
 
-use crate::keyspace::{Ends, Reader, Writer};
+use crate::keyspace::{Reader, Ttl, Writer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::types::hyper_log_log::RedisHyperLogLog;
 use crate::types::stream::{Copied, RedisStream};
@@ -25,7 +25,7 @@ pub(super) fn fill_list<'a>(
     digest.copy_from_slice(&hash.finish().as_ref()[..16]);
     w.edit::<Items>(name)?
         .fill(u128::from_be_bytes(digest), items);
-    w.note_filled(name);
+    w.mark_ready(name);
     Ok(())
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Value {
 
 impl Value {
     /// Copies the value at the key `name`. Returns `None` if the key does not exist.
-    pub(super) fn of(r: Reader<'_>, name: &[u8]) -> Result<Option<Self>, ErrorReply> {
+    pub(super) fn read(r: Reader<'_>, name: &[u8]) -> Result<Option<Self>, ErrorReply> {
         let each =
             |(field, value): (Vec<u8>, CountedRegisterView<'_, Blob>)| Ok((field, text(&value)?));
         let scored =
@@ -84,7 +84,7 @@ impl Value {
         deadline: Option<u64>,
     ) -> Result<(), ErrorReply> {
         match self {
-            Self::Text(value) => w.set(name, &value, Ends::At(None)),
+            Self::Text(value) => w.set(name, &value, Ttl::At(None)),
             Self::Set(members) => {
                 let mut set = w.edit::<RedisSet>(name)?;
                 for member in &members {
@@ -113,7 +113,7 @@ impl Value {
             }
             Self::Stream(stream) => {
                 w.edit::<RedisStream>(name)?.put(&stream);
-                w.note_filled(name);
+                w.mark_ready(name);
             }
         }
         w.expire_at(name, deadline);

@@ -39,12 +39,12 @@ pub enum TlsError {
 
 /// The TLS configuration. Clones share the certificate.
 #[derive(Clone)]
-pub(crate) struct Encryption {
+pub(crate) struct TlsConfig {
     /// The paths of the certificate and the key, if they were loaded from files.
     files: Option<Arc<[PathBuf; 2]>>,
-    now: Arc<Mutex<Certificate>>,
+    current: Arc<Mutex<Certificate>>,
     /// The certificate's expiry time, in Unix seconds.
-    pub(crate) ends: Arc<AtomicU64>,
+    pub(crate) expires_at: Arc<AtomicU64>,
 }
 
 /// The certificate presented to new connections.
@@ -53,21 +53,21 @@ struct Certificate {
     tls: Arc<ServerConfig>,
 }
 
-impl Encryption {
+impl TlsConfig {
     pub(crate) fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        let now = Certificate::from_pem(certificate, key)?;
-        let ends = AtomicU64::new(now.ends());
+        let current = Certificate::from_pem(certificate, key)?;
+        let expires_at = AtomicU64::new(current.expires_at());
         Ok(Self {
             files: None,
-            now: Arc::new(Mutex::new(now)),
-            ends: Arc::new(ends),
+            current: Arc::new(Mutex::new(current)),
+            expires_at: Arc::new(expires_at),
         })
     }
 
     pub(crate) fn from_files(certificate: PathBuf, key: PathBuf) -> Result<Self, TlsError> {
-        let mut made = Self::from_pem(&read(&certificate)?, &read(&key)?)?;
-        made.files = Some(Arc::new([certificate, key]));
-        Ok(made)
+        let mut tls = Self::from_pem(&read(&certificate)?, &read(&key)?)?;
+        tls.files = Some(Arc::new([certificate, key]));
+        Ok(tls)
     }
 
     /// Reloads the certificate files. Returns `true` if the certificate changed.
@@ -76,22 +76,22 @@ impl Encryption {
             return Ok(false);
         };
         let new = Certificate::from_pem(&read(certificate)?, &read(key)?)?;
-        let mut now = self.now.lock();
+        let mut current = self.current.lock();
         // Keep the current config, so that clients can resume the TLS sessions that it has cached.
-        if new.chain == now.chain {
+        if new.chain == current.chain {
             return Ok(false);
         }
-        self.ends.store(new.ends(), Ordering::Relaxed);
-        *now = new;
+        self.expires_at.store(new.expires_at(), Ordering::Relaxed);
+        *current = new;
         Ok(true)
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
-        Arc::clone(&self.now.lock().tls).into()
+        Arc::clone(&self.current.lock().tls).into()
     }
 }
 
-impl std::fmt::Debug for Encryption {
+impl std::fmt::Debug for TlsConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut all = f.debug_struct("Encryption");
         all.field("files", &self.files).finish_non_exhaustive()
@@ -119,9 +119,9 @@ impl Certificate {
     }
 
     /// Returns the earliest expiry time in the chain, in Unix seconds, or 0 if it is unknown.
-    fn ends(&self) -> u64 {
-        let ends = self.chain.iter().filter_map(end_of);
-        ends.min().unwrap_or_default()
+    fn expires_at(&self) -> u64 {
+        let expires_at = self.chain.iter().filter_map(expiry_of);
+        expires_at.min().unwrap_or_default()
     }
 }
 
@@ -133,13 +133,13 @@ fn provider() -> CryptoProvider {
 ///
 /// To avoid a second X.509 parser, we verify the certificate at a time when all certificates have
 /// expired, and take the value from the resulting error.
-fn end_of(certificate: &CertificateDer<'_>) -> Option<u64> {
+fn expiry_of(certificate: &CertificateDer<'_>) -> Option<u64> {
     /// The start of the year 10000.
-    const AFTER_ALL: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
+    const FAR_FUTURE: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_800));
     let read = ParsedCertificate::try_from(certificate).ok()?;
-    let (nobody, algorithms) = (RootCertStore::empty(), provider());
+    let (no_roots, algorithms) = (RootCertStore::empty(), provider());
     let algorithms = algorithms.signature_verification_algorithms.all;
-    match verify_server_cert_signed_by_trust_anchor(&read, &nobody, &[], AFTER_ALL, algorithms) {
+    match verify_server_cert_signed_by_trust_anchor(&read, &no_roots, &[], FAR_FUTURE, algorithms) {
         Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
             not_after,
             ..

@@ -5,7 +5,7 @@ pub(crate) mod certificate;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::config::certificate::{Encryption, TlsError};
+use crate::config::certificate::{TlsConfig, TlsError};
 use crate::pubsub::notifications::{EventKinds, NoNotifications};
 use crate::scripts::MAX_SCRIPT_TIME;
 
@@ -16,7 +16,7 @@ pub const MAX_CLIENTS: usize = 10_000;
 #[derive(Clone)]
 pub struct RedisConfig {
     pub(crate) passwords: Vec<Vec<u8>>,
-    pub(crate) tls: Option<Encryption>,
+    pub(crate) tls: Option<TlsConfig>,
     pub(crate) clients: usize,
     pub(crate) idle: Option<Duration>,
     pub(crate) script_time: Duration,
@@ -63,7 +63,7 @@ impl RedisConfig {
     ///
     /// Returns a [`TlsError`] if the certificate or the key is invalid, or if they don't match.
     pub fn tls(mut self, certificate: &[u8], key: &[u8]) -> Result<Self, TlsError> {
-        self.tls = Some(Encryption::from_pem(certificate, key)?);
+        self.tls = Some(TlsConfig::from_pem(certificate, key)?);
         Ok(self)
     }
 
@@ -81,7 +81,7 @@ impl RedisConfig {
         certificate: impl Into<PathBuf>,
         key: impl Into<PathBuf>,
     ) -> Result<Self, TlsError> {
-        self.tls = Some(Encryption::from_files(certificate.into(), key.into())?);
+        self.tls = Some(TlsConfig::from_files(certificate.into(), key.into())?);
         Ok(self)
     }
 

@@ -12,37 +12,37 @@ use crate::protocol::reply::Reply;
 use crate::state::clients::Client;
 use crate::state::session::{ReplyMode, Session};
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
-fn ok(reply: &mut Reply) -> Answered {
+fn ok(reply: &mut Reply) -> SessionResult {
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
-pub(crate) fn id(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
-    reply.number(s.client.id as i64);
-    Ok(Next::GoOn)
+pub(crate) fn id(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    reply.integer(s.client.id as i64);
+    Ok(Next::Continue)
 }
 
-pub(crate) fn getname(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
-    let about = s.client.about();
-    reply.maybe(Some(about.name.as_bytes()).filter(|name| !name.is_empty()));
-    Ok(Next::GoOn)
+pub(crate) fn getname(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    let info = s.client.info();
+    reply.bulk_or_null(Some(info.name.as_bytes()).filter(|name| !name.is_empty()));
+    Ok(Next::Continue)
 }
 
-pub(crate) fn setname(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn setname(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let name = client_name(args[0], "Client names")?;
-    s.client.about().name = name;
+    s.client.info().name = name;
     ok(reply)
 }
 
-pub(crate) fn setinfo(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn setinfo(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if is(args[0], "LIB-NAME") {
         let name = client_name(args[1], "lib-name")?;
-        s.client.about().library = name;
+        s.client.info().library = name;
     } else if is(args[0], "LIB-VER") {
         let version = client_name(args[1], "lib-ver")?;
-        s.client.about().library_version = version;
+        s.client.info().library_version = version;
     } else {
         let option = String::from_utf8_lossy(args[0]);
         return Err(ErrorReply::new(format!(
@@ -52,40 +52,40 @@ pub(crate) fn setinfo(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
     ok(reply)
 }
 
-pub(crate) fn info(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
-    s.note(reply);
-    reply.report(&format!("{}\n", s.client));
-    Ok(Next::GoOn)
+pub(crate) fn info(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    s.update_client_info(reply);
+    reply.verbatim_text(&format!("{}\n", s.client));
+    Ok(Next::Continue)
 }
 
 /// Parses a `TYPE` filter into whether it selects subscribers. Returns `None` for the replication
 /// client types, which never occur on this server.
-fn listens(word: &[u8]) -> Result<Option<bool>, ErrorReply> {
-    if is(word, "NORMAL") {
+fn parse_type(arg: &[u8]) -> Result<Option<bool>, ErrorReply> {
+    if is(arg, "NORMAL") {
         Ok(Some(false))
-    } else if is(word, "PUBSUB") {
+    } else if is(arg, "PUBSUB") {
         Ok(Some(true))
-    } else if is(word, "MASTER") || is(word, "REPLICA") || is(word, "SLAVE") {
+    } else if is(arg, "MASTER") || is(arg, "REPLICA") || is(arg, "SLAVE") {
         Ok(None)
     } else {
-        let word = String::from_utf8_lossy(word);
-        Err(ErrorReply::new(format!("ERR Unknown client type '{word}'")))
+        let arg = String::from_utf8_lossy(arg);
+        Err(ErrorReply::new(format!("ERR Unknown client type '{arg}'")))
     }
 }
 
-fn is_of(client: &Client, listens: Option<bool>) -> bool {
-    let about = client.about();
-    listens == Some(about.channels + about.patterns > 0)
+fn has_type(client: &Client, is_subscriber: Option<bool>) -> bool {
+    let info = client.info();
+    is_subscriber == Some(info.channels + info.patterns > 0)
 }
 
-pub(crate) fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    s.note(reply);
+pub(crate) fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    s.update_client_info(reply);
     let mut clients = s.shared.clients.all();
     match *args {
         [] => {}
         [what, kind] if is(what, "TYPE") => {
-            let listens = listens(kind)?;
-            clients.retain(|client| is_of(client, listens));
+            let is_subscriber = parse_type(kind)?;
+            clients.retain(|client| has_type(client, is_subscriber));
         }
         [what, ref ids @ ..] if is(what, "ID") && !ids.is_empty() => {
             let ids = ids.iter().map(|id| integer(id).filter(|id| *id > 0));
@@ -96,15 +96,15 @@ pub(crate) fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> A
         _ => return Err(ErrorReply::SYNTAX),
     }
     let lines: String = clients.iter().map(|client| format!("{client}\n")).collect();
-    reply.report(&lines);
-    Ok(Next::GoOn)
+    reply.verbatim_text(&lines);
+    Ok(Next::Continue)
 }
 
-pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    let (mut id, mut kind, mut spares_own) = (None, None, true);
+pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    let (mut id, mut kind, mut skips_self) = (None, None, true);
     let (mut peer, mut local) = (None, None);
     if let [address] = *args {
-        (peer, spares_own) = (Some(address), false);
+        (peer, skips_self) = (Some(address), false);
     }
     let mut rest = args.iter().skip(if args.len() == 1 { 1 } else { 0 });
     while let Some(option) = rest.next() {
@@ -115,7 +115,7 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> A
             let error = || ErrorReply::new("ERR client-id should be greater than 0");
             id = Some(number.ok_or_else(error)?);
         } else if is(option, "TYPE") {
-            kind = Some(listens(value)?);
+            kind = Some(parse_type(value)?);
         } else if is(option, "ADDR") {
             peer = Some(value);
         } else if is(option, "LADDR") {
@@ -126,25 +126,25 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> A
                 return Err(ErrorReply::new(format!("ERR No such user '{user}'")));
             }
         } else if is(option, "SKIPME") && is(value, "YES") {
-            spares_own = true;
+            skips_self = true;
         } else if is(option, "SKIPME") && is(value, "NO") {
-            spares_own = false;
+            skips_self = false;
         } else {
             return Err(ErrorReply::SYNTAX);
         }
     }
-    s.note(reply);
+    s.update_client_info(reply);
     let mut clients = s.shared.clients.all();
     clients.retain(|client: &Arc<Client>| {
         id.is_none_or(|id| client.id == id)
-            && kind.is_none_or(|listens| is_of(client, listens))
+            && kind.is_none_or(|is_subscriber| has_type(client, is_subscriber))
             && client.has_addresses(peer, local)
-            && !(spares_own && client.id == s.client.id)
+            && !(skips_self && client.id == s.client.id)
     });
-    clients.iter().for_each(|client| client.end());
+    clients.iter().for_each(|client| client.kill());
     if args.len() > 1 {
         reply.count(clients.len());
-        return Ok(Next::GoOn);
+        return Ok(Next::Continue);
     }
     if clients.is_empty() {
         return Err(ErrorReply::new("ERR No such client"));
@@ -152,11 +152,11 @@ pub(crate) fn kill(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> A
     ok(reply)
 }
 
-pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     /// Maximum pause in milliseconds (one year). A client paused any longer would consider the node
     /// lost.
-    const LONGEST: u64 = 365 * 24 * 60 * 60 * 1000;
-    let only_writes = match args[1..] {
+    const MAX_PAUSE_MS: u64 = 365 * 24 * 60 * 60 * 1000;
+    let writes_only = match args[1..] {
         [] => false,
         [mode] if is(mode, "ALL") => false,
         [mode] if is(mode, "WRITE") => true,
@@ -168,13 +168,13 @@ pub(crate) fn pause(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
         _ => return Err(ErrorReply::SYNTAX),
     };
     let millis = to_millis(args[0])?;
-    let time = Duration::from_millis(millis.min(LONGEST));
-    s.shared.clients.pause(time, only_writes);
+    let time = Duration::from_millis(millis.min(MAX_PAUSE_MS));
+    s.shared.clients.pause(time, writes_only);
     ok(reply)
 }
 
 /// `CLIENT UNBLOCK`: wakes a blocked client with a timeout reply or an error.
-pub(crate) fn unblock(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn unblock(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let id = to_integer(args[0])?;
     let with_error = match args[1..] {
         [] => false,
@@ -187,16 +187,16 @@ pub(crate) fn unblock(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
         }
     };
     let id = u64::try_from(id).ok();
-    reply.flag(id.is_some_and(|id| s.shared.waiting.unblock(id, with_error)));
-    Ok(Next::GoOn)
+    reply.flag(id.is_some_and(|id| s.shared.wait_queue.unblock(id, with_error)));
+    Ok(Next::Continue)
 }
 
-pub(crate) fn unpause(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn unpause(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     s.shared.clients.resume();
     ok(reply)
 }
 
-pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     s.reply_mode = if is(args[0], "ON") {
         ReplyMode::On
     } else if is(args[0], "OFF") {
@@ -210,14 +210,14 @@ pub(crate) fn replies(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
 }
 
 /// `CLIENT NO-EVICT` and `CLIENT NO-TOUCH`: no-ops, because we neither evict nor track key access.
-pub(crate) fn switch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn switch(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if !is(args[0], "ON") && !is(args[0], "OFF") {
         return Err(ErrorReply::SYNTAX);
     }
     ok(reply)
 }
 
-pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     match *args {
         [switch] if is(switch, "OFF") => ok(reply),
         [switch, ..] if is(switch, "ON") => Err(ErrorReply::new(
@@ -227,20 +227,20 @@ pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) 
     }
 }
 
-pub(crate) fn getredir(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn getredir(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     // -1 means that tracking is off, which it always is.
-    reply.number(-1);
-    Ok(Next::GoOn)
+    reply.integer(-1);
+    Ok(Next::Continue)
 }
 
-pub(crate) fn trackinginfo(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn trackinginfo(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     reply.map(3);
-    reply.text("flags");
+    reply.bulk_str("flags");
     reply.set(1);
-    reply.text("off");
-    reply.text("redirect");
-    reply.number(-1);
-    reply.text("prefixes");
-    reply.list(0);
-    Ok(Next::GoOn)
+    reply.bulk_str("off");
+    reply.bulk_str("redirect");
+    reply.integer(-1);
+    reply.bulk_str("prefixes");
+    reply.array(0);
+    Ok(Next::Continue)
 }

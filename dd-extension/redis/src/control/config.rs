@@ -1,6 +1,6 @@
 //! `CONFIG` commands, which expose the server settings that clients may read or change.
 
-use crate::command::{Done, Next};
+use crate::command::{CommandResult, Next};
 use crate::protocol::arguments::{Arguments, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
@@ -9,16 +9,16 @@ use crate::pubsub::notifications::EventKinds;
 use crate::state::session::Session;
 use crate::state::slow_log;
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
 const NOTIFY: &str = "notify-keyspace-events";
 
-pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    let notify = s.shared.wanted().text();
+pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    let notify = s.shared.enabled_events().text();
     let timeout = s.shared.idle.map_or(0, |idle| idle.as_secs()).to_string();
     let (slower, entries) = (
-        slow_log::SLOW.as_micros().to_string(),
-        slow_log::KEPT.to_string(),
+        slow_log::THRESHOLD.as_micros().to_string(),
+        slow_log::MAX_ENTRIES.to_string(),
     );
     let max_memory = s.shared.store.by_bytes().memory_limit();
     let max_memory = max_memory.unwrap_or(0).to_string();
@@ -33,22 +33,22 @@ pub(crate) fn get(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> An
         ("slowlog-max-len", &*entries),
         ("timeout", &*timeout),
     ];
-    let patterns: Vec<Vec<u8>> = args.iter().map(|word| word.to_ascii_lowercase()).collect();
-    let is_asked = |name: &str| {
+    let patterns: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_ascii_lowercase()).collect();
+    let is_requested = |name: &str| {
         let mut patterns = patterns.iter();
         patterns.any(|pattern| glob::matches(pattern, name.as_bytes()))
     };
-    let asked = parameters.iter().filter(|(name, _)| is_asked(name));
-    reply.map(asked.clone().count());
-    for (name, value) in asked {
-        reply.text(name);
-        reply.text(value);
+    let requested = parameters.iter().filter(|(name, _)| is_requested(name));
+    reply.map(requested.clone().count());
+    for (name, value) in requested {
+        reply.bulk_str(name);
+        reply.bulk_str(value);
     }
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
-pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    let mut wanted = None;
+pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    let mut enabled = None;
     let mut rest = args.iter();
     while let Some(name) = rest.next() {
         let value = value_of(&mut rest)?;
@@ -59,29 +59,29 @@ pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> An
             )));
         }
         let letters = EventKinds::parse(&String::from_utf8_lossy(value));
-        wanted = Some(letters.map_err(|_| {
-            ErrorReply::of(
+        enabled = Some(letters.map_err(|_| {
+            ErrorReply::from_static(
                 "ERR CONFIG SET failed - Invalid event class character. Use 'Ag$lshzxeKEtmdn'.",
             )
         })?);
     }
-    if let Some(wanted) = wanted {
-        s.shared.notify(wanted);
+    if let Some(enabled) = enabled {
+        s.shared.set_enabled_events(enabled);
     }
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
 /// `CONFIG REWRITE`: always fails, because settings come from the node's options and not from a
 /// config file.
-pub(crate) fn rewrite(_: Arguments<'_>, _: &mut Reply) -> Done {
-    Err(ErrorReply::of(
+pub(crate) fn rewrite(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
+    Err(ErrorReply::from_static(
         "ERR The server is running without a config file",
     ))
 }
 
-pub(crate) fn resetstat(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn resetstat(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     s.shared.clients.counts.reset();
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }

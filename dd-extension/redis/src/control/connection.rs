@@ -1,7 +1,7 @@
 //! Connection commands: authentication, protocol negotiation and transaction state.
 
 use crate::VERSION;
-use crate::command::{Done, Next};
+use crate::command::{CommandResult, Next};
 use crate::keyspace::watched::Watched;
 use crate::number::integer;
 use crate::protocol::arguments::{Arguments, is, to_integer, value_of};
@@ -9,14 +9,14 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::state::session::{Queue, ReplyMode, Session};
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
-fn ok(reply: &mut Reply) -> Answered {
+fn ok(reply: &mut Reply) -> SessionResult {
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
-pub(crate) fn multi(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn multi(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if s.queue.is_some() {
         return Err(ErrorReply::new("ERR MULTI calls can not be nested"));
     }
@@ -24,7 +24,7 @@ pub(crate) fn multi(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Ans
     ok(reply)
 }
 
-pub(crate) fn discard(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn discard(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if s.queue.take().is_none() {
         return Err(ErrorReply::new("ERR DISCARD without MULTI"));
     }
@@ -32,7 +32,7 @@ pub(crate) fn discard(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> A
     ok(reply)
 }
 
-pub(crate) fn watch(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn watch(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if s.queue.is_some() {
         return Err(ErrorReply::new("ERR WATCH inside MULTI is not allowed"));
     }
@@ -44,13 +44,13 @@ pub(crate) fn watch(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     ok(reply)
 }
 
-pub(crate) fn unwatch(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn unwatch(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     s.watched = Watched::default();
     ok(reply)
 }
 
 /// Authenticates the session with `password` and an optional user name.
-fn log_in(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> Done {
+fn authenticate(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> CommandResult {
     if s.shared.passwords.is_empty() {
         return match user {
             // As in Redis, a default user without a password accepts any password.
@@ -63,7 +63,8 @@ fn log_in(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> Done {
     }
     let pass = s.shared.passwords.accept(password);
     let pass = pass.filter(|_| user.is_none_or(|user| user == b"default"));
-    s.client.let_in(pass.ok_or(ErrorReply::WRONG_PASSWORD)?);
+    s.client
+        .set_password(pass.ok_or(ErrorReply::WRONG_PASSWORD)?);
     // Check again, because the password may have been replaced before we recorded it on the client.
     if s.client.has_valid_password() != Some(true) {
         return Err(ErrorReply::WRONG_PASSWORD);
@@ -72,16 +73,16 @@ fn log_in(s: &mut Session, user: Option<&[u8]>, password: &[u8]) -> Done {
     Ok(())
 }
 
-pub(crate) fn auth(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn auth(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     match *args {
-        [password] => log_in(s, None, password)?,
-        [user, password] => log_in(s, Some(user), password)?,
+        [password] => authenticate(s, None, password)?,
+        [user, password] => authenticate(s, Some(user), password)?,
         _ => return Err(ErrorReply::SYNTAX),
     }
     ok(reply)
 }
 
-pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let mut protocol = reply.protocol;
     let mut rest = args.iter();
     if let Some(version) = rest.next() {
@@ -101,10 +102,10 @@ pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     while let Some(option) = rest.next() {
         if is(option, "AUTH") {
             let user = value_of(&mut rest)?;
-            log_in(s, Some(user), value_of(&mut rest)?)?;
+            authenticate(s, Some(user), value_of(&mut rest)?)?;
         } else if is(option, "SETNAME") {
             let name = client_name(value_of(&mut rest)?, "Client names")?;
-            s.client.about().name = name;
+            s.client.info().name = name;
         } else {
             let option = String::from_utf8_lossy(option);
             return Err(ErrorReply::new(format!(
@@ -119,28 +120,28 @@ pub(crate) fn hello(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
     }
     reply.protocol = protocol;
     reply.map(7);
-    reply.text("server");
-    reply.text("redis");
-    reply.text("version");
-    reply.text(VERSION);
-    reply.text("proto");
-    reply.number(if protocol == Protocol::Resp3 { 3 } else { 2 });
-    reply.text("id");
-    reply.number(s.client.id as i64);
-    reply.text("mode");
-    reply.text("standalone");
-    reply.text("role");
-    let is_reader = s.shared.is_fed().is_some();
-    reply.text(if is_reader { "replica" } else { "master" });
-    reply.text("modules");
-    reply.list(0);
-    Ok(Next::GoOn)
+    reply.bulk_str("server");
+    reply.bulk_str("redis");
+    reply.bulk_str("version");
+    reply.bulk_str(VERSION);
+    reply.bulk_str("proto");
+    reply.integer(if protocol == Protocol::Resp3 { 3 } else { 2 });
+    reply.bulk_str("id");
+    reply.integer(s.client.id as i64);
+    reply.bulk_str("mode");
+    reply.bulk_str("standalone");
+    reply.bulk_str("role");
+    let is_read_replica = s.shared.has_upstream().is_some();
+    reply.bulk_str(if is_read_replica { "replica" } else { "master" });
+    reply.bulk_str("modules");
+    reply.array(0);
+    Ok(Next::Continue)
 }
 
 /// Validates a name for display in `CLIENT LIST`. `of` names the attribute in the error message.
 pub(super) fn client_name(name: &[u8], of: &str) -> Result<String, ErrorReply> {
-    const LONGEST: usize = 1024;
-    let is_plain = name.len() <= LONGEST && name.iter().all(u8::is_ascii_graphic);
+    const MAX_NAME_LEN: usize = 1024;
+    let is_plain = name.len() <= MAX_NAME_LEN && name.iter().all(u8::is_ascii_graphic);
     let text = || String::from_utf8_lossy(name).into_owned();
     is_plain.then(text).ok_or_else(|| {
         let text = "cannot contain spaces, newlines or special characters.";
@@ -148,7 +149,7 @@ pub(super) fn client_name(name: &[u8], of: &str) -> Result<String, ErrorReply> {
     })
 }
 
-pub(crate) fn select(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn select(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if to_integer(args[0])? != 0 {
         return Err(ErrorReply::new(
             "ERR DB index is out of range: there is one database, 0",
@@ -157,31 +158,31 @@ pub(crate) fn select(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) ->
     ok(reply)
 }
 
-pub(crate) fn quit(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn quit(_: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     reply.ok();
     Ok(Next::Quit)
 }
 
-pub(crate) fn reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn reset(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     s.is_authenticated = s.shared.passwords.is_empty();
     (s.queue, s.subscriber, s.reply_mode) = (None, None, ReplyMode::On);
     s.watched = Watched::default();
-    s.client.about().name.clear();
+    s.client.info().name.clear();
     reply.protocol = Protocol::Resp2;
-    reply.word("RESET");
-    Ok(Next::GoOn)
+    reply.simple_string("RESET");
+    Ok(Next::Continue)
 }
 
-pub(crate) fn ping(args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn ping(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     match args {
-        [] => reply.word("PONG"),
-        [text] => reply.bytes_of(text),
-        _ => return Err(ErrorReply::arity("ping")),
+        [] => reply.simple_string("PONG"),
+        [text] => reply.bulk(text),
+        _ => return Err(ErrorReply::wrong_arity("ping")),
     }
     Ok(())
 }
 
-pub(crate) fn echo(args: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.bytes_of(args[0]);
+pub(crate) fn echo(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.bulk(args[0]);
     Ok(())
 }

@@ -1,12 +1,12 @@
 //! Stubs for `FUNCTION` and `FCALL`. Functions are not supported, so the server reports having
 //! none.
 
-use crate::command::Done;
+use crate::command::CommandResult;
 use crate::protocol::arguments::{Arguments, is, value_of};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 
-pub(crate) fn list(args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn list(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     let mut rest = args.iter();
     while let Some(option) = rest.next() {
         if is(option, "LIBRARYNAME") {
@@ -16,31 +16,31 @@ pub(crate) fn list(args: Arguments<'_>, reply: &mut Reply) -> Done {
             return Err(ErrorReply::new(format!("ERR Unknown argument {option}")));
         }
     }
-    reply.list(0);
+    reply.array(0);
     Ok(())
 }
 
-pub(crate) fn stats(_: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn stats(_: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     reply.map(2);
-    reply.text("running_script");
-    reply.nothing();
-    reply.text("engines");
+    reply.bulk_str("running_script");
+    reply.null();
+    reply.bulk_str("engines");
     reply.map(1);
-    reply.text("LUA");
+    reply.bulk_str("LUA");
     reply.map(2);
     for count in ["libraries_count", "functions_count"] {
-        reply.text(count);
+        reply.bulk_str(count);
         reply.count(0);
     }
     Ok(())
 }
 
-pub(crate) fn flush(args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn flush(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     match *args {
         [] => reply.ok(),
         [option] if is(option, "SYNC") || is(option, "ASYNC") => reply.ok(),
         _ => {
-            return Err(ErrorReply::of(
+            return Err(ErrorReply::from_static(
                 "ERR FUNCTION FLUSH only supports SYNC|ASYNC option",
             ));
         }
@@ -48,20 +48,22 @@ pub(crate) fn flush(args: Arguments<'_>, reply: &mut Reply) -> Done {
     Ok(())
 }
 
-pub(crate) fn kill(_: Arguments<'_>, _: &mut Reply) -> Done {
-    Err(ErrorReply::of("NOTBUSY No scripts in execution right now."))
+pub(crate) fn kill(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
+    Err(ErrorReply::from_static(
+        "NOTBUSY No scripts in execution right now.",
+    ))
 }
 
-pub(crate) fn delete(_: Arguments<'_>, _: &mut Reply) -> Done {
-    Err(ErrorReply::of("ERR Library not found"))
+pub(crate) fn delete(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
+    Err(ErrorReply::from_static("ERR Library not found"))
 }
 
-pub(crate) fn load(_: Arguments<'_>, _: &mut Reply) -> Done {
-    Err(ErrorReply::of(
+pub(crate) fn load(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
+    Err(ErrorReply::from_static(
         "ERR functions are not kept here: send the code as a script, with EVAL",
     ))
 }
 
-pub(crate) fn call(_: Arguments<'_>, _: &mut Reply) -> Done {
-    Err(ErrorReply::of("ERR Function not found"))
+pub(crate) fn call(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
+    Err(ErrorReply::from_static("ERR Function not found"))
 }

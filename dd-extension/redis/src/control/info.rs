@@ -68,9 +68,9 @@ fn server(s: &Session) -> Result<Section, ErrorReply> {
 fn clients(s: &Session) -> Result<Section, ErrorReply> {
     let shared = &s.shared;
     let all = shared.clients.all();
-    let listening = all.iter().filter(|client| {
-        let about = client.about();
-        about.channels + about.patterns > 0
+    let subscribers = all.iter().filter(|client| {
+        let info = client.info();
+        info.channels + info.patterns > 0
     });
     Ok(Section::default()
         .with(
@@ -78,8 +78,8 @@ fn clients(s: &Session) -> Result<Section, ErrorReply> {
             shared.client_count.load(Ordering::Relaxed),
         )
         .with("maxclients", shared.max_clients)
-        .with("blocked_clients", shared.waiting.len())
-        .with("pubsub_clients", listening.count()))
+        .with("blocked_clients", shared.wait_queue.len())
+        .with("pubsub_clients", subscribers.count()))
 }
 
 fn memory(s: &Session) -> Result<Section, ErrorReply> {
@@ -106,10 +106,10 @@ fn persistence(s: &Session) -> Result<Section, ErrorReply> {
         .with("loading", u8::from(s.shared.check_ready().is_err()))
         .with("aof_enabled", 0);
     if let Some(disk) = s.shared.store.by_bytes().disk()? {
-        let is_well = if disk.error.is_none() { "ok" } else { "err" };
+        let status = if disk.error.is_none() { "ok" } else { "err" };
         persistence = persistence
             .with("rdb_changes_since_last_save", disk.behind)
-            .with("rdb_last_bgsave_status", is_well);
+            .with("rdb_last_bgsave_status", status);
         let written = disk
             .written
             .and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
@@ -137,11 +137,14 @@ fn stats(s: &Session) -> Result<Section, ErrorReply> {
 }
 
 fn replication(s: &Session) -> Result<Section, ErrorReply> {
-    let replication = match s.shared.is_fed() {
+    let replication = match s.shared.has_upstream() {
         None => Section::default().with("role", "master"),
-        Some(is_fed) => Section::default()
+        Some(is_connected) => Section::default()
             .with("role", "slave")
-            .with("master_link_status", if is_fed { "up" } else { "down" })
+            .with(
+                "master_link_status",
+                if is_connected { "up" } else { "down" },
+            )
             .with("slave_read_only", 1),
     };
     let others = s.shared.store.by_bytes().followers();
@@ -161,20 +164,20 @@ fn keyspace(s: &Session) -> Result<Section, ErrorReply> {
     Ok(Section::default().with("db0", format!("keys={keys},expires={expires}")))
 }
 
-pub(crate) fn info(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn info(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     let everything = ["all", "everything", "default"];
-    let is_asked = |name: &str| {
-        let all = |word: &[u8]| everything.iter().any(|all| is(word, all));
-        args.is_empty() || args.iter().any(|word| is(word, name) || all(word))
+    let is_requested = |name: &str| {
+        let all = |arg: &[u8]| everything.iter().any(|all| is(arg, all));
+        args.is_empty() || args.iter().any(|arg| is(arg, name) || all(arg))
     };
-    let asked = SECTIONS.iter().filter(|(name, _)| is_asked(name));
-    let texts = asked.map(|(name, section)| Ok(format!("# {name}\r\n{}", section(s)?.0)));
+    let requested = SECTIONS.iter().filter(|(name, _)| is_requested(name));
+    let texts = requested.map(|(name, section)| Ok(format!("# {name}\r\n{}", section(s)?.0)));
     let texts = texts.collect::<Result<Vec<String>, ErrorReply>>()?;
-    reply.report(&texts.join("\r\n"));
-    Ok(Next::GoOn)
+    reply.verbatim_text(&texts.join("\r\n"));
+    Ok(Next::Continue)
 }
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
 #[cfg(test)]
 mod tests {

@@ -1,54 +1,68 @@
 //! Command introspection: `COMMAND`, `ACL CAT` and the `HELP` subcommands.
 
-use crate::command::{Command, Done, Run, Table};
+use crate::command::{Command, CommandResult, Run, Table};
 use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
 use crate::protocol::reply::Reply;
 
 /// The handler for a command that was sent without its required subcommand.
-pub(crate) fn no_part(_: &'static Table, _: Arguments<'_>, _: &mut Reply) -> Done {
+pub(crate) fn missing_subcommand(
+    _: &'static Table,
+    _: Arguments<'_>,
+    _: &mut Reply,
+) -> CommandResult {
     Err(ErrorReply::SYNTAX)
 }
 
 /// Writes the `COMMAND INFO` entry for `command`.
 fn describe(command: &Command, reply: &mut Reply) {
-    reply.list(6);
-    reply.text(command.name);
-    reply.number(command.arity.into());
+    reply.array(6);
+    reply.bulk_str(command.name);
+    reply.integer(command.arity.into());
     reply.set(1 + usize::from(command.grows));
-    reply.word(match command.run {
+    reply.simple_string(match command.run {
         _ if command.writes() => "write",
         Run::Read(_) | Run::Script(_) => "readonly",
         Run::Session(_) | Run::Exec => "noscript",
         _ => "fast",
     });
     if command.grows {
-        reply.word("denyoom");
+        reply.simple_string("denyoom");
     }
     let (first, last, step) = command.keys;
     [first, last, step]
         .iter()
-        .for_each(|place| reply.number((*place).into()));
+        .for_each(|position| reply.integer((*position).into()));
 }
 
 /// Returns the top-level commands, without subcommands.
-fn whole(all: &'static Table) -> impl Iterator<Item = &'static Command> + Clone {
-    all.commands.iter().filter(|command| command.names() == 1)
+fn top_level(all: &'static Table) -> impl Iterator<Item = &'static Command> + Clone {
+    all.commands
+        .iter()
+        .filter(|command| command.name_len() == 1)
 }
 
-pub(crate) fn commands(all: &'static Table, _: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.list(whole(all).count());
-    whole(all).for_each(|command| describe(command, reply));
+pub(crate) fn commands(all: &'static Table, _: Arguments<'_>, reply: &mut Reply) -> CommandResult {
+    reply.array(top_level(all).count());
+    top_level(all).for_each(|command| describe(command, reply));
     Ok(())
 }
 
-pub(crate) fn command_count(all: &'static Table, _: Arguments<'_>, reply: &mut Reply) -> Done {
-    reply.count(whole(all).count());
+pub(crate) fn command_count(
+    all: &'static Table,
+    _: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
+    reply.count(top_level(all).count());
     Ok(())
 }
 
-pub(crate) fn command_list(all: &'static Table, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn command_list(
+    all: &'static Table,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let names = all.commands.iter().map(|command| command.name);
     let names: Vec<&str> = match *args {
         [] => names.collect(),
@@ -60,30 +74,38 @@ pub(crate) fn command_list(all: &'static Table, args: Arguments<'_>, reply: &mut
         }
         _ => return Err(ErrorReply::SYNTAX),
     };
-    reply.list(names.len());
-    names.iter().for_each(|name| reply.text(name));
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk_str(name));
     Ok(())
 }
 
-pub(crate) fn command_info(all: &'static Table, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn command_info(
+    all: &'static Table,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     if args.is_empty() {
         return commands(all, args, reply);
     }
-    reply.list(args.len());
+    reply.array(args.len());
     for name in args {
         match all.find(name) {
             Some(command) => describe(command, reply),
-            None => reply.no_list(),
+            None => reply.null_array(),
         }
     }
     Ok(())
 }
 
-pub(crate) fn command_getkeys(all: &'static Table, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn command_getkeys(
+    all: &'static Table,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let command = all
-        .of(args)
+        .resolve(args)
         .map_err(|_| ErrorReply::new("ERR Invalid command specified"))?;
-    if !command.takes(args.len()) {
+    if !command.accepts_argc(args.len()) {
         return Err(ErrorReply::new(
             "ERR Invalid number of arguments specified for command",
         ));
@@ -94,12 +116,16 @@ pub(crate) fn command_getkeys(all: &'static Table, args: Arguments<'_>, reply: &
     if keys.is_empty() {
         return Err(ErrorReply::new("ERR The command has no key arguments"));
     }
-    reply.list(keys.len());
-    keys.iter().for_each(|key| reply.bytes_of(key));
+    reply.array(keys.len());
+    keys.iter().for_each(|key| reply.bulk(key));
     Ok(())
 }
 
-pub(crate) fn categories(all: &'static Table, args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn categories(
+    all: &'static Table,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+) -> CommandResult {
     let of = |command: &Command| match command.run {
         _ if command.writes() => "write",
         Run::Read(_) | Run::Script(_) => "read",
@@ -120,36 +146,42 @@ pub(crate) fn categories(all: &'static Table, args: Arguments<'_>, reply: &mut R
             "ERR Unknown category '{category}'"
         )));
     }
-    reply.list(names.len());
-    names.iter().for_each(|name| reply.text(name));
+    reply.array(names.len());
+    names.iter().for_each(|name| reply.bulk_str(name));
     Ok(())
 }
 
-/// Lists the subcommands of `whole`, with a placeholder for each required argument.
-fn list(all: &'static Table, whole: &str, reply: &mut Reply) {
-    let parts = all.commands.iter().filter_map(|command| {
-        let (of, part) = command.name.split_once('|')?;
-        (of == whole).then_some((part, command.arity))
+/// Lists the subcommands of `parent`, with a placeholder for each required argument.
+fn list(all: &'static Table, parent: &str, reply: &mut Reply) {
+    let subcommands = all.commands.iter().filter_map(|command| {
+        let (of, subcommand) = command.name.split_once('|')?;
+        (of == parent).then_some((subcommand, command.arity))
     });
-    let parts: Vec<String> = parts
-        .map(|(part, arity)| {
-            let least = arity.unsigned_abs() as usize - 2;
+    let subcommands: Vec<String> = subcommands
+        .map(|(subcommand, arity)| {
+            let required = arity.unsigned_abs() as usize - 2;
             let more = if arity < 0 { " [...]" } else { "" };
-            format!("{}{}{more}", part.to_uppercase(), " <value>".repeat(least))
+            format!(
+                "{}{}{more}",
+                subcommand.to_uppercase(),
+                " <value>".repeat(required)
+            )
         })
         .collect();
-    reply.list(parts.len() + 1);
-    reply.word(&format!("{} <part>. The parts are:", whole.to_uppercase()));
-    parts.iter().for_each(|part| reply.word(part));
+    reply.array(subcommands.len() + 1);
+    reply.simple_string(&format!("{} <part>. The parts are:", parent.to_uppercase()));
+    subcommands
+        .iter()
+        .for_each(|subcommand| reply.simple_string(subcommand));
 }
 
 /// The `HELP` handlers of all commands that have subcommands.
 pub(crate) mod help {
-    use super::{Arguments, Done, Reply, Table, list};
+    use super::{Arguments, CommandResult, Reply, Table, list};
 
     macro_rules! helps {
         ($($name:ident)*) => {$(
-            pub(crate) fn $name(all: &'static Table, _: Arguments<'_>, reply: &mut Reply) -> Done {
+            pub(crate) fn $name(all: &'static Table, _: Arguments<'_>, reply: &mut Reply) -> CommandResult {
                 list(all, stringify!($name), reply);
                 Ok(())
             }

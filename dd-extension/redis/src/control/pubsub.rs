@@ -2,33 +2,35 @@
 
 use std::collections::BTreeSet;
 
-use crate::command::{Done, Next};
+use crate::command::{CommandResult, Next};
 use crate::keyspace::Writer;
 use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::glob;
 use crate::protocol::reply::Reply;
-use crate::pubsub::channels::{By, MAX_SUBSCRIPTIONS, Subscriber, in_shard, own_name};
+use crate::pubsub::channels::{
+    MAX_SUBSCRIPTIONS, Subscriber, SubscriptionKind, internal_name, shard_name,
+};
 use crate::pubsub::subscriber_counts;
 use crate::relay;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
 fn send(
     shared: &Shared,
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-    by: By,
-) -> Done {
-    let channel = own_name(by, args[0]);
+    by: SubscriptionKind,
+) -> CommandResult {
+    let channel = internal_name(by, args[0]);
     let node = shared.store.node().as_str();
     let number = shared.next_message(w.wall);
     relay::publish(w, (node, number), &channel, args[1]);
-    let here = shared.channels.count_listeners(&channel);
-    reply.count(here + subscriber_counts::elsewhere(w.read(), node, &channel));
+    let local = shared.channels.count_subscribers(&channel);
+    reply.count(local + subscriber_counts::remote_subscriptions(w.read(), node, &channel));
     w.effects
         .messages
         .push((channel.to_vec(), args[1].to_vec()));
@@ -40,8 +42,8 @@ pub(crate) fn publish(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> Done {
-    send(shared, w, args, reply, By::Channel)
+) -> CommandResult {
+    send(shared, w, args, reply, SubscriptionKind::Channel)
 }
 
 pub(crate) fn spublish(
@@ -49,11 +51,17 @@ pub(crate) fn spublish(
     w: &mut Writer<'_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> Done {
-    send(shared, w, args, reply, By::Shard)
+) -> CommandResult {
+    send(shared, w, args, reply, SubscriptionKind::Shard)
 }
 
-fn add(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By, word: &str) -> Answered {
+fn add(
+    s: &mut Session,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: SubscriptionKind,
+    event: &str,
+) -> SessionResult {
     let channels = &s.shared.channels;
     let subscriber = s
         .subscriber
@@ -64,15 +72,21 @@ fn add(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By, word: &s
             return Err(ErrorReply::new(text));
         }
         reply.push(3);
-        reply.text(word);
-        reply.bytes_of(name);
-        reply.count(subscriber.told_count(by));
+        reply.bulk_str(event);
+        reply.bulk(name);
+        reply.count(subscriber.reported_count(by));
     }
-    s.shared.listen();
-    Ok(Next::GoOn)
+    s.shared.update_pubsub_tasks();
+    Ok(Next::Continue)
 }
 
-fn remove(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By, word: &str) -> Answered {
+fn remove(
+    s: &mut Session,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: SubscriptionKind,
+    event: &str,
+) -> SessionResult {
     let mut subscriber = s.subscriber.take();
     let own = subscriber
         .as_mut()
@@ -85,94 +99,105 @@ fn remove(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By, word:
             subscriber.unsubscribe(by, name);
         }
         reply.push(3);
-        reply.text(word);
-        reply.bytes_of(name);
+        reply.bulk_str(event);
+        reply.bulk(name);
         let left = subscriber.as_ref();
-        reply.count(left.map_or(0, |own| own.told_count(by)));
+        reply.count(left.map_or(0, |own| own.reported_count(by)));
     }
     if names.is_empty() {
         reply.push(3);
-        reply.text(word);
-        reply.nothing();
+        reply.bulk_str(event);
+        reply.null();
         let left = subscriber.as_ref();
-        reply.count(left.map_or(0, |own| own.told_count(by)));
+        reply.count(left.map_or(0, |own| own.reported_count(by)));
     }
     s.subscriber = subscriber.filter(|subscriber| subscriber.count() > 0);
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
 variants! {
-    &mut Session => Answered;
-    subscribe = add(By::Channel, "subscribe");
-    psubscribe = add(By::Pattern, "psubscribe");
-    unsubscribe = remove(By::Channel, "unsubscribe");
-    punsubscribe = remove(By::Pattern, "punsubscribe");
-    ssubscribe = add(By::Shard, "ssubscribe");
-    sunsubscribe = remove(By::Shard, "sunsubscribe");
+    &mut Session => SessionResult;
+    subscribe = add(SubscriptionKind::Channel, "subscribe");
+    psubscribe = add(SubscriptionKind::Pattern, "psubscribe");
+    unsubscribe = remove(SubscriptionKind::Channel, "unsubscribe");
+    punsubscribe = remove(SubscriptionKind::Pattern, "punsubscribe");
+    ssubscribe = add(SubscriptionKind::Shard, "ssubscribe");
+    sunsubscribe = remove(SubscriptionKind::Shard, "sunsubscribe");
 }
 
 /// Lists the channels of kind `by` that have subscribers on any node.
-fn list(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By) -> Answered {
+fn list(
+    s: &mut Session,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: SubscriptionKind,
+) -> SessionResult {
     if args.len() > 1 {
         return Err(ErrorReply::SYNTAX);
     }
-    let here = s.shared.channels.channels().into_iter();
-    let mut channels: BTreeSet<Vec<u8>> = here.map(|(name, _)| name.to_vec()).collect();
+    let local = s.shared.channels.channels().into_iter();
+    let mut channels: BTreeSet<Vec<u8>> = local.map(|(name, _)| name.to_vec()).collect();
     let view = s.shared.view();
-    channels.extend(subscriber_counts::names_elsewhere(
+    channels.extend(subscriber_counts::remote_names(
         s.reader(&view),
         s.shared.store.node().as_str(),
-        By::Channel,
+        SubscriptionKind::Channel,
     ));
     let channels = channels.iter().filter_map(|name| match by {
-        By::Shard => in_shard(name),
-        _ => Some(&name[..]).filter(|name| in_shard(name).is_none()),
+        SubscriptionKind::Shard => shard_name(name),
+        _ => Some(&name[..]).filter(|name| shard_name(name).is_none()),
     });
-    let fits = |name: &&[u8]| args.iter().all(|pattern| glob::matches(pattern, name));
-    let fitting: Vec<&[u8]> = channels.filter(fits).collect();
-    reply.list(fitting.len());
-    fitting.iter().for_each(|name| reply.bytes_of(name));
-    Ok(Next::GoOn)
+    let is_match = |name: &&[u8]| args.iter().all(|pattern| glob::matches(pattern, name));
+    let matching: Vec<&[u8]> = channels.filter(is_match).collect();
+    reply.array(matching.len());
+    matching.iter().for_each(|name| reply.bulk(name));
+    Ok(Next::Continue)
 }
 
 /// Replies with the cluster-wide subscriber count of each channel, excluding pattern subscriptions.
-fn count(s: &mut Session, args: Arguments<'_>, reply: &mut Reply, by: By) -> Answered {
+fn count(
+    s: &mut Session,
+    args: Arguments<'_>,
+    reply: &mut Reply,
+    by: SubscriptionKind,
+) -> SessionResult {
     let view = s.shared.view();
-    let here = s.shared.channels.channels();
-    reply.list(args.len() * 2);
+    let local = s.shared.channels.channels();
+    reply.array(args.len() * 2);
     for name in args {
-        let own = own_name(by, name);
-        let channel = here.iter().find(|(channel, _)| *channel == own);
-        let here = channel.map_or(0, |(_, listeners)| *listeners);
-        reply.bytes_of(name);
+        let own = internal_name(by, name);
+        let channel = local.iter().find(|(channel, _)| *channel == own);
+        let local = channel.map_or(0, |(_, subscribers)| *subscribers);
+        reply.bulk(name);
         reply.count(
-            here + subscriber_counts::named_elsewhere(
-                s.reader(&view),
-                s.shared.store.node().as_str(),
-                &own,
-            ),
+            local
+                + subscriber_counts::remote_channel_subscribers(
+                    s.reader(&view),
+                    s.shared.store.node().as_str(),
+                    &own,
+                ),
         );
     }
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
 variants! {
-    &mut Session => Answered;
-    channels = list(By::Channel);
-    shardchannels = list(By::Shard);
-    numsub = count(By::Channel);
-    shardnumsub = count(By::Shard);
+    &mut Session => SessionResult;
+    channels = list(SubscriptionKind::Channel);
+    shardchannels = list(SubscriptionKind::Shard);
+    numsub = count(SubscriptionKind::Channel);
+    shardnumsub = count(SubscriptionKind::Shard);
 }
 
-pub(crate) fn numpat(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
-    let here = s.shared.channels.patterns().into_iter();
-    let mut patterns: BTreeSet<Vec<u8>> = here.map(|pattern| pattern.to_vec()).collect();
+pub(crate) fn numpat(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    let local = s.shared.channels.patterns().into_iter();
+    let mut patterns: BTreeSet<Vec<u8>> = local.map(|pattern| pattern.to_vec()).collect();
     let view = s.shared.view();
-    patterns.extend(subscriber_counts::names_elsewhere(
+    patterns.extend(subscriber_counts::remote_names(
         s.reader(&view),
         s.shared.store.node().as_str(),
-        By::Pattern,
+        SubscriptionKind::Pattern,
     ));
     reply.count(patterns.len());
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }

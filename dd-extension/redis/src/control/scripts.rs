@@ -1,27 +1,27 @@
 //! `SCRIPT` commands, which manage this node's script cache and running scripts.
 
-use crate::command::{Done, Next};
+use crate::command::{CommandResult, Next};
 use crate::protocol::arguments::{Arguments, is};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 
-type Answered = Result<Next, ErrorReply>;
+type SessionResult = Result<Next, ErrorReply>;
 
-pub(crate) fn load(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    reply.text(&s.shared.scripts.load(args[0])?.name());
-    Ok(Next::GoOn)
+pub(crate) fn load(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    reply.bulk_str(&s.shared.scripts.load(args[0])?.name());
+    Ok(Next::Continue)
 }
 
-pub(crate) fn exists(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
-    reply.list(args.len());
+pub(crate) fn exists(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
+    reply.array(args.len());
     for name in args {
-        reply.flag(s.shared.scripts.knows(name));
+        reply.flag(s.shared.scripts.contains(name));
     }
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
-pub(crate) fn flush(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn flush(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if !matches!(args, [] | [_])
         || !args
             .iter()
@@ -30,22 +30,22 @@ pub(crate) fn flush(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> 
         let text = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
         return Err(ErrorReply::new(text));
     }
-    s.shared.scripts.forget();
+    s.shared.scripts.clear();
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
-pub(crate) fn kill(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Answered {
+pub(crate) fn kill(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> SessionResult {
     if !s.shared.scripts.kill() {
         let text = "NOTBUSY No scripts in execution right now.";
         return Err(ErrorReply::new(text));
     }
     reply.ok();
-    Ok(Next::GoOn)
+    Ok(Next::Continue)
 }
 
 /// `SCRIPT DEBUG`: accepts only `NO`, because there is no debugger.
-pub(crate) fn debug(args: Arguments<'_>, reply: &mut Reply) -> Done {
+pub(crate) fn debug(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if !is(args[0], "NO") {
         return Err(ErrorReply::new(
             "ERR there is no debugger: SCRIPT DEBUG NO alone is known",

@@ -15,5 +15,5 @@ pub(crate) fn throttle(
     let throttle = Throttle::parse(args)?;
     s.shared.check_ready()?;
     let waits = throttle.spend(&s.shared.store.by_bytes(), reply);
-    Ok(waits.map_or(Next::GoOn, Next::Throttle))
+    Ok(waits.map_or(Next::Continue, Next::Throttle))
 }

@@ -17,49 +17,51 @@ use crate::keyspace::{Keys, Writer};
 use crate::protocol::arguments::Arguments;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
-use crate::scripts::may_take_long;
+use crate::scripts::is_long_script_thread;
 use crate::state::session::Session;
 
 /// Buffered replies are flushed once they reach this many bytes, even if more commands are pending.
 pub(crate) const FLUSH_SIZE: usize = 64 * 1024;
 
 impl Session {
-    /// Returns `true` if running `words` now may write. A command that is only queued does not.
-    pub(crate) fn writes(&self, words: &[&[u8]]) -> bool {
-        COMMANDS.of(words).is_ok_and(|command| match command.run {
-            Run::Exec => true,
-            _ => command.writes() && self.queue.is_none(),
-        })
+    /// Returns `true` if running `argv` now may write. A command that is only queued does not.
+    pub(crate) fn writes(&self, argv: &[&[u8]]) -> bool {
+        COMMANDS
+            .resolve(argv)
+            .is_ok_and(|command| match command.run {
+                Run::Exec => true,
+                _ => command.writes() && self.queue.is_none(),
+            })
     }
 
     /// Returns `true` if the command or its follow-up step takes the replica lock.
-    pub(crate) fn takes_lock(&self, words: &[&[u8]]) -> bool {
-        self.writes(words) || COMMANDS.of(words).is_ok_and(|command| command.locks)
+    pub(crate) fn takes_lock(&self, argv: &[&[u8]]) -> bool {
+        self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
     }
 
     /// Runs a command and writes its reply.
-    pub(crate) fn run(&mut self, words: &[&[u8]], reply: &mut Reply) -> Next {
+    pub(crate) fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Next {
         let start = reply.bytes().len();
-        self.answer(words, reply).unwrap_or_else(|error| {
+        self.try_run(argv, reply).unwrap_or_else(|error| {
             reply.truncate(start);
-            if error == ErrorReply::LATE && !may_take_long() {
+            if error == ErrorReply::SCRIPT_TIMEOUT && !is_long_script_thread() {
                 return Next::RunLong;
             }
             reply.error(&error);
-            Next::GoOn
+            Next::Continue
         })
     }
 
-    fn answer(&mut self, words: &[&[u8]], reply: &mut Reply) -> Result<Next, ErrorReply> {
+    fn try_run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> Result<Next, ErrorReply> {
         (self.command, self.has_written) = ("", false);
-        let command = self.find(words).inspect_err(|_| {
+        let command = self.find(argv).inspect_err(|_| {
             if let Some(queue) = &mut self.queue {
                 queue.is_refused = true;
             }
         })?;
         (self.command, self.has_written) = (command.name, command.writes());
-        let args = &words[command.names()..];
-        if self.only_listens(reply) {
+        let args = &argv[command.name_len()..];
+        if self.is_in_subscriber_mode(reply) {
             if !command.while_subscribed {
                 return Err(ErrorReply::new(format!(
                     "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
@@ -67,10 +69,10 @@ impl Session {
                 )));
             }
             if command.name == "ping" {
-                reply.list(2);
-                reply.text("pong");
-                reply.bytes_of(args.first().copied().unwrap_or_default());
-                return Ok(Next::GoOn);
+                reply.array(2);
+                reply.bulk_str("pong");
+                reply.bulk(args.first().copied().unwrap_or_default());
+                return Ok(Next::Continue);
             }
         }
         if let Some(queue) = &mut self.queue
@@ -80,9 +82,9 @@ impl Session {
                 queue.is_refused = true;
                 return Err(ErrorReply::NOT_IN_MULTI);
             }
-            queue.add(words)?;
-            reply.word("QUEUED");
-            return Ok(Next::GoOn);
+            queue.add(argv)?;
+            reply.simple_string("QUEUED");
+            return Ok(Next::Continue);
         }
         match command.run {
             Run::Session(run) => return run(self, args, reply),
@@ -92,41 +94,41 @@ impl Session {
                 return Ok(Next::Flush);
             }
             Run::Plain(run) => run(args, reply)?,
-            Run::Table(run) | Run::Parts(run) => run(&COMMANDS, args, reply)?,
-            Run::Take(request) => {
+            Run::Table(run) | Run::Subcommands(run) => run(&COMMANDS, args, reply)?,
+            Run::Blocking(request) => {
                 self.shared.check_ready()?;
-                let place = self.take_or_wait(request(args)?, reply)?;
-                return Ok(place.map_or(Next::GoOn, Next::Take));
+                let handle = self.take_or_wait(request(args)?, reply)?;
+                return Ok(handle.map_or(Next::Continue, Next::Block));
             }
             Run::Read(_) | Run::Write(_) | Run::Publish(_) | Run::Script(_) => {
                 self.shared.check_ready()?;
-                self.run_on_keys(command, words.len(), args, reply)?;
+                self.run_on_keys(command, argv.len(), args, reply)?;
             }
         }
-        Ok(Next::GoOn)
+        Ok(Next::Continue)
     }
 
     fn run_on_keys(
         &self,
         command: &'static Command,
-        words: usize,
+        argc: usize,
         args: Arguments<'_>,
         reply: &mut Reply,
     ) -> Result<(), ErrorReply> {
         let mut run = |keys: Keys<'_, '_, '_>| run_on(command, &self.shared, keys, args, reply);
         if command.writes() {
-            let is_seen_together = command.count_keys(words) > 1;
-            self.write_if_allowed(is_seen_together, run)
+            let is_atomic = command.count_keys(argc) > 1;
+            self.write_if_allowed(is_atomic, run)
         } else {
             run(Keys::Read(self.reader(&self.shared.view())))
         }
     }
 
     /// Looks up a command, and checks its arity, authentication, the memory limit and readiness.
-    fn find(&self, words: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
-        let command = COMMANDS.of(words)?;
-        if !command.takes(words.len()) {
-            return Err(ErrorReply::arity(command.name));
+    fn find(&self, argv: &[&[u8]]) -> Result<&'static Command, ErrorReply> {
+        let command = COMMANDS.resolve(argv)?;
+        if !command.accepts_argc(argv.len()) {
+            return Err(ErrorReply::wrong_arity(command.name));
         }
         if !self.is_authenticated && !command.before_auth {
             return Err(ErrorReply::NO_AUTH);
@@ -142,25 +144,25 @@ impl Session {
 
     pub(crate) fn write<R>(
         &self,
-        is_seen_together: bool,
+        is_atomic: bool,
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let shared = &self.shared;
-        shared.write(&self.cursors, is_seen_together, write)
+        shared.write(&self.cursors, is_atomic, write)
     }
 
     /// Calls `run` in a write transaction. On a read replica, calls it with read-only access
     /// instead.
     fn write_if_allowed<R>(
         &self,
-        is_seen_together: bool,
+        is_atomic: bool,
         mut run: impl FnMut(Keys<'_, '_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
-        match self.write(is_seen_together, |w| run(Keys::Write(w))) {
+        match self.write(is_atomic, |w| run(Keys::Write(w))) {
             Err(error) if error == UpdateError::ReadOnly.into() => {
                 run(Keys::Read(self.reader(&self.shared.view())))
             }
-            done => done,
+            result => result,
         }
     }
 
@@ -187,10 +189,10 @@ impl Session {
                 "EXECABORT Transaction discarded because of previous errors.",
             ));
         }
-        let words = queue.commands.iter();
-        let words = words.map(|words| words.iter().map(Vec::as_slice).collect());
-        let words: Vec<Vec<&[u8]>> = words.collect();
-        let commands = words.iter().map(|words| Ok((COMMANDS.of(words)?, words)));
+        let argv = queue.commands.iter();
+        let argv = argv.map(|argv| argv.iter().map(Vec::as_slice).collect());
+        let argv: Vec<Vec<&[u8]>> = argv.collect();
+        let commands = argv.iter().map(|argv| Ok((COMMANDS.resolve(argv)?, argv)));
         let commands = commands.collect::<Result<Vec<_>, ErrorReply>>()?;
         if commands.iter().any(|(command, _)| command.grows) {
             // Memory may have run out since the commands were queued.
@@ -200,22 +202,22 @@ impl Session {
             })?;
         }
         self.shared.check_ready()?;
-        let (mut later, shared) = (Vec::new(), Arc::clone(&self.shared));
-        let done = self.write_if_allowed(true, |mut keys| {
+        let (mut deferred, shared) = (Vec::new(), Arc::clone(&self.shared));
+        let result = self.write_if_allowed(true, |mut keys| {
             if watched.has_changed(keys.read()) {
-                reply.no_list();
+                reply.null_array();
                 return Ok(());
             }
-            reply.list(commands.len());
-            for (command, words) in &commands {
-                let (args, start) = (&words[command.names()..], reply.bytes().len());
+            reply.array(commands.len());
+            for (command, argv) in &commands {
+                let (args, start) = (&argv[command.name_len()..], reply.bytes().len());
                 if let Run::Session(run) = command.run {
-                    later.push((start, run, args));
+                    deferred.push((start, run, args));
                     continue;
                 }
-                let done = run_on(command, &shared, keys.borrow(), args, reply);
-                if let Err(error) = done {
-                    if error.is_of_all() {
+                let result = run_on(command, &shared, keys.borrow(), args, reply);
+                if let Err(error) = result {
+                    if error.aborts_transaction() {
                         return Err(error);
                     }
                     reply.truncate(start);
@@ -224,30 +226,32 @@ impl Session {
             }
             Ok(())
         });
-        if matches!(&done, Err(error) if *error == ErrorReply::LATE) && !may_take_long() {
+        if matches!(&result, Err(error) if *error == ErrorReply::SCRIPT_TIMEOUT)
+            && !is_long_script_thread()
+        {
             // Restore the queue, so that `EXEC` can be retried on a thread that may run longer.
             (self.queue, self.watched) = (Some(queue), watched);
-            return Err(ErrorReply::LATE);
+            return Err(ErrorReply::SCRIPT_TIMEOUT);
         }
-        done?;
-        if later.is_empty() {
-            return Ok(Next::GoOn);
+        result?;
+        if deferred.is_empty() {
+            return Ok(Next::Continue);
         }
-        let rest = reply.take_behind(later[0].0);
-        let first = later[0].0;
+        let rest = reply.split_off(deferred[0].0);
+        let first = deferred[0].0;
         let mut written = 0;
-        let mut next = Next::GoOn;
-        for (place, run, args) in later {
-            reply.append_raw(&rest[written..place - first]);
-            written = place - first;
+        let mut next = Next::Continue;
+        for (offset, run, args) in deferred {
+            reply.append_raw(&rest[written..offset - first]);
+            written = offset - first;
             let start = reply.bytes().len();
             match run(self, args, reply) {
                 // Inside a transaction, `WAIT` does not block.
                 Ok(Next::Wait { .. }) => reply.count(self.shared.store.by_bytes().confirmed_now()),
                 Ok(Next::Quit) => next = Next::Quit,
-                Ok(Next::GoOn) => {}
+                Ok(Next::Continue) => {}
                 Ok(
-                    Next::Flush | Next::Save | Next::Take(_) | Next::Throttle(_) | Next::RunLong,
+                    Next::Flush | Next::Save | Next::Block(_) | Next::Throttle(_) | Next::RunLong,
                 ) => {
                     reply.error(&ErrorReply::NOT_IN_MULTI);
                 }

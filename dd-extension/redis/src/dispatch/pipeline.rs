@@ -41,7 +41,7 @@ impl Session {
             reply,
             until,
             session: self,
-            done: 0,
+            executed: 0,
             last: None,
         };
         // Assume that the batch is of the same kind as the previous command, which it usually is.
@@ -50,9 +50,9 @@ impl Session {
         } else {
             commands.read();
         }
-        let (done, last) = (commands.done, commands.last);
+        let (executed, last) = (commands.executed, commands.last);
         self.command = last.map_or(self.command, |last| last.name);
-        done
+        executed
     }
 }
 
@@ -62,7 +62,7 @@ struct Pipeline<'p> {
     requests: &'p mut Requests,
     reply: &'p mut Reply,
     until: Instant,
-    done: u64,
+    executed: u64,
     /// The most recently executed command.
     last: Option<&'static Command>,
 }
@@ -72,12 +72,12 @@ impl Pipeline<'_> {
     fn read(&mut self) {
         let shared = &self.session.shared;
         let is_read = |command: &Command, _| matches!(command.run, Run::Read(_)) && !command.locks;
-        if self.find(&self.requests.words(), is_read).is_none() {
+        if self.find(&self.requests.argv(), is_read).is_none() {
             return;
         }
         let view = shared.view();
         let reader = self.session.reader(&view);
-        self.each(is_read, |command, args, reply| {
+        self.run_while(is_read, |command, args, reply| {
             run_on(command, shared, Keys::Read(reader), args, reply)
         });
     }
@@ -86,7 +86,7 @@ impl Pipeline<'_> {
     fn write(&mut self) {
         let (session, shared) = (self.session, &self.session.shared);
         // Don't batch while clients are blocked, because each write may have to serve one of them.
-        if shared.waiting.len() > 0 {
+        if shared.wait_queue.len() > 0 {
             return;
         }
         let has_memory = shared.check_memory().is_ok();
@@ -94,48 +94,49 @@ impl Pipeline<'_> {
             return;
         };
         let is_alone = shared.store.by_bytes().is_alone();
-        let joins = |command: &Command, words| may_join(command, words, has_memory, is_alone);
-        if self.find(&self.requests.words(), joins).is_none() {
+        let is_batchable = |command: &Command, argc| can_batch(command, argc, has_memory, is_alone);
+        if self.find(&self.requests.argv(), is_batchable).is_none() {
             return;
         }
         let written = session.write(false, |w| {
             let is_alone = w.is_alone;
-            let joins = |command: &Command, words| may_join(command, words, has_memory, is_alone);
-            self.each(joins, |command, args, reply| {
+            let is_batchable =
+                |command: &Command, argc| can_batch(command, argc, has_memory, is_alone);
+            self.run_while(is_batchable, |command, args, reply| {
                 w.attempt(|w: &mut Writer<'_, '_>| {
                     run_on(command, shared, Keys::Write(w), args, reply)
                 })
             });
             Ok(())
         });
-        shared.serve_waiting();
+        shared.serve_blocked();
         if written.is_err() {
             // A read replica rejects the transaction before any command runs.
-            self.done = 0;
+            self.executed = 0;
         }
     }
 
-    /// Looks up the command for `words`. Returns `None` unless the arity is valid and `fits`
+    /// Looks up the command for `argv`. Returns `None` unless the arity is valid and `accepts`
     /// accepts the command and its argument count.
     fn find(
         &self,
-        words: &[&[u8]],
-        fits: impl Fn(&Command, usize) -> bool,
+        argv: &[&[u8]],
+        accepts: impl Fn(&Command, usize) -> bool,
     ) -> Option<&'static Command> {
         // Pipelines usually repeat one command, so try the previous one first. This doesn't work
         // for subcommands, whose names span two words.
-        let is_same = |last: &&Command| last.names() == 1 && is(words[0], last.name);
+        let is_same = |last: &&Command| last.name_len() == 1 && is(argv[0], last.name);
         let command = match self.last.filter(is_same) {
             Some(last) => last,
-            None => COMMANDS.of(words).ok()?,
+            None => COMMANDS.resolve(argv).ok()?,
         };
-        (command.takes(words.len()) && fits(command, words.len())).then_some(command)
+        (command.accepts_argc(argv.len()) && accepts(command, argv.len())).then_some(command)
     }
 
-    /// Runs buffered commands for as long as `fits` accepts them.
-    fn each(
+    /// Runs buffered commands for as long as `accepts` accepts them.
+    fn run_while(
         &mut self,
-        fits: impl Fn(&Command, usize) -> bool,
+        accepts: impl Fn(&Command, usize) -> bool,
         mut run: impl FnMut(&'static Command, Arguments<'_>, &mut Reply) -> Result<(), ErrorReply>,
     ) {
         let mut last = Instant::now();
@@ -143,14 +144,14 @@ impl Pipeline<'_> {
             && self.reply.bytes().len() < FLUSH_SIZE
             && self.requests.has_next(true) == Ok(true)
         {
-            let words = self.requests.words();
-            let Some(command) = self.find(&words, &fits) else {
+            let argv = self.requests.argv();
+            let Some(command) = self.find(&argv, &accepts) else {
                 break;
             };
             let start = self.reply.bytes().len();
-            if let Err(error) = run(command, &words[command.names()..], self.reply) {
+            if let Err(error) = run(command, &argv[command.name_len()..], self.reply) {
                 self.reply.truncate(start);
-                if error == ErrorReply::LATE {
+                if error == ErrorReply::SCRIPT_TIMEOUT {
                     // Leave the command in the buffer, to be retried on a thread that may run
                     // longer.
                     break;
@@ -159,26 +160,26 @@ impl Pipeline<'_> {
             }
             let now = Instant::now();
             let (log, client) = (&self.session.shared.slow_log, &self.session.client);
-            log.note(now - last, &words, client);
+            log.record(now - last, &argv, client);
             last = now;
-            self.done += 1;
+            self.executed += 1;
             self.last = Some(command);
-            drop(words);
-            self.requests.pass();
+            drop(argv);
+            self.requests.consume();
         }
     }
 }
 
-/// Returns `true` if `command`, called with `words` arguments, can share a transaction with other
+/// Returns `true` if `command`, called with `argc` arguments, can share a transaction with other
 /// commands.
 ///
 /// Other nodes must see a multi-key write atomically, without unrelated writes attached to it. So
 /// if there are other nodes, only single-key writes are batched.
-fn may_join(command: &Command, words: usize, has_memory: bool, is_alone: bool) -> bool {
-    let may_join = match command.run {
-        Run::Write(_) => is_alone || command.count_keys(words) == 1,
-        Run::Script(_) => is_alone && !command.only_reads,
+fn can_batch(command: &Command, argc: usize, has_memory: bool, is_alone: bool) -> bool {
+    let can_batch = match command.run {
+        Run::Write(_) => is_alone || command.count_keys(argc) == 1,
+        Run::Script(_) => is_alone && !command.is_read_only,
         _ => false,
     };
-    may_join && (has_memory || !command.grows)
+    can_batch && (has_memory || !command.grows)
 }

@@ -5,18 +5,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use dd_gossip::UpdateError;
 
-use crate::command::{Command, Done, Run};
+use crate::command::{Command, CommandResult, Run};
 use crate::dispatch::table::COMMANDS;
 use crate::keyspace::Keys;
 use crate::protocol::arguments::{Arguments, to_integer};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
-use crate::pubsub::notifications::noting;
+use crate::pubsub::notifications::with_notifications;
 use crate::scripts::ScriptName;
 use crate::state::shared::Shared;
 
 const NOT_IN_SCRIPT: ErrorReply =
-    ErrorReply::of("ERR This Redis command is not allowed from script");
+    ErrorReply::from_static("ERR This Redis command is not allowed from script");
 
 /// Runs `command` without blocking. Session commands and `EXEC` are rejected.
 pub(crate) fn run_on(
@@ -25,19 +25,19 @@ pub(crate) fn run_on(
     mut keys: Keys<'_, '_, '_>,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> Done {
+) -> CommandResult {
     match (command.run, &mut keys) {
         (Run::Plain(run), _) => run(args, reply),
-        (Run::Table(run) | Run::Parts(run), _) => run(&COMMANDS, args, reply),
+        (Run::Table(run) | Run::Subcommands(run), _) => run(&COMMANDS, args, reply),
         (Run::Read(run), keys) => run(keys.read(), args, reply),
         (Run::Write(run) | Run::Flush(run), Keys::Write(w)) => {
-            let keys = || command.keys_among(args);
-            noting(w, command.name, args, keys, |w| run(w, args, reply))
+            let keys = || command.keys_in_args(args);
+            with_notifications(w, command.name, args, keys, |w| run(w, args, reply))
         }
         (Run::Publish(run), Keys::Write(w)) => run(shared, w, args, reply),
-        (Run::Take(request), Keys::Write(w)) => request(args)?.take_now(w, reply),
-        (Run::Take(request), Keys::Read(r)) => request(args)?.read_now(*r, reply),
-        (Run::Script(by), keys) if command.only_reads => {
+        (Run::Blocking(request), Keys::Write(w)) => request(args)?.take_now(w, reply),
+        (Run::Blocking(request), Keys::Read(r)) => request(args)?.read_now(*r, reply),
+        (Run::Script(by), keys) if command.is_read_only => {
             eval(shared, Keys::Read(keys.read()), by, args, reply)
         }
         // Run the script even with read-only access, since most scripts only read, even if called
@@ -57,11 +57,11 @@ fn eval(
     by: ScriptName,
     args: Arguments<'_>,
     reply: &mut Reply,
-) -> Done {
+) -> CommandResult {
     let (count, rest) = (to_integer(args[1])?, &args[2..]);
     let count = usize::try_from(count)
         .map_err(|_| ErrorReply::new("ERR Number of keys can't be negative"))?;
-    let names = rest.split_at_checked(count).ok_or(ErrorReply::of(
+    let names = rest.split_at_checked(count).ok_or(ErrorReply::from_static(
         "ERR Number of keys can't be greater than number of args",
     ))?;
     if let Keys::Write(w) = &mut keys
@@ -70,21 +70,21 @@ fn eval(
         w.tx.make_atomic_if_few();
     }
     let script = shared.scripts.find(by, args[0])?;
-    let no_memory = match script.ignores_memory {
+    let oom_error = match script.allows_oom {
         Some(true) => None,
         _ => shared.check_memory().err(),
     };
-    if let (Some(false), Some(error)) = (script.ignores_memory, &no_memory) {
+    if let (Some(false), Some(error)) = (script.allows_oom, &oom_error) {
         return Err(error.clone());
     }
     let mut calls = Calls {
         shared,
         keys,
-        reads_only: script.reads_only,
-        no_memory,
+        is_read_only: script.is_read_only,
+        oom_error,
         time: None,
     };
-    let mut call = |words: &[&[u8]], reply: &mut Reply| calls.run(words, reply);
+    let mut call = |argv: &[&[u8]], reply: &mut Reply| calls.run(argv, reply);
     shared.scripts.run(&script, names, &mut call, reply)
 }
 
@@ -92,31 +92,31 @@ fn eval(
 struct Calls<'r, 't, 'a> {
     shared: &'r Shared,
     keys: Keys<'r, 't, 'a>,
-    reads_only: bool,
+    is_read_only: bool,
     /// The error for commands that grow the store, if memory was exhausted when the script started.
     /// It is cleared by the first write, so that the script is not stopped halfway.
-    no_memory: Option<ErrorReply>,
+    oom_error: Option<ErrorReply>,
     /// The result of the first `TIME` call, which all later calls return too.
     time: Option<Duration>,
 }
 
 impl Calls<'_, '_, '_> {
-    fn run(&mut self, words: &[&[u8]], reply: &mut Reply) -> Done {
+    fn run(&mut self, argv: &[&[u8]], reply: &mut Reply) -> CommandResult {
         let command = COMMANDS
-            .of(words)
-            .map_err(|_| ErrorReply::of("ERR Unknown Redis command called from script"))?;
-        if !command.takes(words.len()) {
+            .resolve(argv)
+            .map_err(|_| ErrorReply::from_static("ERR Unknown Redis command called from script"))?;
+        if !command.accepts_argc(argv.len()) {
             return Err(ErrorReply::new(
                 "ERR Wrong number of args calling Redis command from script",
             ));
         }
-        let args = &words[command.names()..];
+        let args = &argv[command.name_len()..];
         if command.name == "time" {
             let now = || SystemTime::now().duration_since(UNIX_EPOCH);
             let time = *self.time.get_or_insert_with(|| now().unwrap_or_default());
-            reply.list(2);
-            reply.text(&time.as_secs().to_string());
-            reply.text(&time.subsec_micros().to_string());
+            reply.array(2);
+            reply.bulk_str(&time.as_secs().to_string());
+            reply.bulk_str(&time.subsec_micros().to_string());
             return Ok(());
         }
         if command.name == "select" && args[0] == b"0" {
@@ -127,14 +127,14 @@ impl Calls<'_, '_, '_> {
             return Err(NOT_IN_SCRIPT);
         }
         if command.writes() {
-            if self.reads_only || matches!(self.keys, Keys::Read(_)) {
+            if self.is_read_only || matches!(self.keys, Keys::Read(_)) {
                 return Err(ErrorReply::new(
                     "ERR Write commands are not allowed from read-only scripts.",
                 ));
             }
-            match &self.no_memory {
+            match &self.oom_error {
                 Some(error) if command.grows => return Err(error.clone()),
-                _ => self.no_memory = None,
+                _ => self.oom_error = None,
             }
         }
         run_on(command, self.shared, self.keys.borrow(), args, reply)

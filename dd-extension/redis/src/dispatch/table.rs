@@ -12,7 +12,7 @@ use crate::control::{
 use crate::scripts::ScriptName;
 
 /// The defaults for table entries, with all flags off.
-const PLAIN: Command = Command {
+const DEFAULTS: Command = Command {
     name: "",
     arity: 0,
     keys: (0, 0, 0),
@@ -24,7 +24,7 @@ const PLAIN: Command = Command {
     while_subscribed: false,
     when_ready: false,
     locks: false,
-    only_reads: false,
+    is_read_only: false,
 };
 
 /// Defines the table. Each line gives a command's name, arity, key positions, handler and flags.
@@ -36,7 +36,7 @@ macro_rules! commands {
             keys: ($($keys),+),
             run: Run::$run $(($function))?,
             $($flag: true,)*
-            ..PLAIN
+            ..DEFAULTS
         }),+]);
     };
 }
@@ -101,7 +101,7 @@ commands! {
     "dump" 2 (1, 1, 1) Read dump::dump;
     "restore" -4 (1, 1, 1) Write dump::restore, grows;
     "move" 3 (1, 1, 1) Read keys::move_to;
-    "object" -2 (0, 0, 0) Parts introspection::no_part;
+    "object" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "object|encoding" 3 (2, 2, 1) Read keys::encoding;
     "object|refcount" 3 (2, 2, 1) Read keys::refcount;
     "object|idletime" 3 (2, 2, 1) Read keys::idletime;
@@ -157,17 +157,17 @@ commands! {
     "lrem" 4 (1, 1, 1) Write lists::lrem;
     "ltrim" 4 (1, 1, 1) Write lists::ltrim;
     "lpos" -3 (1, 1, 1) Read lists::lpos;
-    "lmove" 5 (1, 2, 1) Take pops::lmove, grows;
-    "rpoplpush" 3 (1, 2, 1) Take pops::lmove, grows;
-    "lmpop" -4 (0, 0, 0) Take pops::lmpop;
-    "blpop" -3 (1, -2, 1) Take pops::blpop;
-    "brpop" -3 (1, -2, 1) Take pops::brpop;
-    "blmove" 6 (1, 2, 1) Take pops::blmove, grows;
-    "brpoplpush" 4 (1, 2, 1) Take pops::blmove, grows;
-    "blmpop" -5 (0, 0, 0) Take pops::blmpop;
-    "bzpopmin" -3 (1, -2, 1) Take pops::bzpopmin;
-    "bzpopmax" -3 (1, -2, 1) Take pops::bzpopmax;
-    "bzmpop" -5 (0, 0, 0) Take pops::bzmpop;
+    "lmove" 5 (1, 2, 1) Blocking pops::lmove, grows;
+    "rpoplpush" 3 (1, 2, 1) Blocking pops::lmove, grows;
+    "lmpop" -4 (0, 0, 0) Blocking pops::lmpop;
+    "blpop" -3 (1, -2, 1) Blocking pops::blpop;
+    "brpop" -3 (1, -2, 1) Blocking pops::brpop;
+    "blmove" 6 (1, 2, 1) Blocking pops::blmove, grows;
+    "brpoplpush" 4 (1, 2, 1) Blocking pops::blmove, grows;
+    "blmpop" -5 (0, 0, 0) Blocking pops::blmpop;
+    "bzpopmin" -3 (1, -2, 1) Blocking pops::bzpopmin;
+    "bzpopmax" -3 (1, -2, 1) Blocking pops::bzpopmax;
+    "bzmpop" -5 (0, 0, 0) Blocking pops::bzmpop;
 
     "zadd" -4 (1, 1, 1) Write sorted_sets::zadd, grows;
     "zincrby" 4 (1, 1, 1) Write sorted_sets::zincrby, grows;
@@ -192,7 +192,7 @@ commands! {
     "zremrangebylex" 4 (1, 1, 1) Write sorted_sets::zremrangebylex;
     "zrangestore" -5 (1, 2, 1) Write sorted_sets::zrangestore, grows;
     "zrandmember" -2 (1, 1, 1) Read sorted_sets::zrandmember;
-    "zmpop" -4 (0, 0, 0) Take pops::zmpop;
+    "zmpop" -4 (0, 0, 0) Blocking pops::zmpop;
     "zunion" -3 (0, 0, 0) Read aggregates::zunion;
     "zinter" -3 (0, 0, 0) Read aggregates::zinter;
     "zdiff" -3 (0, 0, 0) Read aggregates::zdiff;
@@ -209,20 +209,20 @@ commands! {
     "xlen" 2 (1, 1, 1) Read streams::xlen;
     "xrange" -4 (1, 1, 1) Read streams::xrange;
     "xrevrange" -4 (1, 1, 1) Read streams::xrevrange;
-    "xread" -4 (0, 0, 0) Take stream_reads::xread;
-    "xreadgroup" -7 (0, 0, 0) Take stream_reads::xreadgroup;
+    "xread" -4 (0, 0, 0) Blocking stream_reads::xread;
+    "xreadgroup" -7 (0, 0, 0) Blocking stream_reads::xreadgroup;
     "xack" -4 (1, 1, 1) Write groups::xack;
     "xpending" -3 (1, 1, 1) Read groups::xpending;
     "xclaim" -6 (1, 1, 1) Write groups::xclaim;
     "xautoclaim" -6 (1, 1, 1) Write groups::xautoclaim;
-    "xgroup" -2 (0, 0, 0) Parts introspection::no_part, grows;
+    "xgroup" -2 (0, 0, 0) Subcommands introspection::missing_subcommand, grows;
     "xgroup|create" -5 (2, 2, 1) Write groups::create, grows;
     "xgroup|setid" -5 (2, 2, 1) Write groups::set_id;
     "xgroup|destroy" 4 (2, 2, 1) Write groups::destroy;
     "xgroup|createconsumer" 5 (2, 2, 1) Write groups::add_consumer, grows;
     "xgroup|delconsumer" 5 (2, 2, 1) Write groups::remove_consumer;
     "xgroup|help" 2 (0, 0, 0) Table help::xgroup;
-    "xinfo" -2 (0, 0, 0) Parts introspection::no_part;
+    "xinfo" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "xinfo|stream" -3 (2, 2, 1) Read stream_info::stream;
     "xinfo|groups" 3 (2, 2, 1) Read stream_info::groups;
     "xinfo|consumers" 4 (2, 2, 1) Read stream_info::consumers;
@@ -238,7 +238,7 @@ commands! {
     "spublish" 3 (0, 0, 0) Publish pubsub::spublish;
     "ssubscribe" -2 (0, 0, 0) Session pubsub::ssubscribe, while_subscribed;
     "sunsubscribe" -1 (0, 0, 0) Session pubsub::sunsubscribe, while_subscribed;
-    "pubsub" -2 (0, 0, 0) Parts introspection::no_part;
+    "pubsub" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "pubsub|channels" -2 (0, 0, 0) Session pubsub::channels;
     "pubsub|numsub" -2 (0, 0, 0) Session pubsub::numsub;
     "pubsub|numpat" 2 (0, 0, 0) Session pubsub::numpat;
@@ -256,7 +256,7 @@ commands! {
     "select" 2 (0, 0, 0) Session connection::select;
     "quit" -1 (0, 0, 0) Session connection::quit, in_multi, before_auth, while_subscribed;
     "reset" 1 (0, 0, 0) Session connection::reset, in_multi, before_auth, while_subscribed;
-    "client" -2 (0, 0, 0) Parts introspection::no_part;
+    "client" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "client|id" 2 (0, 0, 0) Session clients::id;
     "client|getname" 2 (0, 0, 0) Session clients::getname;
     "client|setname" 3 (0, 0, 0) Session clients::setname;
@@ -276,16 +276,16 @@ commands! {
     "client|help" 2 (0, 0, 0) Table help::client;
     "eval" -3 (0, 0, 0) Script ScriptName::Text;
     "evalsha" -3 (0, 0, 0) Script ScriptName::Digest;
-    "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, only_reads;
-    "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, only_reads;
-    "script" -2 (0, 0, 0) Parts introspection::no_part;
+    "eval_ro" -3 (0, 0, 0) Script ScriptName::Text, is_read_only;
+    "evalsha_ro" -3 (0, 0, 0) Script ScriptName::Digest, is_read_only;
+    "script" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "script|load" 3 (0, 0, 0) Session scripts::load;
     "script|exists" -3 (0, 0, 0) Session scripts::exists;
     "script|flush" -2 (0, 0, 0) Session scripts::flush;
     "script|kill" 2 (0, 0, 0) Session scripts::kill;
     "script|debug" 3 (0, 0, 0) Plain scripts::debug;
     "script|help" 2 (0, 0, 0) Table help::script;
-    "function" -2 (0, 0, 0) Parts introspection::no_part, grows;
+    "function" -2 (0, 0, 0) Subcommands introspection::missing_subcommand, grows;
     "function|list" -2 (0, 0, 0) Plain functions::list;
     "function|stats" 2 (0, 0, 0) Plain functions::stats;
     "function|load" -3 (0, 0, 0) Plain functions::load, grows;
@@ -303,13 +303,13 @@ commands! {
     "info" -1 (0, 0, 0) Session info::info, locks;
     "flushdb" -1 (0, 0, 0) Flush keys::flush;
     "flushall" -1 (0, 0, 0) Flush keys::flush;
-    "command" -1 (0, 0, 0) Parts introspection::commands;
+    "command" -1 (0, 0, 0) Subcommands introspection::commands;
     "command|count" 2 (0, 0, 0) Table introspection::command_count;
     "command|list" -2 (0, 0, 0) Table introspection::command_list;
     "command|info" -2 (0, 0, 0) Table introspection::command_info;
     "command|getkeys" -3 (0, 0, 0) Table introspection::command_getkeys;
     "command|help" 2 (0, 0, 0) Table help::command;
-    "config" -2 (0, 0, 0) Parts introspection::no_part;
+    "config" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "config|get" -3 (0, 0, 0) Session config::get;
     "config|set" -4 (0, 0, 0) Session config::set;
     "config|resetstat" 2 (0, 0, 0) Session config::resetstat;
@@ -320,23 +320,23 @@ commands! {
     "bgsave" -1 (0, 0, 0) Session admin::bgsave;
     "bgrewriteaof" 1 (0, 0, 0) Session admin::bgsave;
     "lastsave" 1 (0, 0, 0) Session admin::lastsave;
-    "slowlog" -2 (0, 0, 0) Parts introspection::no_part;
+    "slowlog" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "slowlog|get" -2 (0, 0, 0) Session admin::slow_get;
     "slowlog|len" 2 (0, 0, 0) Session admin::slow_len;
     "slowlog|reset" 2 (0, 0, 0) Session admin::slow_reset;
     "slowlog|help" 2 (0, 0, 0) Table help::slowlog;
-    "latency" -2 (0, 0, 0) Parts introspection::no_part;
+    "latency" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "latency|latest" 2 (0, 0, 0) Plain admin::no_latencies;
     "latency|history" 3 (0, 0, 0) Plain admin::no_latencies;
     "latency|reset" -2 (0, 0, 0) Plain admin::latency_reset;
     "latency|help" 2 (0, 0, 0) Table help::latency;
-    "memory" -2 (0, 0, 0) Parts introspection::no_part;
+    "memory" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "memory|usage" -3 (2, 2, 1) Read admin::memory_usage;
     "memory|help" 2 (0, 0, 0) Table help::memory;
-    "module" -2 (0, 0, 0) Parts introspection::no_part;
+    "module" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "module|list" 2 (0, 0, 0) Plain admin::modules;
     "module|help" 2 (0, 0, 0) Table help::module;
-    "acl" -2 (0, 0, 0) Parts introspection::no_part;
+    "acl" -2 (0, 0, 0) Subcommands introspection::missing_subcommand;
     "acl|whoami" 2 (0, 0, 0) Plain acl::whoami;
     "acl|users" 2 (0, 0, 0) Plain acl::users;
     "acl|list" 2 (0, 0, 0) Session acl::rules;
@@ -376,26 +376,25 @@ mod tests {
 
     #[test]
     fn parts_of_commands_are_found_with_both_names() {
-        let of = |words: &[&[u8]]| COMMANDS.of(words).map(|command| command.name);
-        assert_eq!(of(&[b"CLIENT", b"Id"]), Ok("client|id"));
-        assert_eq!(of(&[b"client"]), Ok("client"));
-        assert_eq!(of(&[b"get", b"id"]), Ok("get"));
-        assert!(of(&[b"client", b"none"]).is_err());
-        let parts = COMMANDS
+        let resolve = |argv: &[&[u8]]| COMMANDS.resolve(argv).map(|command| command.name);
+        assert_eq!(resolve(&[b"CLIENT", b"Id"]), Ok("client|id"));
+        assert_eq!(resolve(&[b"client"]), Ok("client"));
+        assert_eq!(resolve(&[b"get", b"id"]), Ok("get"));
+        assert!(resolve(&[b"client", b"none"]).is_err());
+        let subcommands = COMMANDS
             .commands
             .iter()
             .filter_map(|command| command.name.split_once('|'));
-        let with_parts: BTreeSet<&str> = parts.map(|(whole, _)| whole).collect();
-        let wholes = COMMANDS.commands.iter();
-        let wholes = wholes.filter(|command| matches!(command.run, Run::Parts(_)));
-        let wholes: BTreeSet<&str> = wholes.map(|command| command.name).collect();
-        assert_eq!(with_parts, wholes);
+        let with_subcommands: BTreeSet<&str> = subcommands.map(|(parent, _)| parent).collect();
+        let parents = COMMANDS.commands.iter();
+        let parents = parents.filter(|command| matches!(command.run, Run::Subcommands(_)));
+        let parents: BTreeSet<&str> = parents.map(|command| command.name).collect();
+        assert_eq!(with_subcommands, parents);
     }
 
     #[test]
     fn keys_are_counted() {
-        let keys =
-            |name: &[u8], words| COMMANDS.find(name).map(|command| command.count_keys(words));
+        let keys = |name: &[u8], argc| COMMANDS.find(name).map(|command| command.count_keys(argc));
         assert_eq!(keys(b"mset", 7), Some(3));
         assert_eq!(keys(b"del", 4), Some(3));
         assert_eq!(keys(b"set", 3), Some(1));

@@ -20,19 +20,19 @@ enum Owner {
     /// pool their connections.
     Client(u64),
     /// The connection has closed, but its client may continue the scan on another one.
-    Gone,
+    Closed,
     /// The cursor has already been used. Only a client that missed the reply will send it again.
-    Passed,
+    Used,
 }
 
 impl Owner {
     /// Returns the maximum number of cursors, and the maximum total size of their names in bytes.
     /// The newest cursor is always kept, however long its name is.
-    fn room(self) -> (usize, usize) {
+    fn quota(self) -> (usize, usize) {
         match self {
             Self::Client(_) => (MAX_SCANS, 64 * 1024),
-            Self::Gone => (64 * MAX_SCANS, 16 * 1024 * 1024),
-            Self::Passed => (16 * MAX_SCANS, 4 * 1024 * 1024),
+            Self::Closed => (64 * MAX_SCANS, 16 * 1024 * 1024),
+            Self::Used => (16 * MAX_SCANS, 4 * 1024 * 1024),
         }
     }
 }
@@ -44,7 +44,7 @@ struct ScanPositions {
     by_cursor: BTreeMap<u64, ScanPosition>,
     by_owner: BTreeMap<Owner, Owned>,
     /// A sequence number, incremented whenever a cursor is assigned to an owner.
-    turn: u64,
+    sequence: u64,
 }
 
 #[derive(Debug)]
@@ -63,16 +63,16 @@ struct Owned {
 
 impl ScanPositions {
     fn put(&mut self, cursor: u64, owner: Owner, name: Vec<u8>) {
-        self.turn += 1;
-        let since = self.turn;
+        self.sequence += 1;
+        let since = self.sequence;
         let owned = self.by_owner.entry(owner).or_default();
         owned.bytes += name.len();
         owned.cursors.insert(since, cursor);
         self.by_cursor
             .insert(cursor, ScanPosition { owner, since, name });
-        let (most, bytes) = owner.room();
+        let (max, bytes) = owner.quota();
         while let Some(owned) = self.by_owner.get(&owner)
-            && (owned.cursors.len() > most || owned.bytes > bytes && owned.cursors.len() > 1)
+            && (owned.cursors.len() > max || owned.bytes > bytes && owned.cursors.len() > 1)
             && let Some((_, oldest)) = owned.cursors.first_key_value()
         {
             self.take(*oldest);
@@ -91,7 +91,7 @@ impl ScanPositions {
         Some(name)
     }
 
-    fn give(&mut self, cursor: u64, owner: Owner) {
+    fn reassign(&mut self, cursor: u64, owner: Owner) {
         if let Some(name) = self.take(cursor) {
             self.put(cursor, owner, name);
         }
@@ -108,11 +108,11 @@ impl Default for Scans {
     /// represent cursors exactly.
     fn default() -> Self {
         let last = dd_store::host::random().unwrap_or_default() >> 12;
-        let places = ScanPositions {
+        let positions = ScanPositions {
             last,
             ..ScanPositions::default()
         };
-        Self(Arc::new(Mutex::new(places)))
+        Self(Arc::new(Mutex::new(positions)))
     }
 }
 
@@ -144,37 +144,37 @@ pub(crate) struct Cursors {
 
 impl Cursors {
     /// Creates a cursor that resumes after `name`.
-    pub(crate) fn behind(&self, name: &[u8]) -> u64 {
-        let mut places = self.scans.0.lock();
-        places.last += 1;
-        let cursor = places.last;
-        places.put(cursor, self.owner, name.to_vec());
+    pub(crate) fn after(&self, name: &[u8]) -> u64 {
+        let mut positions = self.scans.0.lock();
+        positions.last += 1;
+        let cursor = positions.last;
+        positions.put(cursor, self.owner, name.to_vec());
         cursor
     }
 
     /// Returns the name after which `cursor` resumes, or `None` for cursor 0, which starts a scan.
-    pub(crate) fn place(&self, cursor: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
+    pub(crate) fn resume_after(&self, cursor: &[u8]) -> Result<Option<Vec<u8>>, ErrorReply> {
         let cursor = number(cursor)?;
         if cursor == 0 {
             return Ok(None);
         }
-        let mut places = self.scans.0.lock();
-        let place = places.by_cursor.get(&cursor);
-        let place = place.map(|place| place.name.clone());
-        places.give(cursor, Owner::Passed);
+        let mut positions = self.scans.0.lock();
+        let position = positions.by_cursor.get(&cursor);
+        let position = position.map(|position| position.name.clone());
+        positions.reassign(cursor, Owner::Used);
         let unknown =
             "ERR this node does not know the cursor: begin the scan with 0, and stay with one node";
-        place.map(Some).ok_or_else(|| ErrorReply::new(unknown))
+        position.map(Some).ok_or_else(|| ErrorReply::new(unknown))
     }
 }
 
 impl Drop for Cursors {
     fn drop(&mut self) {
-        let mut places = self.scans.0.lock();
-        let owned = places.by_owner.get(&self.owner);
+        let mut positions = self.scans.0.lock();
+        let owned = positions.by_owner.get(&self.owner);
         let cursors = owned.map(|owned| owned.cursors.clone());
         for cursor in cursors.unwrap_or_default().into_values() {
-            places.give(cursor, Owner::Gone);
+            positions.reassign(cursor, Owner::Closed);
         }
     }
 }
@@ -183,64 +183,67 @@ impl Drop for Cursors {
 mod tests {
     use super::*;
 
-    fn is_authenticated(client: &Cursors, cursor: u64) -> bool {
-        client.place(cursor.to_string().as_bytes()).is_ok()
+    fn is_valid(client: &Cursors, cursor: u64) -> bool {
+        client.resume_after(cursor.to_string().as_bytes()).is_ok()
     }
 
     #[test]
     fn a_scan_goes_on_however_many_others_there_are() {
         let scans = Scans::default();
         let [slow, busy, shared] = [1, 2, 3].map(|id| scans.of_client(id));
-        assert_eq!(slow.place(b"0"), Ok(None));
-        assert!(slow.place(b"x").is_err());
-        let first = slow.behind(b"a");
-        let outer = busy.behind(b"outer");
+        assert_eq!(slow.resume_after(b"0"), Ok(None));
+        assert!(slow.resume_after(b"x").is_err());
+        let first = slow.after(b"a");
+        let outer = busy.after(b"outer");
         // One client nests many scans inside a long one, and many other clients connect for a
         // single step.
         for _ in 0..100_000 {
-            let inner = busy.behind(b"b");
-            assert!(is_authenticated(&busy, inner));
+            let inner = busy.after(b"b");
+            assert!(is_valid(&busy, inner));
         }
         for id in 4..20_000 {
-            scans.of_client(id).behind(b"c");
+            scans.of_client(id).after(b"c");
         }
-        assert!(is_authenticated(&busy, outer));
+        assert!(is_valid(&busy, outer));
         // Another connection can continue the scan, and the cursor can be reused if the reply was
         // lost.
-        let place = |client: &Cursors| client.place(first.to_string().as_bytes());
-        assert_eq!(place(&shared), Ok(Some(b"a".to_vec())));
-        assert_eq!(place(&slow), Ok(Some(b"a".to_vec())));
+        let position = |client: &Cursors| client.resume_after(first.to_string().as_bytes());
+        assert_eq!(position(&shared), Ok(Some(b"a".to_vec())));
+        assert_eq!(position(&slow), Ok(Some(b"a".to_vec())));
     }
 
     #[test]
     fn a_client_comes_back_on_another_connection() {
         let scans = Scans::default();
-        let cursor = scans.of_client(1).behind(b"a");
+        let cursor = scans.of_client(1).after(b"a");
         for _ in 0..100_000 {
             let busy = scans.of_client(2);
-            let next = busy.behind(b"b");
-            assert!(is_authenticated(&busy, next));
+            let next = busy.after(b"b");
+            assert!(is_valid(&busy, next));
         }
-        assert!(is_authenticated(&scans.of_client(3), cursor));
+        assert!(is_valid(&scans.of_client(3), cursor));
     }
 
     #[test]
     fn each_has_so_much_room_and_no_more() {
         let scans = Scans::default();
         let client = scans.of_client(1);
-        let all: Vec<u64> = (0..=MAX_SCANS).map(|_| client.behind(b"a")).collect();
-        assert!(!is_authenticated(&client, all[0]) && is_authenticated(&client, all[1]));
-        let long = vec![0; Owner::Client(1).room().1 + 1];
-        let [one, other] = [client.behind(&long), client.behind(&long)];
-        assert!(!is_authenticated(&client, one) && is_authenticated(&client, other));
+        let all: Vec<u64> = (0..=MAX_SCANS).map(|_| client.after(b"a")).collect();
+        assert!(!is_valid(&client, all[0]) && is_valid(&client, all[1]));
+        let long = vec![0; Owner::Client(1).quota().1 + 1];
+        let [one, other] = [client.after(&long), client.after(&long)];
+        assert!(!is_valid(&client, one) && is_valid(&client, other));
         drop(client);
         for id in 0..200_000 {
-            scans.of_client(id).behind(b"a");
+            scans.of_client(id).after(b"a");
         }
-        let places = scans.0.lock();
-        assert_eq!(places.by_owner.len(), 2);
-        assert_eq!(places.by_owner[&Owner::Gone].cursors.len(), 64 * MAX_SCANS);
-        let owned = places.by_owner.values().map(|owned| owned.cursors.len());
-        assert_eq!(places.by_cursor.len(), owned.sum::<usize>());
+        let positions = scans.0.lock();
+        assert_eq!(positions.by_owner.len(), 2);
+        assert_eq!(
+            positions.by_owner[&Owner::Closed].cursors.len(),
+            64 * MAX_SCANS
+        );
+        let owned = positions.by_owner.values().map(|owned| owned.cursors.len());
+        assert_eq!(positions.by_cursor.len(), owned.sum::<usize>());
     }
 }

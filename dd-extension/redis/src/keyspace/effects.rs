@@ -12,7 +12,7 @@ pub(crate) struct Effects {
     /// Whether keyspace notifications are active.
     pub(crate) has_notifier: bool,
     /// Whether any client is blocked.
-    pub(crate) has_waiting: bool,
+    pub(crate) has_blocked_clients: bool,
     /// Keyspace events, as `(key, event)`.
     pub(crate) events: Vec<(Vec<u8>, Event)>,
     /// Keys whose changes are covered by `events`, or should not produce a notification.
@@ -20,7 +20,7 @@ pub(crate) struct Effects {
     /// Published messages, as `(channel, message)`.
     pub(crate) messages: Vec<(Vec<u8>, Vec<u8>)>,
     /// Keys that received elements, which may unblock clients.
-    pub(crate) filled: Names,
+    pub(crate) ready_keys: Names,
     /// Whether a client sent a `SET` that looks like taking a lock.
     pub(crate) may_be_lock: bool,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Savepoint {
     events: usize,
     written: usize,
     messages: usize,
-    filled: usize,
+    ready_keys: usize,
     may_be_lock: bool,
 }
 
@@ -41,16 +41,16 @@ impl Effects {
             events: self.events.len(),
             written: self.written.len(),
             messages: self.messages.len(),
-            filled: self.filled.len(),
+            ready_keys: self.ready_keys.len(),
             may_be_lock: self.may_be_lock,
         }
     }
 
-    pub(crate) fn go_back(&mut self, to: Savepoint) {
+    pub(crate) fn roll_back(&mut self, to: Savepoint) {
         self.events.truncate(to.events);
         self.written.truncate(to.written);
         self.messages.truncate(to.messages);
-        self.filled.truncate(to.filled);
+        self.ready_keys.truncate(to.ready_keys);
         self.may_be_lock = to.may_be_lock;
     }
 }

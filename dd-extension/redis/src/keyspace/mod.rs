@@ -31,7 +31,7 @@ use crate::types::{Kind, RedisString, Text, TextView, bytes_of, name_of};
 /// Prefix for names that are not valid store keys, and for names that start with this byte.
 const ESCAPE: u8 = 1;
 /// Prefix of the server's internal keys.
-pub(crate) const OWN: &str = "\u{1}\u{2}";
+pub(crate) const INTERNAL_PREFIX: &str = "\u{1}\u{2}";
 
 /// Maps `name` to its store key, preserving order. Escaping is needed because store keys can't be
 /// empty, and those that start with a zero byte are reserved.
@@ -101,19 +101,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the tree node of the value at `name`, or `None` if the key does not exist.
-    pub(crate) fn place<T: Kind>(self, name: &[u8]) -> Result<Option<NodeRef<'a>>, ErrorReply> {
-        self.find(name).map_or(Ok(None), place_of::<T>)
+    pub(crate) fn node<T: Kind>(self, name: &[u8]) -> Result<Option<NodeRef<'a>>, ErrorReply> {
+        self.find(name).map_or(Ok(None), node_of::<T>)
     }
 
     /// Returns the value at `name`, or `None` if the key does not exist.
     pub(crate) fn get<T: Kind>(self, name: &[u8]) -> Result<Option<T::View<'a>>, ErrorReply> {
-        let place = self.place::<T>(name)?;
-        Ok(place.map(|place| T::view(Some(place))))
+        let node = self.node::<T>(name)?;
+        Ok(node.map(|node| T::view(Some(node))))
     }
 
     /// Returns the value at `name`, or an empty value if the key does not exist.
     pub(crate) fn view<T: Kind>(self, name: &[u8]) -> Result<T::View<'a>, ErrorReply> {
-        Ok(T::view(self.place::<T>(name)?))
+        Ok(T::view(self.node::<T>(name)?))
     }
 
     /// Returns the two parts of the string at `name`: the bytes that were set as a whole, and the
@@ -136,7 +136,7 @@ impl<'a> Reader<'a> {
                 Ok(None)
             };
         }
-        let whole = whole.map(|place| bytes_of(&Text::view(Some(place))));
+        let whole = whole.map(|node| bytes_of(&Text::view(Some(node))));
         Ok(Some((whole.transpose()?.unwrap_or_default(), bits)))
     }
 
@@ -180,8 +180,10 @@ impl<'a> Reader<'a> {
 
     /// Returns the number of names, including expired ones that have not been deleted yet.
     pub(crate) fn len(self) -> usize {
-        let own = self.values.keys(Bound::Included(OWN.as_bytes()));
-        let own = own.take_while(|key| key.starts_with(OWN.as_bytes()));
+        let own = self
+            .values
+            .keys(Bound::Included(INTERNAL_PREFIX.as_bytes()));
+        let own = own.take_while(|key| key.starts_with(INTERNAL_PREFIX.as_bytes()));
         self.values.len() - own.count()
     }
 
@@ -193,9 +195,9 @@ impl<'a> Reader<'a> {
 
 /// Finds the value of type `T` among the `values` of one key. Fails with `WRONGTYPE` if the key
 /// only holds other types.
-fn place_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, ErrorReply> {
+fn node_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, ErrorReply> {
     match values.value(T::own_shape()) {
-        Some(place) => Ok(Some(place)),
+        Some(node) => Ok(Some(node)),
         None if values.shapes().next().is_some() => Err(ErrorReply::WRONG_TYPE),
         None => Ok(None),
     }
@@ -203,9 +205,9 @@ fn place_of<T: Kind>(values: KeyValues<'_>) -> Result<Option<NodeRef<'_>>, Error
 
 /// The expiry to apply when setting a string.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Ends {
+pub(crate) enum Ttl {
     /// Keep the key's current expiry.
-    Kept,
+    Keep,
     At(Option<u64>),
 }
 
@@ -270,7 +272,7 @@ impl Writer<'_, '_> {
         let stalled = self.stalled;
         let (wall, is_alone) = (self.wall, self.is_alone);
         let (before, effects) = (self.effects.savepoint(), &mut *self.effects);
-        let done = self.tx.attempt(|tx| {
+        let result = self.tx.attempt(|tx| {
             part(&mut Writer {
                 tx,
                 stalled,
@@ -281,22 +283,22 @@ impl Writer<'_, '_> {
                 effects,
             })
         });
-        if done.is_err() {
-            self.effects.go_back(before);
+        if result.is_err() {
+            self.effects.roll_back(before);
         }
-        done
+        result
     }
 
     /// Records that `name` received elements, so that clients blocked on it are served.
-    pub(crate) fn note_filled(&mut self, name: &[u8]) {
-        if self.effects.has_waiting {
-            self.effects.filled.insert(name);
+    pub(crate) fn mark_ready(&mut self, name: &[u8]) {
+        if self.effects.has_blocked_clients {
+            self.effects.ready_keys.insert(name);
         }
     }
 
     /// Edits the value at `name`, starting from an empty value if the key does not exist.
     pub(crate) fn edit<T: Kind>(&mut self, name: &[u8]) -> Result<T::Edit<'_>, ErrorReply> {
-        self.read().place::<T>(name)?;
+        self.read().node::<T>(name)?;
         Ok(self.edit_known::<T>(name))
     }
 
@@ -315,10 +317,10 @@ impl Writer<'_, '_> {
         let values = self.read().find(name);
         let bits = values.and_then(|values| values.value(RedisBits::own_shape()));
         if bits.is_none() {
-            return read(Text::view(values.map_or(Ok(None), place_of::<Text>)?));
+            return read(Text::view(values.map_or(Ok(None), node_of::<Text>)?));
         }
         if let Some(whole) = self.read().string(name)?.map(Cow::into_owned) {
-            self.set(name, &whole, Ends::Kept);
+            self.set(name, &whole, Ttl::Keep);
         }
         read(self.read().view::<Text>(name)?)
     }
@@ -339,12 +341,12 @@ impl Writer<'_, '_> {
     }
 
     /// Sets `name` to the string `value`, replacing any existing value of any type.
-    pub(crate) fn set(&mut self, name: &[u8], value: &[u8], ends: Ends) {
-        self.set_parts(name, &[value], ends);
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8], ttl: Ttl) {
+        self.set_parts(name, &[value], ttl);
     }
 
     /// Like [`set`](Self::set), but the value is the concatenation of `parts`.
-    pub(crate) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ends: Ends) {
+    pub(crate) fn set_parts(&mut self, name: &[u8], parts: &[&[u8]], ttl: Ttl) {
         let key = key_of(name);
         self.tx.edit::<RedisString>(&key).set_parts(parts);
         // Usually the key holds no other value, and the lookup can be skipped.
@@ -352,16 +354,16 @@ impl Writer<'_, '_> {
         let both = both.flatten();
         let own = Text::own_shape().name().as_bytes();
         let is_other = both.is_some_and(|both| both.shapes().any(|shape| shape != own));
-        let ends = match ends {
-            Ends::Kept if !is_other => None,
-            Ends::Kept => Some(both.and_then(KeyValues::deadline)),
-            Ends::At(deadline) => Some(deadline),
+        let ttl = match ttl {
+            Ttl::Keep if !is_other => None,
+            Ttl::Keep => Some(both.and_then(KeyValues::deadline)),
+            Ttl::At(deadline) => Some(deadline),
         };
         if is_other {
             self.tx.delete(&key);
             self.tx.edit::<RedisString>(&key).set_parts(parts);
         }
-        match ends {
+        match ttl {
             Some(None) if !self.is_alone => self.tx.begin_endless_life(&key),
             Some(deadline) => self.tx.begin_life(&key, deadline),
             None => {}
@@ -413,6 +415,9 @@ mod tests {
             assert!(before.iter().all(|other| *other < key));
         }
         assert_eq!(key_of(b"plain"), b"plain".as_slice());
-        assert_eq!(name_of_key(format!("{OWN}messages").as_bytes()), None);
+        assert_eq!(
+            name_of_key(format!("{INTERNAL_PREFIX}messages").as_bytes()),
+            None
+        );
     }
 }

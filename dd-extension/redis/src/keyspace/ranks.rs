@@ -17,7 +17,7 @@ use crate::types::{RedisSortedSet, ScoreView, score};
 /// Maximum number of cached indexes. Beyond it, the least recently used one is evicted.
 const MAX_INDEXES: usize = 1024;
 /// Sets with no more than this many members are sorted on every request instead of being cached.
-const FEW: usize = 64;
+const CACHE_THRESHOLD: usize = 64;
 
 /// A member and its score, ordered by score and then by member.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,21 +106,21 @@ impl Ranks {
 
     /// Returns the ranks of the members whose scores lie between `min` and `max`.
     pub(crate) fn by_score(&self, min: Limit<f64>, max: Limit<f64>) -> Range<usize> {
-        let behind = |score: f64, offset: u64| {
+        let rank_of = |score: f64, offset: u64| {
             let score = ordered(score).saturating_add(offset);
             let member = Name::new(&[]);
             self.below(&Ranked { score, member })
         };
         let start = match min {
             Limit::First => 0,
-            Limit::Included(score) => behind(score, 0),
-            Limit::Excluded(score) => behind(score, 1),
+            Limit::Included(score) => rank_of(score, 0),
+            Limit::Excluded(score) => rank_of(score, 1),
             Limit::Last => self.len(),
         };
         let end = match max {
             Limit::First => 0,
-            Limit::Included(score) => behind(score, 1),
-            Limit::Excluded(score) => behind(score, 0),
+            Limit::Included(score) => rank_of(score, 1),
+            Limit::Excluded(score) => rank_of(score, 0),
             Limit::Last => self.len(),
         };
         start..end.max(start)
@@ -130,9 +130,9 @@ impl Ranks {
     /// equal.
     pub(crate) fn by_member(&self, min: Limit<&[u8]>, max: Limit<&[u8]>) -> Range<usize> {
         let score = self.0.iter().next().map_or(0, |(first, ())| first.score);
-        let at = |member: &[u8], is_behind: bool| {
+        let at = |member: &[u8], is_after: bool| {
             // Appending a zero byte gives the next name in lexicographic order.
-            let next: &[u8] = if is_behind { &[0] } else { &[] };
+            let next: &[u8] = if is_after { &[0] } else { &[] };
             let member = Name::from([member, next].concat());
             self.below(&Ranked { score, member })
         };
@@ -151,14 +151,14 @@ impl Ranks {
         start..end.max(start)
     }
 
-    /// Returns the members with the ranks `places`, in order.
-    pub(crate) fn at(&self, places: Range<usize>) -> Vec<Ranked> {
-        let first = self.0.first_where(|sum| sum.0 > places.start);
-        let Some((first, (), _)) = first.filter(|_| !places.is_empty()) else {
+    /// Returns the members with the ranks `range`, in order.
+    pub(crate) fn at(&self, range: Range<usize>) -> Vec<Ranked> {
+        let first = self.0.first_where(|sum| sum.0 > range.start);
+        let Some((first, (), _)) = first.filter(|_| !range.is_empty()) else {
             return Vec::new();
         };
         let all = self.0.iter_from(Bound::Included(first));
-        all.take(places.len())
+        all.take(range.len())
             .map(|(ranked, ())| ranked.clone())
             .collect()
     }
@@ -172,21 +172,21 @@ struct Index {
 }
 
 impl Index {
-    fn update(&mut self, place: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
-        let former = self.of.take();
-        let now = place.map(NodeRef::to_node);
+    fn update(&mut self, node: Option<NodeRef<'_>>) -> Result<(), ErrorReply> {
+        let previous = self.of.take();
+        let now = node.map(NodeRef::to_node);
         // If a score fails to decode, the index is left empty and is rebuilt on the next call.
         let mut ranks = std::mem::take(&mut self.ranks);
         let ranked = |member: &[u8], view: &ScoreView<'_>| {
             Ok::<_, ErrorReply>(Ranked::new(score(view)?, member))
         };
-        let [here, there] =
-            [&now, &former].map(|node| RedisSortedSet::view(node.as_ref().map(Node::as_ref)));
-        for (member, here, there) in here.differences(&there) {
-            if let Some(view) = there {
+        let [new, old] =
+            [&now, &previous].map(|node| RedisSortedSet::view(node.as_ref().map(Node::as_ref)));
+        for (member, new, old) in new.differences(&old) {
+            if let Some(view) = old {
                 ranks.0.remove(&ranked(&member, &view)?);
             }
-            if let Some(view) = here {
+            if let Some(view) = new {
                 ranks.0.insert(ranked(&member, &view)?, ());
             }
         }
@@ -197,45 +197,47 @@ impl Index {
 
 /// A cache of indexes for the sorted sets that were recently queried in score order.
 #[derive(Default)]
-pub(crate) struct Indexes(Mutex<Kept>);
+pub(crate) struct Indexes(Mutex<IndexCache>);
 
 #[derive(Default)]
-struct Kept {
+struct IndexCache {
     uses: u64,
     by_name: HashMap<Vec<u8>, (u64, Arc<Mutex<Index>>)>,
 }
 
 impl Indexes {
-    /// Returns the members of the sorted set `name`, whose current value is `place`, in score
+    /// Returns the members of the sorted set `name`, whose current value is `node`, in score
     /// order.
     pub(crate) fn ranks(
         &self,
         name: &[u8],
-        place: Option<NodeRef<'_>>,
+        node: Option<NodeRef<'_>>,
     ) -> Result<Ranks, ErrorReply> {
-        let members = RedisSortedSet::view(place).len();
-        if members <= FEW {
+        let members = RedisSortedSet::view(node).len();
+        if members <= CACHE_THRESHOLD {
             if members == 0 {
                 self.0.lock().by_name.remove(name);
             }
             let mut index = Index::default();
-            index.update(place)?;
+            index.update(node)?;
             return Ok(index.ranks);
         }
         let index = self.0.lock().index(name);
         let mut index = index.lock();
-        index.update(place)?;
+        index.update(node)?;
         Ok(index.ranks.clone())
     }
 
     /// Evicts the indexes that have not been used since the previous sweep.
     pub(crate) fn sweep(&self) {
-        let mut kept = self.0.lock();
-        kept.by_name.retain(|_, (used, _)| std::mem::take(used) > 0);
+        let mut cache = self.0.lock();
+        cache
+            .by_name
+            .retain(|_, (used, _)| std::mem::take(used) > 0);
     }
 }
 
-impl Kept {
+impl IndexCache {
     fn index(&mut self, name: &[u8]) -> Arc<Mutex<Index>> {
         self.uses += 1;
         let uses = self.uses;
@@ -297,9 +299,9 @@ mod tests {
             0
         );
         assert_eq!(ranks.rank(2.0, b"c"), 2);
-        let members = |places| {
+        let members = |range| {
             ranks
-                .at(places)
+                .at(range)
                 .iter()
                 .map(|r| r.member[0])
                 .collect::<Vec<_>>()

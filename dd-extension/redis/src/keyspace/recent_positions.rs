@@ -61,7 +61,7 @@ impl RecentPositions {
     }
 
     /// Records a reply that ended with `last`, and moved a reader from the ID `from` to `position`.
-    pub(crate) fn note(&self, name: &[u8], from: Option<Id>, last: Id, position: &Position) {
+    pub(crate) fn record(&self, name: &[u8], from: Option<Id>, last: Id, position: &Position) {
         let name: Arc<[u8]> = name.into();
         let mut table = self.0.lock();
         if let Some(slot) = from.and_then(|id| table.slots.get_mut(&(Arc::clone(&name), id))) {
@@ -121,7 +121,7 @@ mod tests {
     fn the_oldest_positions_are_dropped_at_the_limit() {
         let (table, position) = (RecentPositions::default(), Position::after(Id(1)));
         let fitting = (MAX_POSITION_BYTES / (SLOT_BYTES + 8)) as u64;
-        let note = |stream: u64| table.note(&stream.to_be_bytes(), None, Id(1), &position);
+        let record = |stream: u64| table.record(&stream.to_be_bytes(), None, Id(1), &position);
         let is_kept = |stream: u64| {
             table
                 .0
@@ -129,9 +129,9 @@ mod tests {
                 .slots
                 .contains_key(&(stream.to_be_bytes().into(), Id(1)))
         };
-        (0..fitting).for_each(note);
+        (0..fitting).for_each(record);
         assert!(is_kept(0));
-        note(fitting);
+        record(fitting);
         assert_eq!([0, 1, fitting].map(is_kept), [false, true, true]);
     }
 
@@ -139,11 +139,11 @@ mod tests {
     async fn a_reader_that_never_returns_stops_causing_repeats() {
         let table = RecentPositions::default();
         let [slow, fast] = [Id(1), Id(9)].map(Position::after);
-        table.note(b"s", None, Id(9), &slow);
-        table.note(b"s", None, Id(9), &fast);
+        table.record(b"s", None, Id(9), &slow);
+        table.record(b"s", None, Id(9), &fast);
         assert_eq!(table.after(b"s", Id(9)), slow);
         tokio::time::advance(SLOW_READER_GRACE).await;
-        table.note(b"s", None, Id(9), &fast);
+        table.record(b"s", None, Id(9), &fast);
         assert_eq!(table.after(b"s", Id(9)), fast);
     }
 }

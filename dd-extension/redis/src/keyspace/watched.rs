@@ -26,9 +26,9 @@ pub(crate) struct Watched(Vec<(Vec<u8>, State)>);
 /// Takes a snapshot of everything stored under `key`.
 pub(crate) fn state(values: Values<'_>, key: &[u8]) -> State {
     let values = values.key(key)?;
-    let place = |shape: &[u8]| Some((shape.to_vec(), values.place(shape)?.to_node()));
-    let places = values.shapes().filter_map(place);
-    Some((places.collect(), values.deadline()))
+    let node = |shape: &[u8]| Some((shape.to_vec(), values.place(shape)?.to_node()));
+    let nodes = values.shapes().filter_map(node);
+    Some((nodes.collect(), values.deadline()))
 }
 
 /// Returns `true` if the key `name` looks the same to a Redis client as the snapshot `before`.
@@ -40,20 +40,25 @@ fn is_same(r: Reader<'_>, name: &[u8], before: &State) -> bool {
     if now == *before {
         return true;
     }
-    let (Some((now, ends)), Some((before, ended))) = (&now, before) else {
+    let (Some((now, deadline)), Some((before, old_deadline))) = (&now, before) else {
         return false;
     };
-    let ([(shape, now)], [(former, before)]) = (&now[..], &before[..]) else {
+    let ([(shape, now)], [(old_shape, before)]) = (&now[..], &before[..]) else {
         return false;
     };
     let rewritten = [RedisBits::own_shape(), RedisHyperLogLog::own_shape()];
-    if rewritten.iter().any(|own| shape == own.name().as_bytes()) {
-        return shape == former && ends == ended && now.as_ref().has_same_values(before.as_ref());
+    if rewritten
+        .iter()
+        .any(|known| shape == known.name().as_bytes())
+    {
+        return shape == old_shape
+            && deadline == old_deadline
+            && now.as_ref().has_same_values(before.as_ref());
     }
-    let score_at = |place| score(&RedisScore::view(Some(place))).ok();
+    let score_at = |node| score(&RedisScore::view(Some(node))).ok();
     let is_set = shape == RedisSet::own_shape().name().as_bytes();
     let is_ranked = shape == RedisSortedSet::own_shape().name().as_bytes();
-    if shape != former || ends != ended || !(is_set || is_ranked) {
+    if shape != old_shape || deadline != old_deadline || !(is_set || is_ranked) {
         return false;
     }
     let mut differences = now

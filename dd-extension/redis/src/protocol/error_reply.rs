@@ -13,69 +13,75 @@ use dd_store::StoreError;
 pub(crate) struct ErrorReply {
     text: Cow<'static, str>,
     /// Whether the error also aborts the enclosing transaction.
-    is_of_all: bool,
+    aborts_transaction: bool,
 }
 
 impl ErrorReply {
     pub(crate) fn new(text: impl Into<Cow<'static, str>>) -> Self {
         Self {
             text: text.into(),
-            is_of_all: false,
+            aborts_transaction: false,
         }
     }
 
-    pub(crate) const fn of(text: &'static str) -> Self {
+    pub(crate) const fn from_static(text: &'static str) -> Self {
         Self {
             text: Cow::Borrowed(text),
-            is_of_all: false,
+            aborts_transaction: false,
         }
     }
 
     /// Makes the error abort the enclosing transaction.
-    pub(crate) const fn of_all(mut self) -> Self {
-        self.is_of_all = true;
+    pub(crate) const fn aborting_transaction(mut self) -> Self {
+        self.aborts_transaction = true;
         self
     }
 
-    pub(crate) fn is_of_all(&self) -> bool {
-        self.is_of_all
+    pub(crate) fn aborts_transaction(&self) -> bool {
+        self.aborts_transaction
     }
 
     /// A script exceeded its time limit. Clients don't see this error if the script can be retried
     /// with a longer limit.
-    pub(crate) const LATE: Self =
-        Self::of("ERR the script took too long: it was ended, and nothing of it was written")
-            .of_all();
+    pub(crate) const SCRIPT_TIMEOUT: Self = Self::from_static(
+        "ERR the script took too long: it was ended, and nothing of it was written",
+    )
+    .aborting_transaction();
 
     pub(crate) const WRONG_TYPE: Self =
-        Self::of("WRONGTYPE Operation against a key holding the wrong kind of value");
-    pub(crate) const SYNTAX: Self = Self::of("ERR syntax error");
-    pub(crate) const NO_INTEGER: Self = Self::of("ERR value is not an integer or out of range");
-    pub(crate) const NO_FLOAT: Self = Self::of("ERR value is not a valid float");
-    pub(crate) const OVERFLOW: Self = Self::of("ERR increment or decrement would overflow");
-    pub(crate) const NO_KEY: Self = Self::of("ERR no such key");
-    pub(crate) const NOT_POSITIVE: Self = Self::of("ERR value is out of range, must be positive");
-    pub(crate) const NOT_IN_MULTI: Self = Self::of("ERR Command not allowed inside a transaction");
-    pub(crate) const NO_AUTH: Self = Self::of("NOAUTH Authentication required.");
+        Self::from_static("WRONGTYPE Operation against a key holding the wrong kind of value");
+    pub(crate) const SYNTAX: Self = Self::from_static("ERR syntax error");
+    pub(crate) const NOT_AN_INTEGER: Self =
+        Self::from_static("ERR value is not an integer or out of range");
+    pub(crate) const NOT_A_FLOAT: Self = Self::from_static("ERR value is not a valid float");
+    pub(crate) const OVERFLOW: Self =
+        Self::from_static("ERR increment or decrement would overflow");
+    pub(crate) const NO_SUCH_KEY: Self = Self::from_static("ERR no such key");
+    pub(crate) const NOT_POSITIVE: Self =
+        Self::from_static("ERR value is out of range, must be positive");
+    pub(crate) const NOT_IN_MULTI: Self =
+        Self::from_static("ERR Command not allowed inside a transaction");
+    pub(crate) const NO_AUTH: Self = Self::from_static("NOAUTH Authentication required.");
     pub(crate) const WRONG_PASSWORD: Self =
-        Self::of("WRONGPASS invalid username-password pair or user is disabled.");
-    pub(crate) const BUSY: Self = Self::of(
+        Self::from_static("WRONGPASS invalid username-password pair or user is disabled.");
+    pub(crate) const BUSY: Self = Self::from_static(
         "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.",
     );
-    pub(crate) const LOADING: Self =
-        Self::of("LOADING the node is catching up with the others: try again, or use another node");
+    pub(crate) const LOADING: Self = Self::from_static(
+        "LOADING the node is catching up with the others: try again, or use another node",
+    );
     /// Clients match on this text, so it must be the same as in Redis.
     pub(crate) const OUT_OF_MEMORY: Self =
-        Self::of("OOM command not allowed when used memory > 'maxmemory'.");
-    const STOPPING: Self = Self::of("LOADING the node is being stopped: use another node");
+        Self::from_static("OOM command not allowed when used memory > 'maxmemory'.");
+    const STOPPING: Self = Self::from_static("LOADING the node is being stopped: use another node");
 
-    pub(crate) fn arity(command: &str) -> Self {
+    pub(crate) fn wrong_arity(command: &str) -> Self {
         Self::new(format!(
             "ERR wrong number of arguments for '{command}' command"
         ))
     }
 
-    pub(crate) fn expiry(command: &str) -> Self {
+    pub(crate) fn invalid_expiry(command: &str) -> Self {
         Self::new(format!("ERR invalid expire time in '{command}' command"))
     }
 }

@@ -8,48 +8,52 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8]) -> bool {
     // byte of `name` that it has not consumed.
     let mut star = None;
     while from < name.len() {
-        match one(&pattern[at..], name[from]) {
-            One::Star => {
+        match match_token(&pattern[at..], name[from]) {
+            Step::Star => {
                 at += 1;
                 star = Some((at, from));
             }
-            One::Fits(len) => {
+            Step::Match(len) => {
                 at += len;
                 from += 1;
             }
-            One::Not => {
-                let Some((behind, taken)) = star else {
+            Step::Mismatch => {
+                let Some((after_star, taken)) = star else {
                     return false;
                 };
-                star = Some((behind, taken + 1));
-                (at, from) = (behind, taken + 1);
+                star = Some((after_star, taken + 1));
+                (at, from) = (after_star, taken + 1);
             }
         }
     }
     pattern[at..].iter().all(|byte| *byte == b'*')
 }
 
-enum One {
+enum Step {
     Star,
     /// The byte matches a pattern token of this length.
-    Fits(usize),
-    Not,
+    Match(usize),
+    Mismatch,
 }
 
 /// Matches `byte` against the first token of `pattern`.
-fn one(pattern: &[u8], byte: u8) -> One {
-    let (fits, len) = match pattern {
-        [b'*', ..] => return One::Star,
+fn match_token(pattern: &[u8], byte: u8) -> Step {
+    let (is_match, len) = match pattern {
+        [b'*', ..] => return Step::Star,
         [b'?', ..] => (true, 1),
         [b'[', set @ ..] => {
-            let (fits, len) = in_set(set, byte);
-            (fits, len + 1)
+            let (is_match, len) = in_set(set, byte);
+            (is_match, len + 1)
         }
         [b'\\', literal, ..] => (*literal == byte, 2),
         [literal, ..] => (*literal == byte, 1),
-        [] => return One::Not,
+        [] => return Step::Mismatch,
     };
-    if fits { One::Fits(len) } else { One::Not }
+    if is_match {
+        Step::Match(len)
+    } else {
+        Step::Mismatch
+    }
 }
 
 /// Returns whether `byte` is in the character class at the start of `set`, and the length of the
@@ -94,7 +98,7 @@ mod tests {
 
     #[test]
     fn patterns_fit_as_clients_expect() {
-        for (pattern, fits, not) in [
+        for (pattern, is_match, not) in [
             ("h?llo", vec!["hello", "hallo"], vec!["hllo", "heello"]),
             ("h*llo", vec!["hllo", "heeeello"], vec!["hello!"]),
             ("h[ae]llo", vec!["hello", "hallo"], vec!["hillo"]),
@@ -108,7 +112,7 @@ mod tests {
             ("[a", vec!["a"], vec!["b"]),
         ] {
             let does = |name: &&str| matches(pattern.as_bytes(), name.as_bytes());
-            assert!(fits.iter().all(does), "{pattern}");
+            assert!(is_match.iter().all(does), "{pattern}");
             assert!(!not.iter().any(does), "{pattern}");
         }
     }

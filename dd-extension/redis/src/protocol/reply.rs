@@ -42,9 +42,9 @@ impl Reply {
 
     /// Empties the buffer and releases any excess capacity.
     pub(crate) fn clear(&mut self) {
-        const KEPT: usize = 64 * 1024;
+        const RETAINED_CAPACITY: usize = 64 * 1024;
         self.bytes.clear();
-        self.bytes.shrink_to(KEPT);
+        self.bytes.shrink_to(RETAINED_CAPACITY);
     }
 
     /// Discards everything after the first `len` bytes.
@@ -52,10 +52,10 @@ impl Reply {
         self.bytes.truncate(len);
     }
 
-    /// Removes and returns everything from the offset `place` on, so that a reply can be inserted
+    /// Removes and returns everything from the offset `offset` on, so that a reply can be inserted
     /// there.
-    pub(crate) fn take_behind(&mut self, place: usize) -> Vec<u8> {
-        self.bytes.split_off(place)
+    pub(crate) fn split_off(&mut self, offset: usize) -> Vec<u8> {
+        self.bytes.split_off(offset)
     }
 
     /// Appends already encoded replies.
@@ -80,17 +80,17 @@ impl Reply {
             .for_each(|part| self.bytes.extend_from_slice(part));
     }
 
-    fn counted(&mut self, kind: u8, n: impl itoa::Integer) {
+    fn header(&mut self, kind: u8, n: impl itoa::Integer) {
         self.append(&[&[kind], itoa::Buffer::new().format(n).as_bytes(), b"\r\n"]);
     }
 
     /// Writes a simple string, such as `OK`.
-    pub(crate) fn word(&mut self, word: &str) {
-        self.append(&[b"+", word.as_bytes(), b"\r\n"]);
+    pub(crate) fn simple_string(&mut self, text: &str) {
+        self.append(&[b"+", text.as_bytes(), b"\r\n"]);
     }
 
     /// Writes arbitrary bytes as a simple string, replacing line breaks with spaces.
-    pub(crate) fn word_of(&mut self, bytes: &[u8]) {
+    pub(crate) fn simple_bytes(&mut self, bytes: &[u8]) {
         let line = |byte: &u8| {
             if matches!(byte, b'\r' | b'\n') {
                 b' '
@@ -103,7 +103,7 @@ impl Reply {
     }
 
     pub(crate) fn ok(&mut self) {
-        self.word("OK");
+        self.simple_string("OK");
     }
 
     pub(crate) fn error(&mut self, error: &ErrorReply) {
@@ -112,43 +112,43 @@ impl Reply {
         self.append(&[b"-", text.as_bytes(), b"\r\n"]);
     }
 
-    pub(crate) fn number(&mut self, n: i64) {
-        self.counted(b':', n);
+    pub(crate) fn integer(&mut self, n: i64) {
+        self.header(b':', n);
     }
 
     pub(crate) fn count(&mut self, n: usize) {
-        self.counted(b':', n);
+        self.header(b':', n);
     }
 
-    pub(crate) fn flag(&mut self, is_so: bool) {
-        self.count(usize::from(is_so));
+    pub(crate) fn flag(&mut self, value: bool) {
+        self.count(usize::from(value));
     }
 
-    pub(crate) fn bytes_of(&mut self, bytes: &[u8]) {
-        self.counted(b'$', bytes.len());
+    pub(crate) fn bulk(&mut self, bytes: &[u8]) {
+        self.header(b'$', bytes.len());
         self.append(&[bytes, b"\r\n"]);
     }
 
-    pub(crate) fn text(&mut self, text: &str) {
-        self.bytes_of(text.as_bytes());
+    pub(crate) fn bulk_str(&mut self, text: &str) {
+        self.bulk(text.as_bytes());
     }
 
     /// Writes human-readable text as a verbatim string.
-    pub(crate) fn report(&mut self, text: &str) {
+    pub(crate) fn verbatim_text(&mut self, text: &str) {
         self.verbatim(b"txt", text.as_bytes());
     }
 
     /// Writes a verbatim string with the three-letter `format`, or a bulk string in RESP2.
     pub(crate) fn verbatim(&mut self, format: &[u8], text: &[u8]) {
         match self.protocol {
-            Protocol::Resp2 => self.bytes_of(text),
+            Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
                 let mut letters = *b"   ";
                 letters
                     .iter_mut()
                     .zip(format)
                     .for_each(|(to, from)| *to = *from);
-                self.counted(b'=', text.len() + 4);
+                self.header(b'=', text.len() + 4);
                 self.append(&[&letters, b":", text, b"\r\n"]);
             }
         }
@@ -157,15 +157,15 @@ impl Reply {
     pub(crate) fn float(&mut self, n: f64) {
         let text = float_text(n);
         match self.protocol {
-            Protocol::Resp2 => self.text(&text),
+            Protocol::Resp2 => self.bulk_str(&text),
             Protocol::Resp3 => self.append(&[b",", text.as_bytes(), b"\r\n"]),
         }
     }
 
     /// Writes a boolean, or an integer in RESP2.
-    pub(crate) fn truth(&mut self, is_so: bool) {
-        match (self.protocol, is_so) {
-            (Protocol::Resp2, is_so) => self.flag(is_so),
+    pub(crate) fn boolean(&mut self, value: bool) {
+        match (self.protocol, value) {
+            (Protocol::Resp2, value) => self.flag(value),
             (Protocol::Resp3, true) => self.append(&[b"#t\r\n"]),
             (Protocol::Resp3, false) => self.append(&[b"#f\r\n"]),
         }
@@ -174,12 +174,12 @@ impl Reply {
     /// Writes a big number, or a bulk string in RESP2.
     pub(crate) fn big_number(&mut self, digits: &str) {
         match self.protocol {
-            Protocol::Resp2 => self.text(digits),
+            Protocol::Resp2 => self.bulk_str(digits),
             Protocol::Resp3 => self.append(&[b"(", digits.as_bytes(), b"\r\n"]),
         }
     }
 
-    pub(crate) fn nothing(&mut self) {
+    pub(crate) fn null(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.append(&[b"$-1\r\n"]),
             Protocol::Resp3 => self.append(&[b"_\r\n"]),
@@ -187,23 +187,23 @@ impl Reply {
     }
 
     /// Writes a null array.
-    pub(crate) fn no_list(&mut self) {
+    pub(crate) fn null_array(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.append(&[b"*-1\r\n"]),
             Protocol::Resp3 => self.append(&[b"_\r\n"]),
         }
     }
 
-    pub(crate) fn maybe(&mut self, bytes: Option<&[u8]>) {
+    pub(crate) fn bulk_or_null(&mut self, bytes: Option<&[u8]>) {
         match bytes {
-            Some(bytes) => self.bytes_of(bytes),
-            None => self.nothing(),
+            Some(bytes) => self.bulk(bytes),
+            None => self.null(),
         }
     }
 
     /// Writes the header of an array with `len` elements.
-    pub(crate) fn list(&mut self, len: usize) {
-        self.counted(b'*', len);
+    pub(crate) fn array(&mut self, len: usize) {
+        self.header(b'*', len);
     }
 
     /// Writes the header of a set with `len` elements.
@@ -212,14 +212,14 @@ impl Reply {
             Protocol::Resp2 => b'*',
             Protocol::Resp3 => b'~',
         };
-        self.counted(kind, len);
+        self.header(kind, len);
     }
 
     /// Writes the header of a map with `len` key-value pairs.
     pub(crate) fn map(&mut self, len: usize) {
         match self.protocol {
-            Protocol::Resp2 => self.counted(b'*', len * 2),
-            Protocol::Resp3 => self.counted(b'%', len),
+            Protocol::Resp2 => self.header(b'*', len * 2),
+            Protocol::Resp3 => self.header(b'%', len),
         }
     }
 
@@ -229,7 +229,7 @@ impl Reply {
             Protocol::Resp2 => b'*',
             Protocol::Resp3 => b'>',
         };
-        self.counted(kind, len);
+        self.header(kind, len);
     }
 }
 
@@ -250,13 +250,13 @@ mod tests {
     fn each_protocol_has_its_own_form() {
         let all = |reply: &mut Reply| {
             reply.map(1);
-            reply.text("a");
+            reply.bulk_str("a");
             reply.float(1.5);
-            reply.nothing();
-            reply.no_list();
+            reply.null();
+            reply.null_array();
             reply.set(0);
             reply.push(0);
-            reply.report("hi");
+            reply.verbatim_text("hi");
         };
         let resp2 = "*2\r\n$1\r\na\r\n$3\r\n1.5\r\n$-1\r\n*-1\r\n*0\r\n*0\r\n$2\r\nhi\r\n";
         assert_eq!(written(Protocol::Resp2, all), resp2);

@@ -16,16 +16,16 @@ pub const MAX_ARGUMENTS: usize = 1024 * 1024;
 /// Maximum size of one command, in bytes.
 pub const MAX_REQUEST: usize = 2 * MAX_STRING;
 /// Capacity of the argument list to retain between commands.
-const FEW: usize = 16;
+const RETAINED_ARGS: usize = 16;
 /// Maximum size in bytes of an inline command or a length header.
 const MAX_LINE: usize = 64 * 1024;
 
 /// The stricter limits that apply before a client has authenticated.
-const STRANGER: Limits = Limits {
+const UNAUTHENTICATED: Limits = Limits {
     arguments: 10,
     argument: 16 * 1024,
 };
-const KNOWN: Limits = Limits {
+const AUTHENTICATED: Limits = Limits {
     arguments: MAX_ARGUMENTS,
     argument: MAX_STRING,
 };
@@ -42,7 +42,7 @@ struct Limits {
 pub(crate) struct Malformed(&'static str);
 
 /// A command's name followed by its arguments.
-pub(crate) type Words<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(crate) type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// A connection's input buffer and parser state.
 #[derive(Debug, Default)]
@@ -63,10 +63,10 @@ pub(crate) struct Requests {
 impl Requests {
     /// Returns the buffer to append input to, after making room in it.
     pub(crate) fn buffer(&mut self) -> &mut Vec<u8> {
-        const ROOM: usize = 16 * 1024;
+        const READ_CAPACITY: usize = 16 * 1024;
         if self.start == self.bytes.len() {
             self.bytes.clear();
-            self.bytes.shrink_to(ROOM);
+            self.bytes.shrink_to(READ_CAPACITY);
             (self.start, self.at) = (0, 0);
         } else if self.start >= self.bytes.len() / 2 {
             // Reclaim the space of commands that have been consumed.
@@ -74,9 +74,9 @@ impl Requests {
             self.at -= self.start;
             let start = std::mem::take(&mut self.start);
             let moved = self.arguments.iter_mut();
-            moved.for_each(|place| *place = place.start - start..place.end - start);
+            moved.for_each(|range| *range = range.start - start..range.end - start);
         }
-        self.bytes.reserve(ROOM);
+        self.bytes.reserve(READ_CAPACITY);
         &mut self.bytes
     }
 
@@ -97,12 +97,16 @@ impl Requests {
 
     /// Parses the next command without consuming it. Returns `true` if it is complete.
     pub(crate) fn has_next(&mut self, is_authenticated: bool) -> Result<bool, Malformed> {
-        let limits = if is_authenticated { KNOWN } else { STRANGER };
+        let limits = if is_authenticated {
+            AUTHENTICATED
+        } else {
+            UNAUTHENTICATED
+        };
         while self.next.is_none() {
             match self.read(limits) {
                 Ok(false) => return Ok(false),
                 // Skip empty lines and empty arrays.
-                Ok(true) if self.arguments.is_empty() => self.pass(),
+                Ok(true) if self.arguments.is_empty() => self.consume(),
                 read => self.next = Some(read.map(drop)),
             }
         }
@@ -111,36 +115,36 @@ impl Requests {
 
     /// Returns the current command's name and arguments. It remains current until it is
     /// [consumed](Self::pass).
-    pub(crate) fn words(&self) -> Words<'_> {
-        let mut words = Words::with_capacity(self.arguments.len());
-        for place in &self.arguments {
-            words.push(&self.bytes[place.clone()]);
+    pub(crate) fn argv(&self) -> Argv<'_> {
+        let mut argv = Argv::with_capacity(self.arguments.len());
+        for range in &self.arguments {
+            argv.push(&self.bytes[range.clone()]);
         }
-        words
+        argv
     }
 
     /// Consumes the current command.
-    pub(crate) fn pass(&mut self) {
+    pub(crate) fn consume(&mut self) {
         self.start = self.at;
         (self.expected, self.next) = (None, None);
         self.arguments.clear();
-        self.arguments.shrink_to(FEW);
+        self.arguments.shrink_to(RETAINED_ARGS);
     }
 
     /// Consumes and returns the next command, or returns `None` if it is incomplete.
-    pub(crate) fn next(&mut self, is_authenticated: bool) -> Result<Option<Words<'_>>, Malformed> {
+    pub(crate) fn next(&mut self, is_authenticated: bool) -> Result<Option<Argv<'_>>, Malformed> {
         if !self.has_next(is_authenticated)? {
             return Ok(None);
         }
         (self.start, self.expected, self.next) = (self.at, None, None);
         let bytes = &self.bytes;
-        let words = self
+        let argv = self
             .arguments
             .drain(..)
-            .map(|place| &bytes[place])
+            .map(|range| &bytes[range])
             .collect();
-        self.arguments.shrink_to(FEW);
-        Ok(Some(words))
+        self.arguments.shrink_to(RETAINED_ARGS);
+        Ok(Some(argv))
     }
 
     /// Continues parsing the current command. Returns `true` if it is complete.
@@ -155,7 +159,7 @@ impl Requests {
                 let count = count.ok_or(Malformed("invalid multibulk length"))?;
                 usize::try_from(count).unwrap_or(0)
             }
-            None => return self.read_typed(),
+            None => return self.read_inline(),
         };
         while expected > 0 {
             self.expected = Some(expected);
@@ -233,7 +237,7 @@ impl Requests {
 
     /// Parses an inline command: space-separated words, as typed into a terminal. Quoted words may
     /// contain spaces, and double quotes also allow escapes such as `\n` and `\x00`.
-    fn read_typed(&mut self) -> Result<bool, Malformed> {
+    fn read_inline(&mut self) -> Result<bool, Malformed> {
         const UNBALANCED: Malformed = Malformed("unbalanced quotes in request");
         let Some(line) = self.line("too big inline request")? else {
             return Ok(false);
@@ -334,12 +338,7 @@ mod tests {
             vec!["quit"],
         ]
         .iter()
-        .map(|command| {
-            command
-                .iter()
-                .map(|word| word.as_bytes().to_vec())
-                .collect()
-        })
+        .map(|command| command.iter().map(|arg| arg.as_bytes().to_vec()).collect())
         .collect();
         for piece in 1..bytes.len() + 1 {
             assert_eq!(
@@ -354,9 +353,9 @@ mod tests {
     fn words_are_typed_with_and_without_quotes() {
         let typed = br#"SET "a \x00\n\"" 'it\'s \n' a"b" "" x\n
 "#;
-        let words = read(typed, typed.len()).unwrap().remove(0);
+        let argv = read(typed, typed.len()).unwrap().remove(0);
         let expected: [&[u8]; 6] = [b"SET", b"a \0\n\"", b"it's \\n", b"ab", b"", b"x\\n"];
-        assert_eq!(words, expected);
+        assert_eq!(argv, expected);
     }
 
     #[test]

@@ -29,27 +29,27 @@ pub(crate) struct Message {
 impl Message {
     fn len(&self) -> usize {
         /// Fixed overhead per message, in bytes.
-        const SIZE: usize = 128;
-        SIZE + self.channel.len() + self.text.len()
+        const OVERHEAD: usize = 128;
+        OVERHEAD + self.channel.len() + self.text.len()
     }
 }
 
 /// The registry of this node's subscribers.
 #[derive(Debug, Default)]
-pub(crate) struct Channels(Mutex<Listeners>, Notify);
+pub(crate) struct Channels(Mutex<Registry>, Notify);
 
 #[derive(Debug, Default)]
-struct Listeners {
-    last: u64,
+struct Registry {
+    last_id: u64,
     queues: BTreeMap<u64, Queue>,
     by_channel: BTreeMap<Arc<[u8]>, BTreeSet<u64>>,
     by_pattern: BTreeMap<Arc<[u8]>, BTreeSet<u64>>,
     /// Channels and patterns whose subscribers changed since the last call to `Channels::changed`.
-    changed: BTreeSet<Listened>,
+    changed: BTreeSet<Target>,
 }
 
 /// A subscription target: `(is_pattern, name)`.
-type Listened = (bool, Arc<[u8]>);
+type Target = (bool, Arc<[u8]>);
 
 #[derive(Debug)]
 struct Queue {
@@ -70,7 +70,7 @@ pub(crate) struct Subscriber {
 
 /// The kind of a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum By {
+pub(crate) enum SubscriptionKind {
     Channel,
     Pattern,
     /// A shard channel, as used by Redis Cluster clients. Shard channels have their own namespace
@@ -82,45 +82,46 @@ pub(crate) enum By {
 const SHARD: &[u8] = b"\0shard\0";
 
 /// Returns the client-visible name of `channel` if it is a shard channel.
-pub(crate) fn in_shard(channel: &[u8]) -> Option<&[u8]> {
+pub(crate) fn shard_name(channel: &[u8]) -> Option<&[u8]> {
     channel.strip_prefix(SHARD)
 }
 
 /// Returns `true` if `pattern` matches `channel`.
-pub(crate) fn fits(pattern: &[u8], channel: &[u8]) -> bool {
-    in_shard(channel).is_none() && glob::matches(pattern, channel)
+pub(crate) fn pattern_matches(pattern: &[u8], channel: &[u8]) -> bool {
+    shard_name(channel).is_none() && glob::matches(pattern, channel)
 }
 
 /// Returns the internal name of a channel or pattern.
-pub(crate) fn own_name(by: By, name: &[u8]) -> Arc<[u8]> {
+pub(crate) fn internal_name(by: SubscriptionKind, name: &[u8]) -> Arc<[u8]> {
     match by {
-        By::Shard => [SHARD, name].concat().into(),
-        By::Channel | By::Pattern => name.into(),
+        SubscriptionKind::Shard => [SHARD, name].concat().into(),
+        SubscriptionKind::Channel | SubscriptionKind::Pattern => name.into(),
     }
 }
 
-impl Listeners {
-    fn by(&mut self, by: By) -> &mut BTreeMap<Arc<[u8]>, BTreeSet<u64>> {
+impl Registry {
+    fn by(&mut self, by: SubscriptionKind) -> &mut BTreeMap<Arc<[u8]>, BTreeSet<u64>> {
         match by {
-            By::Channel | By::Shard => &mut self.by_channel,
-            By::Pattern => &mut self.by_pattern,
+            SubscriptionKind::Channel | SubscriptionKind::Shard => &mut self.by_channel,
+            SubscriptionKind::Pattern => &mut self.by_pattern,
         }
     }
 
     /// Returns the ID of each subscriber to `channel`, with the pattern that matched, if any.
-    fn of(&self, channel: &[u8]) -> Vec<(u64, Option<Arc<[u8]>>)> {
+    fn subscribers_of(&self, channel: &[u8]) -> Vec<(u64, Option<Arc<[u8]>>)> {
         let named = self.by_channel.get(channel).into_iter().flatten();
         let mut all: Vec<_> = named.map(|id| (*id, None)).collect();
         for (pattern, ids) in &self.by_pattern {
-            if fits(pattern, channel) {
+            if pattern_matches(pattern, channel) {
                 all.extend(ids.iter().map(|id| (*id, Some(Arc::clone(pattern)))));
             }
         }
         all
     }
 
-    fn remove(&mut self, by: By, name: &[u8], id: u64) {
-        self.changed.insert((by == By::Pattern, name.into()));
+    fn remove(&mut self, by: SubscriptionKind, name: &[u8], id: u64) {
+        self.changed
+            .insert((by == SubscriptionKind::Pattern, name.into()));
         let all = self.by(by);
         if let Some(ids) = all.get_mut(name) {
             ids.remove(&id);
@@ -133,14 +134,14 @@ impl Listeners {
 
 impl Channels {
     /// Returns the number of local subscriptions that match `channel`, including patterns.
-    pub(crate) fn count_listeners(&self, channel: &[u8]) -> usize {
-        self.0.lock().of(channel).len()
+    pub(crate) fn count_subscribers(&self, channel: &[u8]) -> usize {
+        self.0.lock().subscribers_of(channel).len()
     }
 
     /// Queues the message `text` for every local subscriber to `channel`.
     pub(crate) fn deliver(&self, channel: &[u8], text: &[u8]) {
-        let mut listeners = self.0.lock();
-        let to = listeners.of(channel);
+        let mut registry = self.0.lock();
+        let to = registry.subscribers_of(channel);
         if to.is_empty() {
             return;
         }
@@ -151,34 +152,34 @@ impl Channels {
                 channel: Arc::clone(&channel),
                 text: Arc::clone(&text),
             };
-            let Some(queue) = listeners.queues.get(id) else {
+            let Some(queue) = registry.queues.get(id) else {
                 continue;
             };
             let unread = queue.unread.fetch_add(message.len(), Ordering::Relaxed);
             if unread > MAX_UNREAD || queue.messages.send(message).is_err() {
                 // Dropping the sender closes the queue, which makes the connection shut down.
-                listeners.queues.remove(id);
+                registry.queues.remove(id);
             }
         }
     }
 
     /// Waits until a subscription is added or removed.
-    pub(crate) async fn news(&self) {
+    pub(crate) async fn wait_for_change(&self) {
         self.1.notified().await;
     }
 
     /// Returns the channels and patterns whose subscribers changed since the last call, each with
     /// its current subscriber count.
-    pub(crate) fn changed(&self) -> Vec<(Listened, usize)> {
-        let mut listeners = self.0.lock();
-        let changed = std::mem::take(&mut listeners.changed).into_iter();
-        let mut count = |(is_pattern, name): &Listened| {
+    pub(crate) fn changed(&self) -> Vec<(Target, usize)> {
+        let mut registry = self.0.lock();
+        let changed = std::mem::take(&mut registry.changed).into_iter();
+        let mut count = |(is_pattern, name): &Target| {
             let by = if *is_pattern {
-                By::Pattern
+                SubscriptionKind::Pattern
             } else {
-                By::Channel
+                SubscriptionKind::Channel
             };
-            listeners.by(by).get(name).map_or(0, BTreeSet::len)
+            registry.by(by).get(name).map_or(0, BTreeSet::len)
         };
         changed
             .map(|name| {
@@ -190,8 +191,8 @@ impl Channels {
 
     /// Returns the channels that have subscribers, with their subscriber counts.
     pub(crate) fn channels(&self) -> Vec<(Arc<[u8]>, usize)> {
-        let listeners = self.0.lock();
-        let channels = listeners.by_channel.iter();
+        let registry = self.0.lock();
+        let channels = registry.by_channel.iter();
         channels
             .map(|(name, ids)| (Arc::clone(name), ids.len()))
             .collect()
@@ -202,17 +203,17 @@ impl Channels {
         self.0.lock().by_pattern.keys().cloned().collect()
     }
 
-    /// Returns `true` if any subscription may match a channel whose name starts with `beginning`.
-    pub(crate) fn has_listener(&self, beginning: &[u8]) -> bool {
-        let listeners = self.0.lock();
-        let from = (Bound::Included(beginning), Bound::Unbounded);
-        let channels = listeners.by_channel.range::<[u8], _>(from);
-        let mut channels = channels.take_while(|(name, _)| name.starts_with(beginning));
-        let may_fit = |pattern: &[u8]| {
+    /// Returns `true` if any subscription may match a channel whose name starts with `channel_prefix`.
+    pub(crate) fn has_subscriber(&self, channel_prefix: &[u8]) -> bool {
+        let registry = self.0.lock();
+        let from = (Bound::Included(channel_prefix), Bound::Unbounded);
+        let channels = registry.by_channel.range::<[u8], _>(from);
+        let mut channels = channels.take_while(|(name, _)| name.starts_with(channel_prefix));
+        let may_match = |pattern: &[u8]| {
             let prefix = glob::prefix(pattern);
-            prefix.starts_with(beginning) || beginning.starts_with(prefix)
+            prefix.starts_with(channel_prefix) || channel_prefix.starts_with(prefix)
         };
-        channels.next().is_some() || listeners.by_pattern.keys().any(|pattern| may_fit(pattern))
+        channels.next().is_some() || registry.by_pattern.keys().any(|pattern| may_match(pattern))
     }
 }
 
@@ -220,15 +221,15 @@ impl Subscriber {
     pub(crate) fn new(channels: &Arc<Channels>) -> Self {
         let (sender, messages) = unbounded_channel();
         let unread = Arc::<AtomicUsize>::default();
-        let mut listeners = channels.0.lock();
-        listeners.last += 1;
-        let id = listeners.last;
+        let mut registry = channels.0.lock();
+        registry.last_id += 1;
+        let id = registry.last_id;
         let queue = Queue {
             messages: sender,
             unread: Arc::clone(&unread),
         };
-        listeners.queues.insert(id, queue);
-        drop(listeners);
+        registry.queues.insert(id, queue);
+        drop(registry);
         Self {
             id,
             messages,
@@ -239,48 +240,50 @@ impl Subscriber {
         }
     }
 
-    fn own(&mut self, by: By) -> &mut BTreeSet<Arc<[u8]>> {
+    fn set_mut(&mut self, by: SubscriptionKind) -> &mut BTreeSet<Arc<[u8]>> {
         match by {
-            By::Channel | By::Shard => &mut self.names,
-            By::Pattern => &mut self.patterns,
+            SubscriptionKind::Channel | SubscriptionKind::Shard => &mut self.names,
+            SubscriptionKind::Pattern => &mut self.patterns,
         }
     }
 
     /// Subscribes to a channel or pattern. Returns `false` if the subscription limit is reached.
-    pub(crate) fn subscribe(&mut self, by: By, name: &[u8]) -> bool {
+    pub(crate) fn subscribe(&mut self, by: SubscriptionKind, name: &[u8]) -> bool {
         if self.count() >= MAX_SUBSCRIPTIONS {
             return false;
         }
-        let (id, name) = (self.id, own_name(by, name));
-        let mut listeners = self.channels.0.lock();
-        listeners
+        let (id, name) = (self.id, internal_name(by, name));
+        let mut registry = self.channels.0.lock();
+        registry
             .changed
-            .insert((by == By::Pattern, Arc::clone(&name)));
-        listeners
+            .insert((by == SubscriptionKind::Pattern, Arc::clone(&name)));
+        registry
             .by(by)
             .entry(Arc::clone(&name))
             .or_default()
             .insert(id);
-        drop(listeners);
+        drop(registry);
         self.channels.1.notify_one();
-        self.own(by).insert(name);
+        self.set_mut(by).insert(name);
         true
     }
 
-    pub(crate) fn unsubscribe(&mut self, by: By, name: &[u8]) {
-        let name = own_name(by, name);
+    pub(crate) fn unsubscribe(&mut self, by: SubscriptionKind, name: &[u8]) {
+        let name = internal_name(by, name);
         self.channels.0.lock().remove(by, &name, self.id);
         self.channels.1.notify_one();
-        self.own(by).remove(&name);
+        self.set_mut(by).remove(&name);
     }
 
     /// Returns the client-visible names of the subscriptions of kind `by`.
-    pub(crate) fn names(&mut self, by: By) -> Vec<Arc<[u8]>> {
-        let is_own =
-            |name: &&Arc<[u8]>| by == By::Pattern || in_shard(name).is_some() == (by == By::Shard);
-        let names = self.own(by).iter().filter(is_own);
+    pub(crate) fn names(&mut self, by: SubscriptionKind) -> Vec<Arc<[u8]>> {
+        let is_of_kind = |name: &&Arc<[u8]>| {
+            by == SubscriptionKind::Pattern
+                || shard_name(name).is_some() == (by == SubscriptionKind::Shard)
+        };
+        let names = self.set_mut(by).iter().filter(is_of_kind);
         names
-            .map(|name| in_shard(name).unwrap_or(name).into())
+            .map(|name| shard_name(name).unwrap_or(name).into())
             .collect()
     }
 
@@ -290,24 +293,26 @@ impl Subscriber {
     }
 
     /// Returns the number of subscriptions of kind `by`.
-    pub(crate) fn count_of(&self, by: By) -> usize {
+    pub(crate) fn count_of(&self, by: SubscriptionKind) -> usize {
         let shards = self
             .names
             .range::<[u8], _>((Bound::Included(SHARD), Bound::Unbounded));
-        let shards = shards.take_while(|name| in_shard(name).is_some()).count();
+        let shards = shards.take_while(|name| shard_name(name).is_some()).count();
         match by {
-            By::Channel => self.names.len() - shards,
-            By::Pattern => self.patterns.len(),
-            By::Shard => shards,
+            SubscriptionKind::Channel => self.names.len() - shards,
+            SubscriptionKind::Pattern => self.patterns.len(),
+            SubscriptionKind::Shard => shards,
         }
     }
 
     /// Returns the count to report in a subscribe or unsubscribe reply. Shard channels are counted
     /// separately from channels and patterns.
-    pub(crate) fn told_count(&self, by: By) -> usize {
+    pub(crate) fn reported_count(&self, by: SubscriptionKind) -> usize {
         match by {
-            By::Shard => self.count_of(by),
-            By::Channel | By::Pattern => self.count_of(By::Channel) + self.count_of(By::Pattern),
+            SubscriptionKind::Shard => self.count_of(by),
+            SubscriptionKind::Channel | SubscriptionKind::Pattern => {
+                self.count_of(SubscriptionKind::Channel) + self.count_of(SubscriptionKind::Pattern)
+            }
         }
     }
 
@@ -329,15 +334,15 @@ impl Subscriber {
 
 impl Drop for Subscriber {
     fn drop(&mut self) {
-        let mut listeners = self.channels.0.lock();
-        listeners.queues.remove(&self.id);
+        let mut registry = self.channels.0.lock();
+        registry.queues.remove(&self.id);
         self.names
             .iter()
-            .for_each(|name| listeners.remove(By::Channel, name, self.id));
+            .for_each(|name| registry.remove(SubscriptionKind::Channel, name, self.id));
         self.patterns
             .iter()
-            .for_each(|name| listeners.remove(By::Pattern, name, self.id));
-        drop(listeners);
+            .for_each(|name| registry.remove(SubscriptionKind::Pattern, name, self.id));
+        drop(registry);
         self.channels.1.notify_one();
     }
 }
@@ -350,55 +355,59 @@ mod tests {
     async fn messages_come_by_channel_and_by_pattern() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
-        assert!(subscriber.subscribe(By::Channel, b"news"));
-        assert!(subscriber.subscribe(By::Pattern, b"n*"));
-        assert_eq!(channels.count_listeners(b"news"), 2);
+        assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));
+        assert!(subscriber.subscribe(SubscriptionKind::Pattern, b"n*"));
+        assert_eq!(channels.count_subscribers(b"news"), 2);
         channels.deliver(b"news", b"one");
-        assert_eq!(channels.count_listeners(b"other"), 0);
+        assert_eq!(channels.count_subscribers(b"other"), 0);
         assert_eq!(subscriber.next().await.unwrap().pattern, None);
         assert_eq!(
             subscriber.next().await.unwrap().pattern.as_deref(),
             Some(&b"n*"[..])
         );
-        assert!(channels.has_listener(b"new") && !channels.has_listener(b"other"));
-        subscriber.unsubscribe(By::Channel, b"news");
-        assert_eq!(channels.count_listeners(b"news"), 1);
+        assert!(channels.has_subscriber(b"new") && !channels.has_subscriber(b"other"));
+        subscriber.unsubscribe(SubscriptionKind::Channel, b"news");
+        assert_eq!(channels.count_subscribers(b"news"), 1);
         drop(subscriber);
-        assert_eq!(channels.count_listeners(b"news"), 0);
-        let listeners = channels.0.lock();
-        assert!(listeners.queues.is_empty() && listeners.by_channel.is_empty());
-        assert!(listeners.by_pattern.is_empty());
+        assert_eq!(channels.count_subscribers(b"news"), 0);
+        let registry = channels.0.lock();
+        assert!(registry.queues.is_empty() && registry.by_channel.is_empty());
+        assert!(registry.by_pattern.is_empty());
     }
 
     #[tokio::test]
     async fn channels_of_clusters_stand_apart() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
-        assert!(subscriber.subscribe(By::Shard, b"news"));
-        assert!(subscriber.subscribe(By::Pattern, b"*"));
-        let apart = own_name(By::Shard, b"news");
-        assert_eq!(channels.count_listeners(&apart), 1);
-        assert_eq!(channels.count_listeners(b"news"), 1);
-        assert_eq!(subscriber.names(By::Shard), [b"news"[..].into()]);
-        assert_eq!(subscriber.names(By::Channel), []);
+        assert!(subscriber.subscribe(SubscriptionKind::Shard, b"news"));
+        assert!(subscriber.subscribe(SubscriptionKind::Pattern, b"*"));
+        let shard = internal_name(SubscriptionKind::Shard, b"news");
+        assert_eq!(channels.count_subscribers(&shard), 1);
+        assert_eq!(channels.count_subscribers(b"news"), 1);
         assert_eq!(
-            [By::Shard, By::Channel].map(|by| subscriber.told_count(by)),
+            subscriber.names(SubscriptionKind::Shard),
+            [b"news"[..].into()]
+        );
+        assert_eq!(subscriber.names(SubscriptionKind::Channel), []);
+        assert_eq!(
+            [SubscriptionKind::Shard, SubscriptionKind::Channel]
+                .map(|by| subscriber.reported_count(by)),
             [1, 1]
         );
         let changed = channels.changed();
         assert_eq!(
             changed,
-            [((false, apart.clone()), 1), ((true, b"*"[..].into()), 1)]
+            [((false, shard.clone()), 1), ((true, b"*"[..].into()), 1)]
         );
-        subscriber.unsubscribe(By::Shard, b"news");
-        assert_eq!(channels.changed(), [((false, apart), 0)]);
+        subscriber.unsubscribe(SubscriptionKind::Shard, b"news");
+        assert_eq!(channels.changed(), [((false, shard), 0)]);
     }
 
     #[tokio::test]
     async fn a_subscriber_that_does_not_read_is_cut_off() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
-        assert!(subscriber.subscribe(By::Channel, b"news"));
+        assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));
         let text = vec![0; MAX_UNREAD / 4];
         (0..10).for_each(|_| channels.deliver(b"news", &text));
         let mut read = 0;

@@ -44,7 +44,7 @@ const TYPES: [(&str, u8, &str); 6] = [
 ];
 
 /// Maximum time that the store is expected to take to report a change.
-const LATE: Duration = Duration::from_secs(1);
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// The error returned for an unknown character in a `notify-keyspace-events` string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -60,18 +60,18 @@ pub(crate) struct EventKinds(u32);
 
 impl EventKinds {
     pub(crate) fn parse(letters: &str) -> Result<Self, NoNotifications> {
-        let mut wanted = 0;
+        let mut enabled = 0;
         for letter in letters.chars() {
-            let place = LETTERS
+            let index = LETTERS
                 .iter()
                 .position(|known| char::from(*known) == letter);
-            wanted |= match place {
-                Some(place) => 1 << place,
+            enabled |= match index {
+                Some(index) => 1 << index,
                 None if letter == 'A' => ALL,
                 None => return Err(NoNotifications(letter)),
             };
         }
-        Ok(Self(wanted))
+        Ok(Self(enabled))
     }
 
     pub(crate) fn text(self) -> String {
@@ -84,15 +84,15 @@ impl EventKinds {
             self.0
         };
         let letters = LETTERS.iter().enumerate();
-        let letters = letters.filter(|(place, _)| shown >> place & 1 == 1);
+        let letters = letters.filter(|(index, _)| shown >> index & 1 == 1);
         let all = has_all.then_some('A').into_iter();
         all.chain(letters.map(|(_, letter)| char::from(*letter)))
             .collect()
     }
 
     fn has(self, letter: u8) -> bool {
-        let place = LETTERS.iter().position(|known| *known == letter);
-        place.is_some_and(|place| self.0 >> place & 1 == 1)
+        let index = LETTERS.iter().position(|known| *known == letter);
+        index.is_some_and(|index| self.0 >> index & 1 == 1)
     }
 
     pub(crate) fn is_any(self) -> bool {
@@ -108,7 +108,7 @@ pub(crate) struct Events {
     is_on: AtomicBool,
     /// Keys whose events were published but whose changes the store has not yet reported, each with
     /// the number of those changes and the time of the latest.
-    told: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
+    published: Mutex<HashMap<Vec<u8>, (u64, Instant)>>,
 }
 
 /// The properties of a key from which events are derived.
@@ -121,27 +121,27 @@ struct State {
 }
 
 impl State {
-    fn of(r: Reader<'_>, name: &[u8]) -> Self {
+    fn read(r: Reader<'_>, name: &[u8]) -> Self {
         Self {
             kind: r.kind(name),
             deadline: r.deadline(name),
             len: r.values.key(&key_of(name)).map_or(0, |values| {
-                let places = values.shapes().filter_map(|shape| values.place(shape));
-                places.map(|place| place.children().len()).sum()
+                let nodes = values.shapes().filter_map(|shape| values.place(shape));
+                nodes.map(|node| node.children().len()).sum()
             }),
         }
     }
 }
 
 fn letter_of(kind: Option<&str>) -> u8 {
-    let own = TYPES.iter().find(|(name, ..)| Some(*name) == kind);
-    own.map_or(b'g', |(_, letter, _)| *letter)
+    let entry = TYPES.iter().find(|(name, ..)| Some(*name) == kind);
+    entry.map_or(b'g', |(_, letter, _)| *letter)
 }
 
-/// Returns the event that Redis emits for the key at index `place` among the keys of `command`.
+/// Returns the event that Redis emits for the key at index `index` among the keys of `command`.
 /// Expiry and deletion events are derived from the key's state instead.
-fn name_of_event(command: &'static str, place: usize, args: Arguments<'_>) -> Option<&'static str> {
-    Some(match (command, place) {
+fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Option<&'static str> {
+    Some(match (command, index) {
         ("set" | "setnx" | "mset" | "msetnx" | "getset" | "setex" | "psetex", _) => "set",
         ("incr" | "decr" | "decrby", _) => "incrby",
         ("bitfield", _) => "setbit",
@@ -179,7 +179,7 @@ fn name_of_event(command: &'static str, place: usize, args: Arguments<'_>) -> Op
 }
 
 /// Runs a write command, and records its events if notifications are active.
-pub(crate) fn noting<'k>(
+pub(crate) fn with_notifications<'k>(
     w: &mut Writer<'_, '_>,
     command: &'static str,
     args: Arguments<'_>,
@@ -190,52 +190,55 @@ pub(crate) fn noting<'k>(
         return run(w);
     }
     let names: Vec<&[u8]> = keys();
-    let before: Vec<State> = names.iter().map(|name| State::of(w.read(), name)).collect();
+    let before: Vec<State> = names
+        .iter()
+        .map(|name| State::read(w.read(), name))
+        .collect();
     let events = w.tx.events();
     run(w)?;
     if w.tx.events() == events {
         return Ok(());
     }
-    for (place, (name, before)) in names.into_iter().zip(before).enumerate() {
-        let after = State::of(w.read(), name);
-        let event = name_of_event(command, place, args);
+    for (index, (name, before)) in names.into_iter().zip(before).enumerate() {
+        let after = State::read(w.read(), name);
+        let event = name_of_event(command, index, args);
         if event.is_some() || before != after {
             w.effects.written.insert(name);
         }
         let events = &mut w.effects.events;
-        let mut note = |letter, event| events.push((name.to_vec(), (letter, event)));
-        let was_there = before.kind.is_some();
-        if !was_there && after.kind.is_some() {
-            note(b'n', "new");
+        let mut record = |letter, event| events.push((name.to_vec(), (letter, event)));
+        let existed = before.kind.is_some();
+        if !existed && after.kind.is_some() {
+            record(b'n', "new");
         }
-        if (was_there || after.kind.is_some())
+        if (existed || after.kind.is_some())
             // `SADD` re-adds an existing member so that it wins over a concurrent removal. That is
             // not an event.
             && (command != "sadd" || before.len != after.len)
             && let Some(event) = event
         {
             let kind = after.kind.as_deref().or(before.kind.as_deref());
-            let is_of_all = event.starts_with("rename") || matches!(event, "copy_to" | "restore");
-            note(if is_of_all { b'g' } else { letter_of(kind) }, event);
+            let is_generic = event.starts_with("rename") || matches!(event, "copy_to" | "restore");
+            record(if is_generic { b'g' } else { letter_of(kind) }, event);
         }
-        let sets_end = command.contains("ex") || command == "set";
+        let sets_expiry = command.contains("ex") || command == "set";
         if after.kind.is_none() {
-            if was_there && !command.starts_with("rename") {
-                note(b'g', "del");
+            if existed && !command.starts_with("rename") {
+                record(b'g', "del");
             }
         } else if after.deadline.is_some() {
-            if sets_end && before.deadline != after.deadline {
-                note(b'g', "expire");
+            if sets_expiry && before.deadline != after.deadline {
+                record(b'g', "expire");
             }
         } else if before.deadline.is_some() && ["persist", "getex"].contains(&command) {
-            note(b'g', "persist");
+            record(b'g', "persist");
         }
     }
     Ok(())
 }
 
 /// A transaction's `(key, event)` pairs, and the keys that it wrote.
-type Told = (Vec<(Vec<u8>, Event)>, Names);
+type CommittedEvents = (Vec<(Vec<u8>, Event)>, Names);
 
 impl Events {
     /// Returns `true` if a notifier is running.
@@ -244,48 +247,53 @@ impl Events {
     }
 
     /// Publishes a transaction's events, and records the keys that it wrote.
-    pub(crate) fn tell(&self, (events, written): Told, wanted: EventKinds, channels: &Channels) {
-        let (mut told, now) = (self.told.lock(), Instant::now());
-        if told.len() >= MAX_DUE {
-            told.clear();
+    pub(crate) fn publish(
+        &self,
+        (events, written): CommittedEvents,
+        enabled: EventKinds,
+        channels: &Channels,
+    ) {
+        let (mut published, now) = (self.published.lock(), Instant::now());
+        if published.len() >= MAX_DUE {
+            published.clear();
         }
         for name in written.iter() {
-            let told = told.entry(name.to_vec()).or_insert((0, now));
-            *told = (told.0 + 1, now);
+            let published = published.entry(name.to_vec()).or_insert((0, now));
+            *published = (published.0 + 1, now);
         }
-        drop(told);
+        drop(published);
         for (name, event) in &events {
-            tell(channels, wanted, name, *event);
+            publish_event(channels, enabled, name, *event);
         }
     }
 
     /// Subtracts `changes` from the published changes recorded for `name`. Returns `true` if some
     /// of the changes have not been published, or if the record is stale.
-    fn is_news(&self, name: &[u8], changes: u64) -> bool {
-        let mut all = self.told.lock();
-        let Some((told, at)) = all.get_mut(name) else {
+    fn has_unpublished(&self, name: &[u8], changes: u64) -> bool {
+        let mut all = self.published.lock();
+        let Some((published, at)) = all.get_mut(name) else {
             return true;
         };
-        let is_late = at.elapsed() > LATE;
-        let left = told.saturating_sub(changes);
-        let is_news = is_late || changes > *told;
-        *told = left;
-        if left == 0 || is_late {
+        let is_stale = at.elapsed() > MAX_REPORT_DELAY;
+        let left = published.saturating_sub(changes);
+        let has_unpublished = is_stale || changes > *published;
+        *published = left;
+        if left == 0 || is_stale {
             all.remove(name);
         }
-        is_news
+        has_unpublished
     }
 }
 
-fn tell(channels: &Channels, wanted: EventKinds, name: &[u8], (letter, event): Event) {
-    if !wanted.has(letter) {
+fn publish_event(channels: &Channels, enabled: EventKinds, name: &[u8], (letter, event): Event) {
+    if !enabled.has(letter) {
         return;
     }
-    if wanted.has(b'K') {
+    if enabled.has(b'K') {
         let channel = [b"__keyspace@0__:", name].concat();
         channels.deliver(&channel, event.as_bytes());
     }
-    if wanted.has(b'E') {
+    if enabled.has(b'E') {
         let channel = format!("__keyevent@0__:{event}");
         channels.deliver(channel.as_bytes(), name);
     }
@@ -297,11 +305,11 @@ pub(crate) struct Notifier {
     channels: Arc<Channels>,
     events: Arc<Events>,
     changes: KeyChanges,
-    wanted: EventKinds,
+    enabled: EventKinds,
     /// The snapshot taken when changes were last processed.
-    former: View,
+    previous: View,
     /// Keys already reported as expired, with their deadlines. The store deletes them later.
-    ended: BTreeMap<Name, u64>,
+    expired: BTreeMap<Name, u64>,
 }
 
 impl Notifier {
@@ -309,17 +317,17 @@ impl Notifier {
         store: &Store,
         channels: &Arc<Channels>,
         events: &Arc<Events>,
-        wanted: EventKinds,
+        enabled: EventKinds,
     ) -> Self {
         events.is_on.store(true, Ordering::Relaxed);
         let store = store.by_bytes();
         Self {
             channels: Arc::clone(channels),
             events: Arc::clone(events),
-            wanted,
+            enabled,
             changes: store.changes(b""),
-            former: store.view(),
-            ended: BTreeMap::new(),
+            previous: store.view(),
+            expired: BTreeMap::new(),
             store,
         }
     }
@@ -331,18 +339,18 @@ impl Notifier {
             let now = self.store.view();
             // If too many keys changed, skip them all. Notifications are best effort.
             let Changed::Keys(keys) = changed else {
-                self.former = now;
+                self.previous = now;
                 continue;
             };
             for (key, changes) in keys {
                 if let Some(name) = name_of_key(&key)
-                    && self.events.is_news(name, changes)
+                    && self.events.has_unpublished(name, changes)
                     && let Some(event) = self.event(&key, &now)
                 {
-                    tell(&self.channels, self.wanted, name, event);
+                    publish_event(&self.channels, self.enabled, name, event);
                 }
             }
-            self.former = now;
+            self.previous = now;
         }
     }
 
@@ -351,26 +359,26 @@ impl Notifier {
     fn event(&mut self, key: &Name, now: &View) -> Option<Event> {
         let (wall, key_bytes) = (wall(), key.as_bytes());
         if let Some(kind) = now.values(wall).shapes(key_bytes).next().map(name_of) {
-            self.ended.remove(key);
+            self.expired.remove(key);
             // The store may report a change that happened before the notifier started.
             let state = |view: &View| state(view.values(wall), key_bytes);
-            if state(now) == state(&self.former) {
+            if state(now) == state(&self.previous) {
                 return None;
             }
-            let own = TYPES.iter().find(|(name, ..)| *name == kind);
-            return own.map(|(_, letter, event)| (*letter, *event));
+            let entry = TYPES.iter().find(|(name, ..)| *name == kind);
+            return entry.map(|(_, letter, event)| (*letter, *event));
         }
         // Read at time 0 to include keys that have expired but are not yet deleted.
-        let former = self.former.values(0).key(key_bytes)?;
-        former.shapes().next()?;
-        match former.deadline().filter(|at| *at <= wall) {
+        let previous = self.previous.values(0).key(key_bytes)?;
+        previous.shapes().next()?;
+        match previous.deadline().filter(|at| *at <= wall) {
             None => Some((b'g', "del")),
-            Some(at) if self.ended.get(key) == Some(&at) => None,
+            Some(at) if self.expired.get(key) == Some(&at) => None,
             Some(at) => {
-                if self.ended.len() >= MAX_DUE {
-                    self.ended.clear();
+                if self.expired.len() >= MAX_DUE {
+                    self.expired.clear();
                 }
-                self.ended.insert(key.clone(), at);
+                self.expired.insert(key.clone(), at);
                 Some((b'x', "expired"))
             }
         }

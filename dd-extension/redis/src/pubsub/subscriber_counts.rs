@@ -8,7 +8,7 @@ use crdt_core::{LwwMap, LwwMapView};
 use tokio::time::sleep;
 
 use crate::keyspace::Reader;
-use crate::pubsub::channels::{By, Channels, fits};
+use crate::pubsub::channels::{Channels, SubscriptionKind, pattern_matches};
 use dd_store::Store;
 use dd_store::{Keys, OwnedKeys, StoreError};
 
@@ -16,35 +16,35 @@ use dd_store::{Keys, OwnedKeys, StoreError};
 type Counts = LwwMap<Vec<u8>, u64>;
 
 /// The key prefix for the counts. Redis clients can't access these keys.
-static FAMILY: OwnedKeys<Counts> = Keys::owned("\u{1}\u{2}listeners/");
+static COUNT_KEYS: OwnedKeys<Counts> = Keys::owned("\u{1}\u{2}listeners/");
 const CHANNELS: &str = "channels";
 const PATTERNS: &str = "patterns";
 
 /// Minimum interval between two updates of this node's counts.
-const PAUSE: Duration = Duration::from_millis(20);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Publishes this node's subscriber counts whenever they change. Never returns.
-pub(crate) async fn tell(store: Store, channels: Arc<Channels>) {
+pub(crate) async fn publish(store: Store, channels: Arc<Channels>) {
     loop {
-        channels.news().await;
+        channels.wait_for_change().await;
         let permit = store.by_bytes().write_permit().await;
         if let Err(error) = write(&store, &channels) {
             log!(target: "subscriber_counts", debug, %error, "other nodes don't know how many clients listen here");
         }
         drop(permit);
-        sleep(PAUSE).await;
+        sleep(PUBLISH_INTERVAL).await;
     }
 }
 
 fn write(store: &Store, channels: &Channels) -> Result<(), StoreError> {
     let changed = channels.changed();
-    for (rest, is_pattern) in [(CHANNELS, false), (PATTERNS, true)] {
-        let mut changed = changed.iter().filter(|((own, _), _)| *own == is_pattern);
+    for (suffix, is_pattern) in [(CHANNELS, false), (PATTERNS, true)] {
+        let mut changed = changed.iter().filter(|((kind, _), _)| *kind == is_pattern);
         let mut next = changed.next();
         if next.is_none() {
             continue;
         }
-        let key = store.own(&FAMILY, rest)?;
+        let key = store.own(&COUNT_KEYS, suffix)?;
         store.update(&key, |counts| {
             while let Some(((_, name), count)) = next {
                 if *count == 0 {
@@ -60,43 +60,45 @@ fn write(store: &Store, channels: &Channels) -> Result<(), StoreError> {
 }
 
 /// Returns the channel or pattern counts of every node except `node`.
-fn others<'a>(
+fn remote_counts<'a>(
     r: Reader<'a>,
     node: &str,
-    by: By,
+    by: SubscriptionKind,
 ) -> impl Iterator<Item = LwwMapView<'a, Vec<u8>, u64>> {
-    let rest = if by == By::Pattern {
+    let suffix = if by == SubscriptionKind::Pattern {
         PATTERNS
     } else {
         CHANNELS
     };
-    let family = FAMILY.prefix().as_bytes();
-    let own = format!("{}{}/", FAMILY.prefix(), node);
-    let keys = r.values.keys(std::ops::Bound::Included(family));
-    let keys = keys.take_while(move |key| key.starts_with(family));
-    let keys =
-        keys.filter(move |key| !key.starts_with(own.as_bytes()) && key.ends_with(rest.as_bytes()));
+    let prefix = COUNT_KEYS.prefix().as_bytes();
+    let local = format!("{}{}/", COUNT_KEYS.prefix(), node);
+    let keys = r.values.keys(std::ops::Bound::Included(prefix));
+    let keys = keys.take_while(move |key| key.starts_with(prefix));
+    let keys = keys
+        .filter(move |key| !key.starts_with(local.as_bytes()) && key.ends_with(suffix.as_bytes()));
     keys.map(move |key| r.values.view::<Counts>(key))
 }
 
 /// Returns the number of subscriptions on other nodes that match `channel`, including patterns.
-pub(crate) fn elsewhere(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
-    let patterns = others(r, node, By::Pattern).flat_map(|counts| counts.iter());
-    let fitting = patterns.filter(|(pattern, _)| fits(pattern, channel));
-    let fitting = fitting.filter_map(|(_, count)| count.ok());
-    named_elsewhere(r, node, channel) + fitting.map(|count| count as usize).sum::<usize>()
+pub(crate) fn remote_subscriptions(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
+    let patterns =
+        remote_counts(r, node, SubscriptionKind::Pattern).flat_map(|counts| counts.iter());
+    let matching = patterns.filter(|(pattern, _)| pattern_matches(pattern, channel));
+    let matching = matching.filter_map(|(_, count)| count.ok());
+    remote_channel_subscribers(r, node, channel)
+        + matching.map(|count| count as usize).sum::<usize>()
 }
 
 /// Returns the number of subscribers to `channel` on other nodes, excluding patterns.
-pub(crate) fn named_elsewhere(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
-    let counts =
-        others(r, node, By::Channel).filter_map(|counts| counts.get(channel).ok().flatten());
+pub(crate) fn remote_channel_subscribers(r: Reader<'_>, node: &str, channel: &[u8]) -> usize {
+    let counts = remote_counts(r, node, SubscriptionKind::Channel)
+        .filter_map(|counts| counts.get(channel).ok().flatten());
     counts.map(|count| count as usize).sum()
 }
 
 /// Returns the channels or patterns that have subscribers on other nodes.
-pub(crate) fn names_elsewhere(r: Reader<'_>, node: &str, by: By) -> Vec<Vec<u8>> {
-    others(r, node, by)
+pub(crate) fn remote_names(r: Reader<'_>, node: &str, by: SubscriptionKind) -> Vec<Vec<u8>> {
+    remote_counts(r, node, by)
         .flat_map(|counts| counts.keys())
         .collect()
 }

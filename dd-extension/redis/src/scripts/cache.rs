@@ -30,7 +30,7 @@ pub(super) fn hex(digest: &Digest) -> String {
 }
 
 /// Parses a hexadecimal digest, ignoring case.
-pub(super) fn named(text: &[u8]) -> Option<Digest> {
+pub(super) fn parse_digest(text: &[u8]) -> Option<Digest> {
     let ((pairs, []), 40) = (text.as_chunks::<2>(), text.len()) else {
         return None;
     };
@@ -49,10 +49,10 @@ pub(crate) struct Script {
     /// The source, without the shebang.
     pub(crate) code: Vec<u8>,
     /// Whether the shebang has the `no-writes` flag.
-    pub(crate) reads_only: bool,
+    pub(crate) is_read_only: bool,
     /// Whether the shebang allows the script to run when the server is out of memory. `None` if
     /// there is no shebang, in which case individual commands are rejected instead.
-    pub(crate) ignores_memory: Option<bool>,
+    pub(crate) allows_oom: Option<bool>,
 }
 
 impl Script {
@@ -64,18 +64,18 @@ impl Script {
         let mut script = Self {
             digest: digest(text),
             code: text.to_vec(),
-            reads_only: false,
-            ignores_memory: None,
+            is_read_only: false,
+            allows_oom: None,
         };
         if !text.starts_with(b"#!") {
             return Ok(script);
         }
         let end = text.iter().position(|byte| *byte == b'\n');
-        let end = end.ok_or(ErrorReply::of("ERR Invalid script shebang"))?;
+        let end = end.ok_or(ErrorReply::from_static("ERR Invalid script shebang"))?;
         // Keep the newline, so that line numbers do not change.
         script.code.drain(..end);
         let line = String::from_utf8_lossy(&text[..end]);
-        script.ignores_memory = Some(false);
+        script.allows_oom = Some(false);
         let mut words = line.split_whitespace();
         let engine = words.next().unwrap_or_default();
         if engine != "#!lua" {
@@ -90,10 +90,10 @@ impl Script {
             for flag in flags.split(',').filter(|flag| !flag.is_empty()) {
                 match flag {
                     "no-writes" => {
-                        script.reads_only = true;
-                        script.ignores_memory = Some(true);
+                        script.is_read_only = true;
+                        script.allows_oom = Some(true);
                     }
-                    "allow-oom" => script.ignores_memory = Some(true),
+                    "allow-oom" => script.allows_oom = Some(true),
                     // These flags only apply to Redis replicas and Redis Cluster.
                     "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                     flag => {
@@ -113,10 +113,10 @@ impl Script {
 
 /// A bounded script cache with second-chance eviction.
 #[derive(Debug, Default)]
-pub(super) struct Cache(Mutex<Known>);
+pub(super) struct Cache(Mutex<Entries>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct Entries {
     scripts: HashMap<Digest, (Arc<Script>, bool)>,
     /// The order in which scripts are considered for eviction.
     order: VecDeque<Digest>,
@@ -125,8 +125,8 @@ struct Known {
 
 impl Cache {
     pub(super) fn get(&self, digest: &Digest) -> Option<Arc<Script>> {
-        let mut known = self.0.lock();
-        let (script, is_used) = known.scripts.get_mut(digest)?;
+        let mut entries = self.0.lock();
+        let (script, is_used) = entries.scripts.get_mut(digest)?;
         *is_used = true;
         Some(Arc::clone(script))
     }
@@ -136,26 +136,26 @@ impl Cache {
     }
 
     pub(super) fn add(&self, script: &Arc<Script>) {
-        let mut known = self.0.lock();
+        let mut entries = self.0.lock();
         let entry = (Arc::clone(script), false);
-        if known.scripts.insert(script.digest, entry).is_some() {
+        if entries.scripts.insert(script.digest, entry).is_some() {
             return;
         }
-        known.order.push_back(script.digest);
-        known.bytes += script.code.len();
-        while known.order.len() > MAX_SCRIPTS || known.bytes > MAX_SCRIPTS_BYTES {
-            known.forget_one();
+        entries.order.push_back(script.digest);
+        entries.bytes += script.code.len();
+        while entries.order.len() > MAX_SCRIPTS || entries.bytes > MAX_SCRIPTS_BYTES {
+            entries.evict_one();
         }
     }
 
     pub(super) fn clear(&self) {
-        *self.0.lock() = Known::default();
+        *self.0.lock() = Entries::default();
     }
 }
 
-impl Known {
+impl Entries {
     /// Evicts the first script that has not been used since it was last considered.
-    fn forget_one(&mut self) {
+    fn evict_one(&mut self) {
         while let Some(digest) = self.order.pop_front() {
             match self.scripts.get_mut(&digest) {
                 Some((_, is_used)) if *is_used => {
@@ -163,8 +163,8 @@ impl Known {
                     self.order.push_back(digest);
                 }
                 _ => {
-                    let gone = self.scripts.remove(&digest);
-                    self.bytes -= gone.map_or(0, |(script, _)| script.code.len());
+                    let evicted = self.scripts.remove(&digest);
+                    self.bytes -= evicted.map_or(0, |(script, _)| script.code.len());
                     return;
                 }
             }
@@ -184,9 +184,12 @@ mod tests {
     fn digests_are_read_as_they_are_written() {
         let digest = digest(b"return 1");
         assert_eq!(hex(&digest), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
-        assert_eq!(named(hex(&digest).to_uppercase().as_bytes()), Some(digest));
-        assert_eq!(named(b"abc"), None);
-        assert_eq!(named("ü".repeat(20).as_bytes()), None);
+        assert_eq!(
+            parse_digest(hex(&digest).to_uppercase().as_bytes()),
+            Some(digest)
+        );
+        assert_eq!(parse_digest(b"abc"), None);
+        assert_eq!(parse_digest("ü".repeat(20).as_bytes()), None);
     }
 
     #[test]

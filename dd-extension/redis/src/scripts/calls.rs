@@ -3,15 +3,15 @@
 use mlua::{Lua, Table, Value};
 use smallvec::SmallVec;
 
-use super::fault::{NO_MEMORY, number_of, refused};
-use super::numbers::general;
+use super::fault::{OUT_OF_MEMORY, number_of, reply_error};
+use super::numbers::format_g;
 use super::{Call, convert};
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
-use crate::protocol::requests::Words;
+use crate::protocol::requests::Argv;
 
 /// Initial size of the argument buffer in bytes, which is enough for most commands.
-const USUAL: usize = 128;
+const INITIAL_CAPACITY: usize = 128;
 
 /// Runs the commands of one script invocation, reusing its buffers.
 pub(super) struct Calls<'c> {
@@ -25,12 +25,12 @@ impl<'c> Calls<'c> {
     pub(super) fn new(call: &'c mut Call<'c>) -> Self {
         Self {
             call,
-            bytes: Vec::with_capacity(USUAL),
+            bytes: Vec::with_capacity(INITIAL_CAPACITY),
             reply: Reply::default(),
         }
     }
 
-    /// Runs the command in `words` and returns its reply as a Lua value. A command error is
+    /// Runs the command in `argv` and returns its reply as a Lua value. A command error is
     /// returned as a table if `catches` is set, and raised otherwise.
     pub(super) fn call(
         &mut self,
@@ -38,18 +38,18 @@ impl<'c> Calls<'c> {
         protocol: Protocol,
         catches: bool,
         count: usize,
-        words: &Table,
+        argv: &Table,
     ) -> mlua::Result<Value> {
         self.reply.clear();
         self.reply.protocol = protocol;
         self.bytes.clear();
         let mut ends = SmallVec::<[usize; 8]>::new();
         for at in 1..=count {
-            match words.raw_get(at)? {
+            match argv.raw_get(at)? {
                 Value::String(text) => self.bytes.extend_from_slice(&text.as_bytes()),
                 // 17 significant digits represent any double exactly.
                 other => match number_of(&other) {
-                    Some(number) => self.bytes.extend(general(number, 17).into_bytes()),
+                    Some(number) => self.bytes.extend(format_g(number, 17).into_bytes()),
                     None => break,
                 },
             }
@@ -58,7 +58,7 @@ impl<'c> Calls<'c> {
         let ends = Some(&ends[..]).filter(|ends| ends.len() == count);
         match self.run(ends) {
             Ok(()) if self.reply.is_too_large() => {
-                Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()))
+                Err(mlua::Error::MemoryError(OUT_OF_MEMORY.to_owned()))
             }
             Ok(()) => convert::value(lua, protocol, &mut self.reply.bytes()),
             Err(error) if catches => {
@@ -67,14 +67,14 @@ impl<'c> Calls<'c> {
                 table.raw_set("ignore_error_stats_update", true)?;
                 Ok(Value::Table(table))
             }
-            Err(error) => Err(refused(error.to_string())),
+            Err(error) => Err(reply_error(error.to_string())),
         }
     }
 
     /// Runs the buffered command. `ends` holds the end offset of each argument, or is `None` if an
     /// argument was neither a string nor a number.
     fn run(&mut self, ends: Option<&[usize]>) -> Result<(), ErrorReply> {
-        let ends = ends.ok_or(ErrorReply::of(
+        let ends = ends.ok_or(ErrorReply::from_static(
             "ERR Lua redis lib command arguments must be strings or integers",
         ))?;
         if ends.is_empty() {
@@ -83,8 +83,8 @@ impl<'c> Calls<'c> {
             ));
         }
         let mut start = 0;
-        let word = |end: &usize| &self.bytes[std::mem::replace(&mut start, *end)..*end];
-        let words: Words<'_> = ends.iter().map(word).collect();
-        (self.call)(&words, &mut self.reply)
+        let arg = |end: &usize| &self.bytes[std::mem::replace(&mut start, *end)..*end];
+        let argv: Argv<'_> = ends.iter().map(arg).collect();
+        (self.call)(&argv, &mut self.reply)
     }
 }

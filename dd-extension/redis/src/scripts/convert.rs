@@ -2,23 +2,23 @@
 
 use mlua::{IntoLua, Lua, Table, Value};
 
-use super::fault::{MAX_DEPTH, number_of, refused};
+use super::fault::{MAX_DEPTH, number_of, reply_error};
 use crate::number::float;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 
 /// Parses one reply from the front of `rest` into a Lua value.
 pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Result<Value> {
-    let damaged = || refused("ERR a reply can't be read");
-    let end = memchr::memchr(b'\n', rest).ok_or_else(damaged)?;
-    let (line, behind) = rest.split_at(end + 1);
-    *rest = behind;
+    let malformed = || reply_error("ERR a reply can't be read");
+    let end = memchr::memchr(b'\n', rest).ok_or_else(malformed)?;
+    let (line, tail) = rest.split_at(end + 1);
+    *rest = tail;
     let [kind, text @ .., b'\r', b'\n'] = line else {
-        return Err(damaged());
+        return Err(malformed());
     };
-    let number = || float(text).ok_or_else(damaged);
+    let number = || float(text).ok_or_else(malformed);
     // RESP2 nulls become `false`, a convention that predates the use of `nil`.
-    let nothing = match protocol {
+    let null = match protocol {
         Protocol::Resp2 => Value::Boolean(false),
         Protocol::Resp3 => Value::Nil,
     };
@@ -30,15 +30,15 @@ pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Re
         b'#' => Ok(Value::Boolean(text == b"t")),
         b'(' => field(lua, "big_number", text_of(lua, text)?),
         b'_' => Ok(Value::Nil),
-        b'$' | b'=' | b'*' | b'~' | b'>' | b'%' if text == b"-1" => Ok(nothing),
+        b'$' | b'=' | b'*' | b'~' | b'>' | b'%' if text == b"-1" => Ok(null),
         b'$' | b'=' => {
             let len = number()? as usize;
-            let (text, behind) = rest.split_at_checked(len).ok_or_else(damaged)?;
-            *rest = behind.get(2..).ok_or_else(damaged)?;
+            let (text, tail) = rest.split_at_checked(len).ok_or_else(malformed)?;
+            *rest = tail.get(2..).ok_or_else(malformed)?;
             if *kind == b'$' {
                 return text_of(lua, text);
             }
-            let (format, text) = text.split_at_checked(4).ok_or_else(damaged)?;
+            let (format, text) = text.split_at_checked(4).ok_or_else(malformed)?;
             let parts = lua.create_table()?;
             parts.raw_set("format", text_of(lua, &format[..3])?)?;
             parts.raw_set("string", text_of(lua, text)?)?;
@@ -69,7 +69,7 @@ pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Re
             let name = if is_map { "map" } else { "set" };
             field(lua, name, Value::Table(table))
         }
-        _ => Err(damaged()),
+        _ => Err(malformed()),
     }
 }
 
@@ -92,20 +92,20 @@ pub(super) fn write(
     reply: &mut Reply,
 ) -> mlua::Result<()> {
     match value {
-        Value::String(text) => reply.bytes_of(&text.as_bytes()),
-        Value::Integer(number) => reply.number(*number),
+        Value::String(text) => reply.bulk(&text.as_bytes()),
+        Value::Integer(number) => reply.integer(*number),
         // Out-of-range values become `i64::MIN`, like a C cast on most processors.
-        Value::Number(number) => reply.number(match number {
+        Value::Number(number) => reply.integer(match number {
             number if (-9.3e18..9.2e18).contains(number) => *number as i64,
             _ => i64::MIN,
         }),
-        Value::Boolean(is_so) if protocol == Protocol::Resp3 => reply.truth(*is_so),
-        Value::Boolean(true) => reply.number(1),
+        Value::Boolean(is_true) if protocol == Protocol::Resp3 => reply.boolean(*is_true),
+        Value::Boolean(true) => reply.integer(1),
         Value::Table(_) if depth == MAX_DEPTH => {
             reply.error(&ErrorReply::new("ERR reached lua stack limit"));
         }
         Value::Table(table) => return write_table(table, protocol, depth + 1, reply),
-        _ => reply.nothing(),
+        _ => reply.null(),
     }
     Ok(())
 }
@@ -122,7 +122,7 @@ fn write_table(
         return Ok(());
     }
     if let Value::String(text) = special("ok")? {
-        reply.word_of(&text.as_bytes());
+        reply.simple_bytes(&text.as_bytes());
         return Ok(());
     }
     if let Some(number) = number_of(&special("double")?) {
@@ -156,7 +156,7 @@ fn write_table(
     while !table.raw_get::<Value>(len + 1)?.is_nil() {
         len += 1;
     }
-    reply.list(len);
+    reply.array(len);
     for at in 1..=len {
         write(&table.raw_get(at)?, protocol, depth, reply)?;
     }

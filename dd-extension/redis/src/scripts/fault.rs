@@ -9,16 +9,16 @@ pub(super) const PRELUDE: &str = "=redis";
 pub(super) const MAX_DEPTH: usize = 200;
 
 /// Lua's out-of-memory error message.
-pub(super) const NO_MEMORY: &str = "not enough memory";
+pub(super) const OUT_OF_MEMORY: &str = "not enough memory";
 
 /// An error whose message is a complete Redis error reply. Other errors hold only a description.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Refused(pub(super) String);
+pub(super) struct ReplyError(pub(super) String);
 
 /// Creates an error that aborts the script with the reply `text`, unless the script catches it.
-pub(super) fn refused(text: impl Into<String>) -> Error {
-    Error::external(Refused(text.into()))
+pub(super) fn reply_error(text: impl Into<String>) -> Error {
+    Error::external(ReplyError(text.into()))
 }
 
 /// Creates a library function error, prefixed with the caller's location.
@@ -29,18 +29,18 @@ pub(super) fn fault(lua: &Lua, text: impl AsRef<str>) -> Error {
 /// Returns the location of the current library function's caller, or `None` if it has no source
 /// line, as in `pcall(f)`.
 fn caller(lua: &Lua) -> Option<String> {
-    let place = lua.inspect_stack(1, |caller| {
+    let location = lua.inspect_stack(1, |caller| {
         let source = caller.source().short_src?.into_owned();
         Some(format!("{source}:{}: ", caller.current_line()?))
     });
-    place.flatten()
+    location.flatten()
 }
 
 /// Returns the chunk name and line number at which the script is currently executing.
 pub(super) fn line(lua: &Lua) -> Option<(String, usize)> {
     /// Limit on the stack levels to search. Some library functions call others.
-    const DEEPEST: usize = 20;
-    (1..DEEPEST)
+    const MAX_LEVELS: usize = 20;
+    (1..MAX_LEVELS)
         .map_while(|level| {
             lua.inspect_stack(level, |function| {
                 let source = function.source().source?.into_owned();
@@ -63,21 +63,21 @@ pub(super) fn cause(error: &Error) -> &Error {
 pub(super) fn text(error: &Error) -> String {
     match cause(error) {
         Error::RuntimeError(text) => text.clone(),
-        Error::MemoryError(_) => NO_MEMORY.to_owned(),
+        Error::MemoryError(_) => OUT_OF_MEMORY.to_owned(),
         error => error.to_string(),
     }
 }
 
 /// The arguments passed to a library function.
-pub(super) struct Given<'a> {
+pub(super) struct LuaArgs<'a> {
     pub(super) lua: &'a Lua,
     /// The function's name, for error messages.
     pub(super) name: &'static str,
     pub(super) values: MultiValue,
 }
 
-impl Given<'_> {
-    pub(super) fn wrong(&self, at: usize, text: impl AsRef<str>) -> Error {
+impl LuaArgs<'_> {
+    pub(super) fn bad_argument(&self, at: usize, text: impl AsRef<str>) -> Error {
         let (at, text, caller) = (at + 1, text.as_ref(), caller(self.lua));
         let name = if caller.is_some() { self.name } else { "?" };
         let caller = caller.unwrap_or_default();
@@ -89,7 +89,7 @@ impl Given<'_> {
             None => "no value",
             Some(value) => type_name(value),
         };
-        self.wrong(at, format!("{what} expected, got {found}"))
+        self.bad_argument(at, format!("{what} expected, got {found}"))
     }
 
     pub(super) fn get(&self, at: usize) -> Option<&Value> {
@@ -116,9 +116,9 @@ impl Given<'_> {
         number.ok_or_else(|| self.expected(at, "number"))
     }
 
-    pub(super) fn number_or(&self, at: usize, usual: f64) -> mlua::Result<f64> {
+    pub(super) fn number_or(&self, at: usize, default: f64) -> mlua::Result<f64> {
         match self.get(at) {
-            None => Ok(usual),
+            None => Ok(default),
             Some(_) => self.number(at),
         }
     }

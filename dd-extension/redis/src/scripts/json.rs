@@ -5,47 +5,51 @@ use std::rc::Rc;
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
-use super::fault::{Given, MAX_DEPTH, fault, number_of, type_name};
+use super::fault::{LuaArgs, MAX_DEPTH, fault, number_of, type_name};
 use super::json_read::{Settings, decode};
-use super::numbers::general;
+use super::numbers::format_g;
 use super::strings::check_len;
-use super::watchdog::Watch;
+use super::watchdog::Watchdog;
 
 type Shared = Rc<Cell<Settings>>;
 
 /// Creates the library table. Its functions share `settings`, which persist between calls.
-pub(super) fn library(lua: &Lua, watch: &Rc<Watch>, settings: &Shared) -> mlua::Result<Table> {
+pub(super) fn library(
+    lua: &Lua,
+    watchdog: &Rc<Watchdog>,
+    settings: &Shared,
+) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("_NAME", "cjson")?;
     table.raw_set("_VERSION", "2.1.0")?;
     table.raw_set("null", Value::NULL)?;
-    type Function = fn(&Given<'_>, &Rc<Watch>, &Shared) -> mlua::Result<MultiValue>;
+    type Function = fn(&LuaArgs<'_>, &Rc<Watchdog>, &Shared) -> mlua::Result<MultiValue>;
     let functions: [(&'static str, Function); 10] = [
-        ("encode", |given, watch, settings| {
+        ("encode", |args, watchdog, settings| {
             let mut out = Vec::new();
-            let value = given.values.front().filter(|_| given.values.len() == 1);
+            let value = args.values.front().filter(|_| args.values.len() == 1);
             let value = value
                 .cloned()
-                .ok_or_else(|| given.wrong(0, "expected 1 argument"))?;
+                .ok_or_else(|| args.bad_argument(0, "expected 1 argument"))?;
             Writer {
-                lua: given.lua,
-                watch,
+                lua: args.lua,
+                watchdog,
                 settings: settings.get(),
                 out: &mut out,
             }
             .value(&value, 0)?;
-            one(given.lua, given.lua.create_string(&out)?)
+            one(args.lua, args.lua.create_string(&out)?)
         }),
-        ("decode", |given, watch, settings| {
-            let text = given.string(0)?;
-            let value = decode(given.lua, watch, settings.get(), &text.as_bytes())?;
-            one(given.lua, value)
+        ("decode", |args, watchdog, settings| {
+            let text = args.string(0)?;
+            let value = decode(args.lua, watchdog, settings.get(), &text.as_bytes())?;
+            one(args.lua, value)
         }),
-        ("encode_sparse_array", |given, _, settings| {
+        ("encode_sparse_array", |args, _, settings| {
             let mut new = settings.get();
-            new.sparse_becomes_object = flag(given, 0, new.sparse_becomes_object)?;
-            new.sparse_ratio = given.number_or(1, new.sparse_ratio)?;
-            new.sparse_safe = given.number_or(2, new.sparse_safe)?;
+            new.sparse_becomes_object = flag(args, 0, new.sparse_becomes_object)?;
+            new.sparse_ratio = args.number_or(1, new.sparse_ratio)?;
+            new.sparse_safe = args.number_or(2, new.sparse_safe)?;
             settings.set(new);
             Ok(MultiValue::from_iter([
                 Value::Boolean(new.sparse_becomes_object),
@@ -53,39 +57,39 @@ pub(super) fn library(lua: &Lua, watch: &Rc<Watch>, settings: &Shared) -> mlua::
                 Value::Number(new.sparse_safe),
             ]))
         }),
-        ("encode_max_depth", |given, _, settings| {
-            set(given, settings, usize::MAX, |all| &mut all.write_depth)
+        ("encode_max_depth", |args, _, settings| {
+            set(args, settings, usize::MAX, |all| &mut all.write_depth)
         }),
-        ("decode_max_depth", |given, _, settings| {
-            set(given, settings, usize::MAX, |all| &mut all.read_depth)
+        ("decode_max_depth", |args, _, settings| {
+            set(args, settings, usize::MAX, |all| &mut all.read_depth)
         }),
-        ("encode_number_precision", |given, _, settings| {
-            set(given, settings, 14, |all| &mut all.digits)
+        ("encode_number_precision", |args, _, settings| {
+            set(args, settings, 14, |all| &mut all.digits)
         }),
         // Accepted for compatibility. We do not reuse the encode buffer.
-        ("encode_keep_buffer", |given, _, _| {
-            one(given.lua, flag(given, 0, true)?)
+        ("encode_keep_buffer", |args, _, _| {
+            one(args.lua, flag(args, 0, true)?)
         }),
-        ("encode_invalid_numbers", |given, _, settings| {
+        ("encode_invalid_numbers", |args, _, settings| {
             let mut new = settings.get();
-            new.writes_invalid = flag(given, 0, new.writes_invalid)?;
+            new.writes_invalid = flag(args, 0, new.writes_invalid)?;
             settings.set(new);
-            one(given.lua, new.writes_invalid)
+            one(args.lua, new.writes_invalid)
         }),
-        ("decode_invalid_numbers", |given, _, settings| {
+        ("decode_invalid_numbers", |args, _, settings| {
             let mut new = settings.get();
-            new.reads_invalid = flag(given, 0, new.reads_invalid)?;
+            new.reads_invalid = flag(args, 0, new.reads_invalid)?;
             settings.set(new);
-            one(given.lua, new.reads_invalid)
+            one(args.lua, new.reads_invalid)
         }),
-        ("new", |given, watch, _| {
-            one(given.lua, library(given.lua, watch, &Rc::default())?)
+        ("new", |args, watchdog, _| {
+            one(args.lua, library(args.lua, watchdog, &Rc::default())?)
         }),
     ];
     for (name, function) in functions {
-        let (watch, settings) = (Rc::clone(watch), Rc::clone(settings));
+        let (watchdog, settings) = (Rc::clone(watchdog), Rc::clone(settings));
         let function = lua.create_function(move |lua, values| {
-            function(&Given { lua, name, values }, &watch, &settings)
+            function(&LuaArgs { lua, name, values }, &watchdog, &settings)
         })?;
         table.raw_set(name, function)?;
     }
@@ -96,43 +100,43 @@ fn one(lua: &Lua, value: impl IntoLua) -> mlua::Result<MultiValue> {
     Ok(MultiValue::from_iter([value.into_lua(lua)?]))
 }
 
-fn flag(given: &Given<'_>, at: usize, usual: bool) -> mlua::Result<bool> {
-    match given.get(at) {
-        None => Ok(usual),
-        Some(Value::Boolean(is_so)) => Ok(*is_so),
+fn flag(args: &LuaArgs<'_>, at: usize, default: bool) -> mlua::Result<bool> {
+    match args.get(at) {
+        None => Ok(default),
+        Some(Value::Boolean(is_true)) => Ok(*is_true),
         Some(Value::String(text)) if &*text.as_bytes() == b"on" => Ok(true),
         Some(Value::String(text)) if &*text.as_bytes() == b"off" => Ok(false),
-        Some(_) => Err(given.wrong(at, "invalid option")),
+        Some(_) => Err(args.bad_argument(at, "invalid option")),
     }
 }
 
 fn set(
-    given: &Given<'_>,
+    args: &LuaArgs<'_>,
     settings: &Shared,
-    most: usize,
+    max: usize,
     field: fn(&mut Settings) -> &mut usize,
 ) -> mlua::Result<MultiValue> {
     let mut new = settings.get();
     let field = field(&mut new);
-    let number = given.number_or(0, *field as f64)?;
-    if !(1.0..=most as f64).contains(&number) {
-        let text = format!("expected integer between 1 and {most}");
-        return Err(given.wrong(0, text));
+    let number = args.number_or(0, *field as f64)?;
+    if !(1.0..=max as f64).contains(&number) {
+        let text = format!("expected integer between 1 and {max}");
+        return Err(args.bad_argument(0, text));
     }
     *field = number as usize;
     settings.set(new);
-    one(given.lua, number)
+    one(args.lua, number)
 }
 
 struct Writer<'a> {
     lua: &'a Lua,
-    watch: &'a Watch,
+    watchdog: &'a Watchdog,
     settings: Settings,
     out: &'a mut Vec<u8>,
 }
 
 impl Writer<'_> {
-    fn wrong(&self, value: &Value, why: &str) -> mlua::Error {
+    fn encode_error(&self, value: &Value, why: &str) -> mlua::Error {
         let text = format!("Cannot serialise {}: {why}", type_name(value));
         fault(self.lua, text)
     }
@@ -141,11 +145,11 @@ impl Writer<'_> {
         match value {
             Value::Nil => self.out.extend_from_slice(b"null"),
             value if *value == Value::NULL => self.out.extend_from_slice(b"null"),
-            Value::Boolean(is_so) => self.out.extend_from_slice(is_so.to_string().as_bytes()),
+            Value::Boolean(is_true) => self.out.extend_from_slice(is_true.to_string().as_bytes()),
             Value::Integer(_) | Value::Number(_) => self.number(value)?,
             Value::String(text) => self.text(&text.as_bytes()),
             Value::Table(table) => self.table(table, depth + 1)?,
-            other => return Err(self.wrong(other, "type not supported")),
+            other => return Err(self.encode_error(other, "type not supported")),
         }
         check_len(self.out.len())
     }
@@ -153,9 +157,9 @@ impl Writer<'_> {
     fn number(&mut self, value: &Value) -> mlua::Result<()> {
         let number = number_of(value).unwrap_or(f64::NAN);
         if !number.is_finite() && !self.settings.writes_invalid {
-            return Err(self.wrong(value, "must not be NaN or Inf"));
+            return Err(self.encode_error(value, "must not be NaN or Inf"));
         }
-        let text = general(number, self.settings.digits);
+        let text = format_g(number, self.settings.digits);
         self.out.extend_from_slice(text.as_bytes());
         Ok(())
     }
@@ -187,12 +191,12 @@ impl Writer<'_> {
 
     /// Returns the array length of `table`, or `None` if it should be encoded as an object. An
     /// empty table is an object.
-    fn places(&self, table: &Table) -> mlua::Result<Option<usize>> {
+    fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut count, mut greatest, mut is_list) = (0.0, 0.0_f64, true);
         table.for_each(|key: Value, _: Value| {
-            let place = number_of(&key).filter(|place| *place >= 1.0 && place.fract() == 0.0);
-            is_list &= place.is_some();
-            greatest = greatest.max(place.unwrap_or(0.0));
+            let index = number_of(&key).filter(|index| *index >= 1.0 && index.fract() == 0.0);
+            is_list &= index.is_some();
+            greatest = greatest.max(index.unwrap_or(0.0));
             count += 1.0;
             Ok(())
         })?;
@@ -206,18 +210,18 @@ impl Writer<'_> {
             sparse_ratio > 0.0 && greatest > count * sparse_ratio && greatest > sparse_safe;
         if is_list && is_sparse && !sparse_becomes_object {
             let table = Value::Table(table.clone());
-            return Err(self.wrong(&table, "excessively sparse array"));
+            return Err(self.encode_error(&table, "excessively sparse array"));
         }
         Ok((is_list && !is_sparse && count > 0.0).then_some(greatest as usize))
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
-        self.watch.check()?;
+        self.watchdog.check()?;
         if depth > self.settings.write_depth.min(MAX_DEPTH) {
             let text = format!("Cannot serialise, excessive nesting ({depth})");
             return Err(fault(self.lua, text));
         }
-        if let Some(len) = self.places(table)? {
+        if let Some(len) = self.array_len(table)? {
             self.out.push(b'[');
             for at in 1..=len {
                 if at > 1 {
@@ -241,7 +245,7 @@ impl Writer<'_> {
                     self.number(&key)?;
                     self.out.push(b'"');
                 }
-                key => return Err(self.wrong(key, "table key must be a number or string")),
+                key => return Err(self.encode_error(key, "table key must be a number or string")),
             }
             self.out.push(b':');
             self.value(&value, depth)

@@ -3,7 +3,7 @@
 use mlua::{IntoLua, Lua, Value};
 
 use super::fault::{MAX_DEPTH, fault};
-use super::watchdog::Watch;
+use super::watchdog::Watchdog;
 
 /// `cjson` settings, which scripts can change through the library's functions.
 #[derive(Clone, Copy, Debug)]
@@ -36,53 +36,53 @@ impl Default for Settings {
 }
 
 /// Number of values to parse between time limit checks.
-const STEPS: usize = 1024;
+const CHECK_INTERVAL: usize = 1024;
 
 /// A JSON token.
 #[derive(Debug)]
 enum Token {
-    Mark(u8),
+    Punctuation(u8),
     Text(Vec<u8>),
     Number(f64),
     Flag(bool),
     Null,
     End,
-    Wrong(&'static str),
+    Invalid(&'static str),
 }
 
 impl Token {
     fn name(&self) -> &'static str {
         match self {
-            Self::Mark(b'{') => "T_OBJ_BEGIN",
-            Self::Mark(b'}') => "T_OBJ_END",
-            Self::Mark(b'[') => "T_ARR_BEGIN",
-            Self::Mark(b']') => "T_ARR_END",
-            Self::Mark(b':') => "T_COLON",
-            Self::Mark(_) => "T_COMMA",
+            Self::Punctuation(b'{') => "T_OBJ_BEGIN",
+            Self::Punctuation(b'}') => "T_OBJ_END",
+            Self::Punctuation(b'[') => "T_ARR_BEGIN",
+            Self::Punctuation(b']') => "T_ARR_END",
+            Self::Punctuation(b':') => "T_COLON",
+            Self::Punctuation(_) => "T_COMMA",
             Self::Text(_) => "T_STRING",
             Self::Number(_) => "T_NUMBER",
             Self::Flag(_) => "T_BOOLEAN",
             Self::Null => "T_NULL",
             Self::End => "T_END",
-            Self::Wrong(why) => why,
+            Self::Invalid(why) => why,
         }
     }
 }
 
 struct Reader<'a> {
     lua: &'a Lua,
-    watch: &'a Watch,
+    watchdog: &'a Watchdog,
     settings: Settings,
     text: &'a [u8],
     at: usize,
     /// Offset of the most recent token, for error messages.
-    began: usize,
+    token_start: usize,
     read: usize,
 }
 
 pub(super) fn decode(
     lua: &Lua,
-    watch: &Watch,
+    watchdog: &Watchdog,
     settings: Settings,
     text: &[u8],
 ) -> mlua::Result<Value> {
@@ -91,24 +91,24 @@ pub(super) fn decode(
     }
     let mut reader = Reader {
         lua,
-        watch,
+        watchdog,
         settings,
         text,
         at: 0,
-        began: 0,
+        token_start: 0,
         read: 0,
     };
     let first = reader.next();
     let value = reader.value(first, 0)?;
     match reader.next() {
         Token::End => Ok(value),
-        other => Err(reader.wrong("the end", &other)),
+        other => Err(reader.unexpected("the end", &other)),
     }
 }
 
 impl Reader<'_> {
-    fn wrong(&self, expected: &str, found: &Token) -> mlua::Error {
-        let (found, at) = (found.name(), self.began + 1);
+    fn unexpected(&self, expected: &str, found: &Token) -> mlua::Error {
+        let (found, at) = (found.name(), self.token_start + 1);
         let text = format!("Expected {expected} but found {found} at character {at}");
         fault(self.lua, text)
     }
@@ -116,11 +116,13 @@ impl Reader<'_> {
     fn next(&mut self) -> Token {
         let is_space = |byte: &&u8| matches!(byte, b' ' | b'\t' | b'\n' | b'\r');
         self.at += self.text[self.at..].iter().take_while(is_space).count();
-        self.began = self.at;
+        self.token_start = self.at;
         let rest = &self.text[self.at..];
         let (token, len) = match rest {
             [] => (Token::End, 0),
-            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => (Token::Mark(*mark), 1),
+            [mark @ (b'{' | b'}' | b'[' | b']' | b':' | b','), ..] => {
+                (Token::Punctuation(*mark), 1)
+            }
             [b'"', ..] => return self.string(),
             [b't', b'r', b'u', b'e', ..] => (Token::Flag(true), 4),
             [b'f', b'a', b'l', b's', b'e', ..] => (Token::Flag(false), 5),
@@ -128,9 +130,9 @@ impl Reader<'_> {
             rest => match number(rest, self.settings.reads_invalid) {
                 Some((number, len)) => (Token::Number(number), len),
                 None if rest[0] == b'-' || rest[0].is_ascii_digit() => {
-                    (Token::Wrong("invalid number"), 0)
+                    (Token::Invalid("invalid number"), 0)
                 }
-                None => (Token::Wrong("invalid token"), 0),
+                None => (Token::Invalid("invalid token"), 0),
             },
         };
         self.at += len;
@@ -144,8 +146,8 @@ impl Reader<'_> {
             let rest = &self.text[self.at..];
             let plain = rest.iter().position(|byte| matches!(byte, b'"' | b'\\'));
             let Some(plain) = plain else {
-                self.began = self.text.len();
-                return Token::Wrong("unexpected end of string");
+                self.token_start = self.text.len();
+                return Token::Invalid("unexpected end of string");
             };
             out.extend_from_slice(&rest[..plain]);
             self.at += plain + 1;
@@ -163,16 +165,16 @@ impl Reader<'_> {
                 Some(b't') => b'\t',
                 Some(b'u') => {
                     let Some(code) = self.code() else {
-                        self.began = self.at - 2;
-                        return Token::Wrong("invalid unicode escape code");
+                        self.token_start = self.at - 2;
+                        return Token::Invalid("invalid unicode escape code");
                     };
                     let mut bytes = [0; 4];
                     out.extend_from_slice(code.encode_utf8(&mut bytes).as_bytes());
                     continue;
                 }
                 _ => {
-                    self.began = self.at - 2;
-                    return Token::Wrong("invalid escape code");
+                    self.token_start = self.at - 2;
+                    return Token::Invalid("invalid escape code");
                 }
             });
         }
@@ -201,18 +203,18 @@ impl Reader<'_> {
 
     fn value(&mut self, token: Token, depth: usize) -> mlua::Result<Value> {
         self.read += 1;
-        if self.read.is_multiple_of(STEPS) {
-            self.watch.check()?;
+        if self.read.is_multiple_of(CHECK_INTERVAL) {
+            self.watchdog.check()?;
         }
         match token {
             Token::Text(text) => self.lua.create_string(text)?.into_lua(self.lua),
             Token::Number(number) => Ok(Value::Number(number)),
-            Token::Flag(is_so) => Ok(Value::Boolean(is_so)),
+            Token::Flag(is_true) => Ok(Value::Boolean(is_true)),
             Token::Null => Ok(Value::NULL),
-            Token::Mark(open @ (b'{' | b'[')) => {
+            Token::Punctuation(open @ (b'{' | b'[')) => {
                 let depth = depth + 1;
                 if depth > self.settings.read_depth.min(MAX_DEPTH) {
-                    let at = self.began + 1;
+                    let at = self.token_start + 1;
                     let text = format!(
                         "Found too many nested data structures ({depth}) at character {at}"
                     );
@@ -224,31 +226,31 @@ impl Reader<'_> {
                     self.list(depth)
                 }
             }
-            other => Err(self.wrong("value", &other)),
+            other => Err(self.unexpected("value", &other)),
         }
     }
 
     fn object(&mut self, depth: usize) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
         let mut token = self.next();
-        if matches!(token, Token::Mark(b'}')) {
+        if matches!(token, Token::Punctuation(b'}')) {
             return Ok(Value::Table(table));
         }
         loop {
             let Token::Text(name) = token else {
-                return Err(self.wrong("object key string", &token));
+                return Err(self.unexpected("object key string", &token));
             };
             match self.next() {
-                Token::Mark(b':') => {}
-                other => return Err(self.wrong("colon", &other)),
+                Token::Punctuation(b':') => {}
+                other => return Err(self.unexpected("colon", &other)),
             }
             let first = self.next();
             let value = self.value(first, depth)?;
             table.raw_set(self.lua.create_string(name)?, value)?;
             match self.next() {
-                Token::Mark(b'}') => return Ok(Value::Table(table)),
-                Token::Mark(b',') => token = self.next(),
-                other => return Err(self.wrong("comma or object end", &other)),
+                Token::Punctuation(b'}') => return Ok(Value::Table(table)),
+                Token::Punctuation(b',') => token = self.next(),
+                other => return Err(self.unexpected("comma or object end", &other)),
             }
         }
     }
@@ -256,32 +258,32 @@ impl Reader<'_> {
     fn list(&mut self, depth: usize) -> mlua::Result<Value> {
         let table = self.lua.create_table()?;
         let mut token = self.next();
-        if matches!(token, Token::Mark(b']')) {
+        if matches!(token, Token::Punctuation(b']')) {
             return Ok(Value::Table(table));
         }
         for at in 1.. {
             table.raw_set(at, self.value(token, depth)?)?;
             match self.next() {
-                Token::Mark(b']') => break,
-                Token::Mark(b',') => token = self.next(),
-                other => return Err(self.wrong("comma or array end", &other)),
+                Token::Punctuation(b']') => break,
+                Token::Punctuation(b',') => token = self.next(),
+                other => return Err(self.unexpected("comma or array end", &other)),
             }
         }
         Ok(Value::Table(table))
     }
 }
 
-/// Parses a number at the start of `text` and returns it with its length in bytes. If `takes_all`
+/// Parses a number at the start of `text` and returns it with its length in bytes. If `is_lenient`
 /// is set, also accepts forms that are valid in C but not in JSON.
-fn number(text: &[u8], takes_all: bool) -> Option<(f64, usize)> {
+fn number(text: &[u8], is_lenient: bool) -> Option<(f64, usize)> {
     let sign = usize::from(matches!(text, [b'-', ..]));
     let digits = |from: usize| {
         let rest = text.get(from..).unwrap_or_default();
         rest.iter().take_while(|byte| byte.is_ascii_digit()).count()
     };
     let of_sign = |number: f64| if sign == 1 { -number } else { number };
-    let rest = small(&text[sign..]);
-    if takes_all {
+    let rest = lowercase_prefix(&text[sign..]);
+    if is_lenient {
         for (word, number) in [
             (&b"infinity"[..], f64::INFINITY),
             (b"inf", f64::INFINITY),
@@ -301,7 +303,7 @@ fn number(text: &[u8], takes_all: bool) -> Option<(f64, usize)> {
     }
     let whole = digits(sign);
     let has_leading_zero = whole > 1 && text[sign] == b'0';
-    if whole == 0 || has_leading_zero && !takes_all {
+    if whole == 0 || has_leading_zero && !is_lenient {
         return None;
     }
     let mut end = sign + whole;
@@ -320,10 +322,10 @@ fn number(text: &[u8], takes_all: bool) -> Option<(f64, usize)> {
 }
 
 /// Returns the first 8 bytes of `text` in lowercase, which is enough for any keyword.
-fn small(text: &[u8]) -> [u8; 8] {
-    let mut small = [0; 8];
-    for (to, from) in small.iter_mut().zip(text) {
+fn lowercase_prefix(text: &[u8]) -> [u8; 8] {
+    let mut lowercase_prefix = [0; 8];
+    for (to, from) in lowercase_prefix.iter_mut().zip(text) {
         *to = from.to_ascii_lowercase();
     }
-    small
+    lowercase_prefix
 }

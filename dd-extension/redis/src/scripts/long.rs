@@ -17,7 +17,7 @@ pub(super) fn limits() -> Option<Limits> {
 }
 
 /// Returns `true` if the current thread is dedicated to a long script.
-pub(crate) fn may_take_long() -> bool {
+pub(crate) fn is_long_script_thread() -> bool {
     LIMITS.get().is_some()
 }
 
@@ -37,9 +37,9 @@ impl Drop for Running {
 
 /// Kills running scripts if the awaiting future is dropped, which means that the server has
 /// stopped.
-struct Awaited(Option<Arc<Scripts>>);
+struct KillOnDrop(Option<Arc<Scripts>>);
 
-impl Drop for Awaited {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         if let Some(scripts) = &self.0 {
             scripts.kill();
@@ -56,14 +56,14 @@ pub(crate) async fn run_long<R: Send + 'static>(
         scripts: Arc::clone(scripts),
         limits: scripts.begin_long(),
     };
-    let mut awaited = Awaited(Some(Arc::clone(scripts)));
-    let done = tokio::task::spawn_blocking(move || {
+    let mut guard = KillOnDrop(Some(Arc::clone(scripts)));
+    let result = tokio::task::spawn_blocking(move || {
         LIMITS.set(Some(running.limits));
-        let done = run();
+        let result = run();
         drop(running);
-        done
+        result
     });
-    let done = done.await;
-    awaited.0 = None;
-    done.map_err(io::Error::other)
+    let result = result.await;
+    guard.0 = None;
+    result.map_err(io::Error::other)
 }

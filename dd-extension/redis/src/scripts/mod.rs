@@ -3,7 +3,7 @@
 //! A script runs on the node that the client is connected to and holds the replica lock. Other
 //! nodes see its writes atomically.
 //!
-//! A script first runs on a runtime thread. If it has not finished after [`SHORT`], it is rolled
+//! A script first runs on a runtime thread. If it has not finished after [`INLINE_TIME_LIMIT`], it is rolled
 //! back and restarted on a blocking thread. Other writers then wait without blocking the runtime,
 //! and readers see the state from before the script.
 
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use self::cache::{Cache, digest, named};
+use self::cache::{Cache, digest, parse_digest};
 use self::calls::Calls;
 use self::watchdog::Limits;
 use crate::protocol::error_reply::ErrorReply;
@@ -34,13 +34,13 @@ use crate::protocol::reply::Reply;
 
 pub(super) use self::cache::Script;
 pub use self::cache::{MAX_SCRIPT, MAX_SCRIPTS, MAX_SCRIPTS_BYTES};
-pub(super) use self::long::{may_take_long, run_long};
+pub(super) use self::long::{is_long_script_thread, run_long};
 pub use self::watchdog::MAX_SCRIPT_MEMORY;
 
 /// Default time limit for a script. A script that exceeds it is aborted and rolled back.
 pub const MAX_SCRIPT_TIME: Duration = Duration::from_secs(5);
 /// Maximum time for which a script may block a runtime thread.
-const SHORT: Duration = Duration::from_millis(10);
+const INLINE_TIME_LIMIT: Duration = Duration::from_millis(10);
 
 /// Callback that runs a command on behalf of a script.
 pub(super) type Call<'c> = dyn FnMut(&[&[u8]], &mut Reply) -> Result<(), ErrorReply> + 'c;
@@ -67,7 +67,7 @@ impl Scripts {
     }
 
     /// Returns how long a client waits for another client's script before it gets a busy error.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn busy_timeout(&self) -> Duration {
         self.time / 2
     }
 
@@ -116,8 +116,8 @@ impl Scripts {
                 None => self.load(name),
             },
             ScriptName::Digest => {
-                let known = named(name).and_then(|digest| self.cache.get(&digest));
-                known.ok_or(ErrorReply::of(
+                let known = parse_digest(name).and_then(|digest| self.cache.get(&digest));
+                known.ok_or(ErrorReply::from_static(
                     "NOSCRIPT No matching script. Please use EVAL.",
                 ))
             }
@@ -127,18 +127,18 @@ impl Scripts {
     /// Compiles `text` and adds it to the cache.
     pub(super) fn load(&self, text: &[u8]) -> Result<Arc<Script>, ErrorReply> {
         let script = Arc::new(Script::new(text)?);
-        vm::with(|machine| machine.compile(&script).map(drop))?;
+        vm::with(|vm| vm.compile(&script).map(drop))?;
         self.cache.add(&script);
         Ok(script)
     }
 
     /// Returns `true` if the script with the hexadecimal digest `name` is cached.
-    pub(super) fn knows(&self, name: &[u8]) -> bool {
-        named(name).is_some_and(|digest| self.cache.has(&digest))
+    pub(super) fn contains(&self, name: &[u8]) -> bool {
+        parse_digest(name).is_some_and(|digest| self.cache.has(&digest))
     }
 
     /// Clears the script cache.
-    pub(super) fn forget(&self) {
+    pub(super) fn clear(&self) {
         self.cache.clear();
     }
 
@@ -151,9 +151,9 @@ impl Scripts {
         call: &mut Call<'_>,
         reply: &mut Reply,
     ) -> Result<(), ErrorReply> {
-        let limits = long::limits().unwrap_or_else(|| self.limits(SHORT));
+        let limits = long::limits().unwrap_or_else(|| self.limits(INLINE_TIME_LIMIT));
         let mut calls = Calls::new(call);
-        vm::with(|machine| machine.run(script, names, (limits, &self.kills), &mut calls, reply))
+        vm::with(|vm| vm.run(script, names, (limits, &self.kills), &mut calls, reply))
     }
 }
 
@@ -166,9 +166,9 @@ mod tests {
         let scripts = Scripts::new(MAX_SCRIPT_TIME);
         assert!(!scripts.kill());
         let limits = scripts.begin_long();
-        assert_eq!(scripts.limits(SHORT).kills, limits.kills);
+        assert_eq!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
         assert!(scripts.kill());
-        assert_ne!(scripts.limits(SHORT).kills, limits.kills);
+        assert_ne!(scripts.limits(INLINE_TIME_LIMIT).kills, limits.kills);
         scripts.end_long();
         assert!(!scripts.kill());
     }

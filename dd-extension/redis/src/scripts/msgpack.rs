@@ -4,44 +4,44 @@ use std::rc::Rc;
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
-use super::fault::{Given, MAX_DEPTH, fault, number_of};
+use super::fault::{LuaArgs, MAX_DEPTH, fault, number_of};
 use super::strings::{Function, check_len, library_of};
-use super::watchdog::Watch;
+use super::watchdog::Watchdog;
 
 /// Maximum table nesting depth when encoding. Deeper tables are encoded as nil.
 const MAX_TABLES: usize = 16;
 /// Number of values to decode between time limit checks.
-const STEPS: usize = 1024;
+const CHECK_INTERVAL: usize = 1024;
 
-pub(super) fn library(lua: &Lua, watch: &Rc<Watch>) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, watchdog: &Rc<Watchdog>) -> mlua::Result<Table> {
     let functions: [(&'static str, Function); 4] = [
-        ("pack", |given, watch| pack(given, watch)),
-        ("unpack", |given, watch| unpack(given, watch, None)),
-        ("unpack_one", |given, watch| {
-            unpack(given, watch, Some((1.0, given.number_or(1, 0.0)?)))
+        ("pack", |args, watchdog| pack(args, watchdog)),
+        ("unpack", |args, watchdog| unpack(args, watchdog, None)),
+        ("unpack_one", |args, watchdog| {
+            unpack(args, watchdog, Some((1.0, args.number_or(1, 0.0)?)))
         }),
-        ("unpack_limit", |given, watch| {
-            let limit = (given.number(1)?, given.number_or(2, 0.0)?);
-            unpack(given, watch, Some(limit))
+        ("unpack_limit", |args, watchdog| {
+            let limit = (args.number(1)?, args.number_or(2, 0.0)?);
+            unpack(args, watchdog, Some(limit))
         }),
     ];
-    let table = library_of(lua, watch, functions)?;
+    let table = library_of(lua, watchdog, functions)?;
     table.raw_set("_NAME", "cmsgpack")?;
     table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     Ok(table)
 }
 
-fn pack(given: &Given<'_>, watch: &Watch) -> mlua::Result<MultiValue> {
-    if given.values.is_empty() {
+fn pack(args: &LuaArgs<'_>, watchdog: &Watchdog) -> mlua::Result<MultiValue> {
+    if args.values.is_empty() {
         let text = "MessagePack pack needs input.";
-        return Err(given.wrong(0, text));
+        return Err(args.bad_argument(0, text));
     }
     let mut out = Vec::new();
-    for value in &given.values {
-        write(value, watch, 0, &mut out)?;
+    for value in &args.values {
+        write(value, watchdog, 0, &mut out)?;
     }
-    let text = given.lua.create_string(&out)?;
-    Ok(MultiValue::from_iter([text.into_lua(given.lua)?]))
+    let text = args.lua.create_string(&out)?;
+    Ok(MultiValue::from_iter([text.into_lua(args.lua)?]))
 }
 
 /// Writes a type marker and `len`. A length below `short.1` is packed into the marker `short.0`.
@@ -94,17 +94,17 @@ fn measure(table: &Table) -> mlua::Result<(bool, usize)> {
     let (mut len, mut greatest, mut is_list) = (0, 0.0_f64, true);
     table.for_each(|key: Value, _: Value| {
         len += 1;
-        let place = number_of(&key).filter(|place| *place >= 1.0 && place.fract() == 0.0);
-        is_list &= place.is_some();
-        greatest = greatest.max(place.unwrap_or(0.0));
+        let index = number_of(&key).filter(|index| *index >= 1.0 && index.fract() == 0.0);
+        is_list &= index.is_some();
+        greatest = greatest.max(index.unwrap_or(0.0));
         Ok(())
     })?;
     Ok((is_list && greatest == len as f64, len))
 }
 
-fn write(value: &Value, watch: &Watch, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+fn write(value: &Value, watchdog: &Watchdog, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
     match value {
-        Value::Boolean(is_so) => out.push(0xc2 | u8::from(*is_so)),
+        Value::Boolean(is_true) => out.push(0xc2 | u8::from(*is_true)),
         Value::Integer(whole) => number(*whole as f64, out),
         Value::Number(any) => number(*any, out),
         Value::String(text) => {
@@ -114,18 +114,18 @@ fn write(value: &Value, watch: &Watch, depth: usize, out: &mut Vec<u8>) -> mlua:
             out.extend_from_slice(&text);
         }
         Value::Table(table) if depth < MAX_TABLES => {
-            watch.check()?;
+            watchdog.check()?;
             let (is_list, len) = measure(table)?;
             if is_list {
                 header(out, len, (0x90, 16), [None, Some(0xdc), Some(0xdd)]);
                 for at in 1..=len {
-                    write(&table.raw_get(at)?, watch, depth + 1, out)?;
+                    write(&table.raw_get(at)?, watchdog, depth + 1, out)?;
                 }
             } else {
                 header(out, len, (0x80, 16), [None, Some(0xde), Some(0xdf)]);
                 table.for_each(|key: Value, value: Value| {
-                    write(&key, watch, depth + 1, out)?;
-                    write(&value, watch, depth + 1, out)
+                    write(&key, watchdog, depth + 1, out)?;
+                    write(&value, watchdog, depth + 1, out)
                 })?;
             }
         }
@@ -137,7 +137,7 @@ fn write(value: &Value, watch: &Watch, depth: usize, out: &mut Vec<u8>) -> mlua:
 /// A MessagePack decoder, positioned at offset `at`.
 struct Input<'a> {
     lua: &'a Lua,
-    watch: &'a Watch,
+    watchdog: &'a Watchdog,
     data: &'a [u8],
     at: usize,
     read: usize,
@@ -164,8 +164,8 @@ impl Input<'_> {
 
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
         self.read += 1;
-        if self.read.is_multiple_of(STEPS) {
-            self.watch.check()?;
+        if self.read.is_multiple_of(CHECK_INTERVAL) {
+            self.watchdog.check()?;
         }
         if depth > MAX_DEPTH {
             return Err(fault(self.lua, "Too many nested values in input."));
@@ -231,8 +231,12 @@ impl Input<'_> {
 
 /// Decodes all values in the input. If `part` is `(limit, offset)`, decodes up to `limit` values
 /// from `offset`, and returns the next offset (-1 at the end) before the values.
-fn unpack(given: &Given<'_>, watch: &Watch, part: Option<(f64, f64)>) -> mlua::Result<MultiValue> {
-    let (lua, data) = (given.lua, given.string(0)?);
+fn unpack(
+    args: &LuaArgs<'_>,
+    watchdog: &Watchdog,
+    part: Option<(f64, f64)>,
+) -> mlua::Result<MultiValue> {
+    let (lua, data) = (args.lua, args.string(0)?);
     let data = data.as_bytes();
     let (limit, start) = part.unwrap_or((0.0, 0.0));
     if start > data.len() as f64 {
@@ -249,7 +253,7 @@ fn unpack(given: &Given<'_>, watch: &Watch, part: Option<(f64, f64)>) -> mlua::R
     }
     let mut input = Input {
         lua,
-        watch,
+        watchdog,
         data: &data,
         at: start as usize,
         read: 0,

@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::fault::Given;
+use super::fault::LuaArgs;
 
 /// Formats `number` with at most `digits` significant digits, like C's `%g`.
-pub(super) fn general(number: f64, digits: usize) -> String {
+pub(super) fn format_g(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() {
             "-nan"
@@ -53,11 +53,11 @@ pub(super) fn bit(lua: &Lua) -> mlua::Result<Table> {
     for (name, function) in folds {
         let takes_all = name != "tobit";
         let function = lua.create_function(move |lua, values| {
-            let given = Given { lua, name, values };
-            let mut result = bits(&given, 0)?;
-            for at in 1..given.values.len() {
+            let args = LuaArgs { lua, name, values };
+            let mut result = bits(&args, 0)?;
+            for at in 1..args.values.len() {
                 if takes_all {
-                    result = function(result, bits(&given, at)?);
+                    result = function(result, bits(&args, at)?);
                 }
             }
             Ok(f64::from(result.cast_signed()))
@@ -76,19 +76,19 @@ pub(super) fn bit(lua: &Lua) -> mlua::Result<Table> {
     for (name, function) in shifts {
         let is_shift = !matches!(name, "bnot" | "bswap");
         let function = lua.create_function(move |lua, values| {
-            let given = Given { lua, name, values };
-            let by = if is_shift { bits(&given, 1)? & 31 } else { 0 };
-            Ok(f64::from(function(bits(&given, 0)?, by).cast_signed()))
+            let args = LuaArgs { lua, name, values };
+            let by = if is_shift { bits(&args, 1)? & 31 } else { 0 };
+            Ok(f64::from(function(bits(&args, 0)?, by).cast_signed()))
         })?;
         table.raw_set(name, function)?;
     }
     let to_hex = lua.create_function(|lua, values: MultiValue| {
         let name = "tohex";
-        let given = Given { lua, name, values };
-        let number = bits(&given, 0)?;
-        let digits = match given.get(1) {
+        let args = LuaArgs { lua, name, values };
+        let number = bits(&args, 0)?;
+        let digits = match args.get(1) {
             None => 8,
-            Some(_) => bits(&given, 1)?.cast_signed(),
+            Some(_) => bits(&args, 1)?.cast_signed(),
         };
         let text = format!("{number:08x}");
         let text = &text[8 - digits.unsigned_abs().min(8) as usize..];
@@ -103,16 +103,16 @@ pub(super) fn bit(lua: &Lua) -> mlua::Result<Table> {
 }
 
 /// Rounds argument `at` to an integer and returns its low 32 bits.
-fn bits(given: &Given<'_>, at: usize) -> mlua::Result<u32> {
+fn bits(args: &LuaArgs<'_>, at: usize) -> mlua::Result<u32> {
     /// 2^52 + 2^51. Adding this moves a number's integer part into the low bits of the mantissa.
     const SHIFT: f64 = 6_755_399_441_055_744.0;
-    Ok((given.number(at)? + SHIFT).to_bits() as u32)
+    Ok((args.number(at)? + SHIFT).to_bits() as u32)
 }
 
 /// The `drand48` random number generator, which Redis also uses.
-struct Drawn(Cell<u64>);
+struct Rand48(Cell<u64>);
 
-impl Drawn {
+impl Rand48 {
     fn seed(&self, seed: i64) {
         self.0.set((seed as u64 & 0xffff_ffff) << 16 | 0x330e);
     }
@@ -121,8 +121,8 @@ impl Drawn {
     fn draw(&self) -> f64 {
         let next = self.0.get().wrapping_mul(0x5_deec_e66d).wrapping_add(0xb) & 0xffff_ffff_ffff;
         self.0.set(next);
-        let most = f64::from(i32::MAX);
-        ((next >> 17) as f64 % most) / most
+        let max = f64::from(i32::MAX);
+        ((next >> 17) as f64 % max) / max
     }
 }
 
@@ -131,32 +131,30 @@ impl Drawn {
 /// An explicit seed produces the same sequence as in Redis. The default seed differs between nodes
 /// and restarts, because some scripts generate names from random numbers.
 pub(super) fn random(lua: &Lua) -> mlua::Result<Table> {
-    let drawn = Rc::new(Drawn(Cell::default()));
+    let drawn = Rc::new(Rand48(Cell::default()));
     drawn.seed(crate::random::below(1 << 32) as i64);
     let table = lua.create_table()?;
     let seeds = Rc::clone(&drawn);
     let seed = lua.create_function(move |lua, values: MultiValue| {
         let name = "randomseed";
-        let given = Given { lua, name, values };
-        seeds.seed(given.number(0)? as i64);
+        let args = LuaArgs { lua, name, values };
+        seeds.seed(args.number(0)? as i64);
         Ok(())
     })?;
     table.raw_set("randomseed", seed)?;
     let draw = lua.create_function(move |lua, values: MultiValue| {
         let name = "random";
-        let given = Given { lua, name, values };
+        let args = LuaArgs { lua, name, values };
         let drawn = drawn.draw();
-        let (least, most) = match given.values.len() {
+        let (min, max) = match args.values.len() {
             0 => return Ok(Value::Number(drawn)),
-            1 => (1.0, given.number(0)?.trunc()),
-            _ => (given.number(0)?.trunc(), given.number(1)?.trunc()),
+            1 => (1.0, args.number(0)?.trunc()),
+            _ => (args.number(0)?.trunc(), args.number(1)?.trunc()),
         };
-        if least > most {
-            return Err(given.wrong(given.values.len() - 1, "interval is empty"));
+        if min > max {
+            return Err(args.bad_argument(args.values.len() - 1, "interval is empty"));
         }
-        Ok(Value::Number(
-            (drawn * (most - least + 1.0)).floor() + least,
-        ))
+        Ok(Value::Number((drawn * (max - min + 1.0)).floor() + min))
     })?;
     table.raw_set("random", draw)?;
     Ok(table)
@@ -184,7 +182,7 @@ mod tests {
             (99999999999999.99, 14, "1e+14"),
             (f64::INFINITY, 14, "inf"),
         ] {
-            assert_eq!(general(number, digits), text);
+            assert_eq!(format_g(number, digits), text);
         }
     }
 }

@@ -10,24 +10,24 @@ const MAX_CAPTURES: usize = 32;
 /// Maximum recursion depth when backtracking.
 const MAX_DEPTH: usize = 200;
 /// Number of matching steps between time limit checks.
-const STEPS: usize = 1 << 14;
+const CHECK_INTERVAL: usize = 1 << 14;
 
 /// An error during matching.
 #[derive(Debug)]
-pub(super) enum Wrong {
+pub(super) enum MatchError {
     Pattern(&'static str),
     /// The script was aborted.
-    End(mlua::Error),
+    Aborted(mlua::Error),
 }
 
-type Found<T> = Result<T, Wrong>;
+type MatchResult<T> = Result<T, MatchError>;
 
 /// The part of the text matched by a parenthesised group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Capture {
     Part(Range<usize>),
     /// A position capture, written `()`.
-    Place(usize),
+    Position(usize),
     Open(usize),
 }
 
@@ -38,16 +38,16 @@ pub(super) struct Search<'a> {
     pub(super) captures: Vec<Capture>,
     depth: usize,
     steps: usize,
-    look: &'a dyn Fn() -> mlua::Result<()>,
+    check_limits: &'a dyn Fn() -> mlua::Result<()>,
 }
 
 impl<'a> Search<'a> {
-    /// Creates a matcher. `look` is called periodically, and aborts the search by returning an
+    /// Creates a matcher. `check_limits` is called periodically, and aborts the search by returning an
     /// error.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
-        look: &'a dyn Fn() -> mlua::Result<()>,
+        check_limits: &'a dyn Fn() -> mlua::Result<()>,
     ) -> Self {
         Self {
             text,
@@ -55,42 +55,42 @@ impl<'a> Search<'a> {
             captures: Vec::new(),
             depth: 0,
             steps: 0,
-            look,
+            check_limits,
         }
     }
 
     /// Matches the pattern at offset `at`, and returns the end offset of the match.
-    pub(super) fn fits_at(&mut self, at: usize) -> Found<Option<usize>> {
+    pub(super) fn match_at(&mut self, at: usize) -> MatchResult<Option<usize>> {
         self.captures.clear();
         self.depth = 0;
-        self.fits(at, 0)
+        self.match_from(at, 0)
     }
 
     /// Returns capture `n`. If the pattern has no captures, capture 0 is the `whole` match.
-    pub(super) fn capture(&self, n: usize, whole: Range<usize>) -> Found<Capture> {
+    pub(super) fn capture(&self, n: usize, whole: Range<usize>) -> MatchResult<Capture> {
         match self.captures.get(n) {
-            Some(Capture::Open(_)) => Err(Wrong::Pattern("unfinished capture")),
+            Some(Capture::Open(_)) => Err(MatchError::Pattern("unfinished capture")),
             Some(capture) => Ok(capture.clone()),
             None if n == 0 => Ok(Capture::Part(whole)),
-            None => Err(Wrong::Pattern("invalid capture index")),
+            None => Err(MatchError::Pattern("invalid capture index")),
         }
     }
 
     /// Records `bytes` steps of work, and checks the time limit if it is due.
-    fn step(&mut self, bytes: usize) -> Found<()> {
+    fn step(&mut self, bytes: usize) -> MatchResult<()> {
         self.steps += bytes;
-        if self.steps >= STEPS {
+        if self.steps >= CHECK_INTERVAL {
             self.steps = 0;
-            (self.look)().map_err(Wrong::End)?;
+            (self.check_limits)().map_err(MatchError::Aborted)?;
         }
         Ok(())
     }
 
     /// Matches the pattern from offset `from` against the text at `at`, as a new backtracking
     /// level.
-    fn fits(&mut self, at: usize, from: usize) -> Found<Option<usize>> {
+    fn match_from(&mut self, at: usize, from: usize) -> MatchResult<Option<usize>> {
         if self.depth == MAX_DEPTH {
-            return Err(Wrong::Pattern("pattern too complex"));
+            return Err(MatchError::Pattern("pattern too complex"));
         }
         self.depth += 1;
         let end = self.follow(at, from);
@@ -98,14 +98,14 @@ impl<'a> Search<'a> {
         end
     }
 
-    fn follow(&mut self, mut at: usize, mut from: usize) -> Found<Option<usize>> {
+    fn follow(&mut self, mut at: usize, mut from: usize) -> MatchResult<Option<usize>> {
         loop {
             self.step(1)?;
             let next = self.pattern.get(from + 1).copied();
             match (self.pattern.get(from), next) {
                 (None, _) => return Ok(Some(at)),
                 (Some(b'('), Some(b')')) => {
-                    return self.with_capture(Capture::Place(at), at, from + 2);
+                    return self.with_capture(Capture::Position(at), at, from + 2);
                 }
                 (Some(b'('), _) => return self.with_capture(Capture::Open(at), at, from + 1),
                 (Some(b')'), _) => return self.close(at, from + 1),
@@ -117,7 +117,7 @@ impl<'a> Search<'a> {
                 (Some(b'%'), Some(b'f')) => {
                     from += 2;
                     if self.pattern.get(from) != Some(&b'[') {
-                        return Err(Wrong::Pattern("missing '[' after '%f' in pattern"));
+                        return Err(MatchError::Pattern("missing '[' after '%f' in pattern"));
                     }
                     let end = self.end_of_item(from)?;
                     let before = at.checked_sub(1).map_or(0, |before| self.text[before]);
@@ -130,7 +130,7 @@ impl<'a> Search<'a> {
                 (Some(b'%'), Some(digit @ b'0'..=b'9')) => {
                     let n = usize::from(digit).checked_sub(usize::from(b'1'));
                     let Some(Capture::Part(part)) = n.and_then(|n| self.captures.get(n)) else {
-                        return Err(Wrong::Pattern("invalid capture index"));
+                        return Err(MatchError::Pattern("invalid capture index"));
                     };
                     let part = &self.text[part.clone()];
                     self.step(part.len())?;
@@ -141,18 +141,18 @@ impl<'a> Search<'a> {
                 }
                 _ => {
                     let end = self.end_of_item(from)?;
-                    let fits = self.is_item(at, from, end);
+                    let is_match = self.is_item(at, from, end);
                     match self.pattern.get(end) {
                         Some(b'?') => {
-                            if fits && let Some(end) = self.fits(at + 1, end + 1)? {
+                            if is_match && let Some(end) = self.match_from(at + 1, end + 1)? {
                                 return Ok(Some(end));
                             }
                             from = end + 1;
                         }
                         Some(b'*') => return self.longest(at, from, end),
-                        Some(b'+') if fits => return self.longest(at + 1, from, end),
+                        Some(b'+') if is_match => return self.longest(at + 1, from, end),
                         Some(b'-') => return self.shortest(at, from, end),
-                        _ if !fits => return Ok(None),
+                        _ if !is_match => return Ok(None),
                         _ => (at, from) = (at + 1, end),
                     }
                 }
@@ -160,52 +160,57 @@ impl<'a> Search<'a> {
         }
     }
 
-    fn with_capture(&mut self, capture: Capture, at: usize, from: usize) -> Found<Option<usize>> {
+    fn with_capture(
+        &mut self,
+        capture: Capture,
+        at: usize,
+        from: usize,
+    ) -> MatchResult<Option<usize>> {
         if self.captures.len() == MAX_CAPTURES {
-            return Err(Wrong::Pattern("too many captures"));
+            return Err(MatchError::Pattern("too many captures"));
         }
         let before = self.captures.len();
         self.captures.push(capture);
-        let end = self.fits(at, from)?;
+        let end = self.match_from(at, from)?;
         if end.is_none() {
             self.captures.truncate(before);
         }
         Ok(end)
     }
 
-    fn close(&mut self, at: usize, from: usize) -> Found<Option<usize>> {
+    fn close(&mut self, at: usize, from: usize) -> MatchResult<Option<usize>> {
         let is_open = |capture: &Capture| matches!(capture, Capture::Open(_));
         let Some(n) = self.captures.iter().rposition(is_open) else {
-            return Err(Wrong::Pattern("invalid pattern capture"));
+            return Err(MatchError::Pattern("invalid pattern capture"));
         };
-        let former = self.captures[n].clone();
-        if let Capture::Open(start) = former {
+        let previous = self.captures[n].clone();
+        if let Capture::Open(start) = previous {
             self.captures[n] = Capture::Part(start..at);
         }
-        let end = self.fits(at, from)?;
+        let end = self.match_from(at, from)?;
         if end.is_none() {
-            self.captures[n] = former;
+            self.captures[n] = previous;
         }
         Ok(end)
     }
 
-    fn longest(&mut self, at: usize, from: usize, end: usize) -> Found<Option<usize>> {
+    fn longest(&mut self, at: usize, from: usize, end: usize) -> MatchResult<Option<usize>> {
         let mut last = at;
         while self.is_item(last, from, end) {
             self.step(1)?;
             last += 1;
         }
         for last in (at..=last).rev() {
-            if let Some(found) = self.fits(last, end + 1)? {
+            if let Some(found) = self.match_from(last, end + 1)? {
                 return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    fn shortest(&mut self, mut at: usize, from: usize, end: usize) -> Found<Option<usize>> {
+    fn shortest(&mut self, mut at: usize, from: usize, end: usize) -> MatchResult<Option<usize>> {
         loop {
-            if let Some(found) = self.fits(at, end + 1)? {
+            if let Some(found) = self.match_from(at, end + 1)? {
                 return Ok(Some(found));
             }
             if !self.is_item(at, from, end) {
@@ -216,9 +221,9 @@ impl<'a> Search<'a> {
     }
 
     /// Matches `%bxy`, and returns the end offset of the balanced text.
-    fn balanced(&mut self, at: usize, from: usize) -> Found<Option<usize>> {
+    fn balanced(&mut self, at: usize, from: usize) -> MatchResult<Option<usize>> {
         let (Some(open), Some(close)) = (self.pattern.get(from), self.pattern.get(from + 1)) else {
-            return Err(Wrong::Pattern("unbalanced pattern"));
+            return Err(MatchError::Pattern("unbalanced pattern"));
         };
         if self.text.get(at) != Some(open) {
             return Ok(None);
@@ -239,10 +244,10 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the end offset of the single-byte pattern item that starts at `from`.
-    fn end_of_item(&self, from: usize) -> Found<usize> {
+    fn end_of_item(&self, from: usize) -> MatchResult<usize> {
         match self.pattern[from] {
             b'%' if from + 1 == self.pattern.len() => {
-                Err(Wrong::Pattern("malformed pattern (ends with '%')"))
+                Err(MatchError::Pattern("malformed pattern (ends with '%')"))
             }
             b'%' => Ok(from + 2),
             b'[' => {
@@ -257,7 +262,7 @@ impl<'a> Search<'a> {
                     match self.pattern.get(at) {
                         Some(b']') => return Ok(at + 1),
                         Some(_) => {}
-                        None => return Err(Wrong::Pattern("malformed pattern (missing ']')")),
+                        None => return Err(MatchError::Pattern("malformed pattern (missing ']')")),
                     }
                 }
             }
@@ -273,7 +278,7 @@ impl<'a> Search<'a> {
             b'.' => true,
             b'%' => is_class(*byte, self.pattern[from + 1]),
             b'[' => self.is_in_set(*byte, from, end),
-            own => own == *byte,
+            literal => literal == *byte,
         }
     }
 
@@ -289,7 +294,7 @@ impl<'a> Search<'a> {
                 [] => return !is_in,
                 [b'%', class, rest @ ..] => (is_class(byte, *class), rest),
                 [first, b'-', last, rest @ ..] => ((first..=last).contains(&&byte), rest),
-                [own, rest @ ..] => (*own == byte, rest),
+                [literal, rest @ ..] => (*literal == byte, rest),
             };
             if has {
                 return is_in;
@@ -320,11 +325,11 @@ fn is_class(byte: u8, class: u8) -> bool {
 mod tests {
     use super::*;
 
-    fn find(text: &str, pattern: &str) -> Found<Option<Range<usize>>> {
-        let look = || Ok(());
-        let mut search = Search::new(text.as_bytes(), pattern.as_bytes(), &look);
+    fn find(text: &str, pattern: &str) -> MatchResult<Option<Range<usize>>> {
+        let check_limits = || Ok(());
+        let mut search = Search::new(text.as_bytes(), pattern.as_bytes(), &check_limits);
         for at in 0..=text.len() {
-            if let Some(end) = search.fits_at(at)? {
+            if let Some(end) = search.match_at(at)? {
                 return Ok(Some(at..end));
             }
         }
@@ -351,18 +356,18 @@ mod tests {
 
     #[test]
     fn a_search_has_limits() {
-        let is_wrong = |text: &str, pattern: &str| find(text, pattern).is_err();
+        let fails = |text: &str, pattern: &str| find(text, pattern).is_err();
         let brackets = "()".repeat(MAX_CAPTURES);
-        assert!(!is_wrong("", &brackets));
-        assert!(is_wrong("", &(brackets + "()")));
+        assert!(!fails("", &brackets));
+        assert!(fails("", &(brackets + "()")));
         let text = "a".repeat(1_000_000);
         let pattern = "a?".repeat(MAX_DEPTH - 1);
-        assert!(!is_wrong(&text, &pattern));
-        assert!(is_wrong(&text, &(pattern + "a?")));
+        assert!(!fails(&text, &pattern));
+        assert!(fails(&text, &(pattern + "a?")));
         // This pattern would take years to match.
-        let look = || Err(mlua::Error::runtime("enough"));
+        let check_limits = || Err(mlua::Error::runtime("enough"));
         let pattern = ".-".repeat(50) + "b";
-        let mut search = Search::new(text.as_bytes(), pattern.as_bytes(), &look);
-        assert!(matches!(search.fits_at(0), Err(Wrong::End(_))));
+        let mut search = Search::new(text.as_bytes(), pattern.as_bytes(), &check_limits);
+        assert!(matches!(search.match_at(0), Err(MatchError::Aborted(_))));
     }
 }

@@ -1,7 +1,7 @@
 -- The script sandbox. Its globals and libraries are read-only, so no state leaks between scripts.
--- Takes the server's functions in `own`. Returns the new globals and a function that runs a script.
+-- Takes the server's functions in `host`. Returns the new globals and a function that runs a script.
 
-local own = ...
+local host = ...
 local create, error, next, pairs, rawget, rawset, resume = coroutine.create, error, next, pairs, rawget, rawset, coroutine.resume
 local pcall, select, setmetatable, type, xpcall = pcall, select, setmetatable, type, xpcall
 local byte, concat, count, sort = string.byte, table.concat, collectgarbage, table.sort
@@ -11,34 +11,34 @@ local loadstring, ipairs, tostring = loadstring, ipairs, tostring
 -- each coroutine.
 local MAX_COROUTINES = 5
 -- Longer lists are sorted with a Lua comparator, so that the time limit is checked during the sort.
-local LONG = 1000
+local LONG_LIST = 1000
 
-local closed, doors = {}, {}
+local is_proxy, proxies = {}, {}
 
 local function refuse()
   error("Attempt to modify a readonly table", 2)
 end
 
 -- Returns a read-only proxy for `content`.
-local function close(content, shown)
-  local door = setmetatable({}, { __index = content, __newindex = refuse, __metatable = shown or false })
-  closed[door], doors[#doors + 1] = true, door
-  return door
+local function read_only(content, metatable)
+  local proxy = setmetatable({}, { __index = content, __newindex = refuse, __metatable = metatable or false })
+  is_proxy[proxy], proxies[#proxies + 1] = true, proxy
+  return proxy
 end
 
-local function open(t)
-  if closed[t] then
+local function check_writable(t)
+  if is_proxy[t] then
     error("Attempt to modify a readonly table", 0)
   end
   return t
 end
 
--- Finishes a protected call. `own.caught` turns server errors into strings and re-raises aborts.
-local function settled(ok, ...)
+-- Finishes a protected call. `host.caught` turns server errors into strings and re-raises aborts.
+local function finish_pcall(ok, ...)
   if ok then
     return true, ...
   end
-  return false, own.caught((...), false)
+  return false, host.caught((...), false)
 end
 
 local base = {
@@ -48,15 +48,15 @@ local base = {
 }
 
 function base.rawset(t, key, value)
-  return rawset(open(t), key, value)
+  return rawset(check_writable(t), key, value)
 end
 
 function base.setmetatable(t, meta)
-  return setmetatable(open(t), meta)
+  return setmetatable(check_writable(t), meta)
 end
 
 function base.pcall(...)
-  return settled(pcall(...))
+  return finish_pcall(pcall(...))
 end
 
 -- Calls the handler after unwinding. Inside a real error handler, the time limit is not checked.
@@ -65,7 +65,7 @@ function base.xpcall(f, handler)
     if ok then
       return true, ...
     end
-    return false, (handler(own.caught((...), true)))
+    return false, (handler(host.caught((...), true)))
   end
   return handled(pcall(f))
 end
@@ -97,9 +97,9 @@ end
 
 local depth = 0
 
-local function left(...)
+local function leave(...)
   depth = depth - 1
-  return settled(...)
+  return finish_pcall(...)
 end
 
 local function enter(co, ...)
@@ -107,22 +107,22 @@ local function enter(co, ...)
     error("C stack overflow", 2)
   end
   depth = depth + 1
-  return left(resume(co, ...))
+  return leave(resume(co, ...))
 end
 
-local function passed(ok, ...)
+local function unwrap_or_raise(ok, ...)
   if ok then
     return ...
   end
   error((...), 0)
 end
 
-base.coroutine = close({
+base.coroutine = read_only({
   create = create, resume = enter, running = coroutine.running, status = coroutine.status, yield = coroutine.yield,
   wrap = function(f)
     local co = create(f)
     return function(...)
-      return passed(enter(co, ...))
+      return unwrap_or_raise(enter(co, ...))
     end
   end,
 })
@@ -132,7 +132,7 @@ for name, f in pairs(table) do
   tables[name] = f
 end
 function tables.sort(t, before)
-  if before == nil and #t > LONG then
+  if before == nil and #t > LONG_LIST then
     before = function(a, b)
       return a < b
     end
@@ -141,7 +141,7 @@ function tables.sort(t, before)
 end
 -- The C `table.insert` bypasses read-only proxies, so we clean them after a script that accessed it.
 local inserts = false
-base.table = close(function(_, name)
+base.table = read_only(function(_, name)
   inserts = inserts or name == "insert"
   return tables[name]
 end)
@@ -150,26 +150,26 @@ local strings = {}
 for _, name in ipairs({ "byte", "char", "format", "len", "lower", "reverse", "sub", "upper" }) do
   strings[name] = string[name]
 end
-for name, f in pairs(own.string) do
+for name, f in pairs(host.string) do
   strings[name] = f
 end
-local strings_door = close(strings)
-base.string = strings_door
+local strings_proxy = read_only(strings)
+base.string = strings_proxy
 local meta = getmetatable("")
 meta.__index = strings
-meta.__metatable = close({ __index = strings_door })
+meta.__metatable = read_only({ __index = strings_proxy })
 
 local maths = {}
 for name, f in pairs(math) do
   maths[name] = f
 end
-for name, f in pairs(own.math) do
+for name, f in pairs(host.math) do
   maths[name] = f
 end
-base.math = close(maths)
+base.math = read_only(maths)
 
 for _, name in ipairs({ "bit", "cjson", "cmsgpack", "os", "struct" }) do
-  base[name] = close(own[name])
+  base[name] = read_only(host[name])
 end
 
 -- Runs a command for the current script. Takes the arguments as a table, because passing them
@@ -177,7 +177,7 @@ end
 local command
 
 local redis = {}
-for name, value in pairs(own.redis) do
+for name, value in pairs(host.redis) do
   redis[name] = value
 end
 function redis.call(...)
@@ -206,23 +206,23 @@ function redis.error_reply(...)
   end
   return reply
 end
-base.redis = close(redis)
+base.redis = read_only(redis)
 
 setmetatable(base, {
   __index = function(_, name)
     error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
   end,
 })
-local globals = close(base)
+local globals = read_only(base)
 base._G = globals
 
 local function clean()
   inserts = false
-  for at = 1, #doors do
-    local door = doors[at]
-    if next(door) ~= nil then
-      for key in pairs(door) do
-        rawset(door, key, nil)
+  for at = 1, #proxies do
+    local proxy = proxies[at]
+    if next(proxy) ~= nil then
+      for key in pairs(proxy) do
+        rawset(proxy, key, nil)
       end
     end
   end
@@ -231,7 +231,7 @@ end
 return globals, function(script, run, keys, arguments)
   command, depth = run, 0
   base.KEYS, base.ARGV = keys, arguments
-  local ok, result = xpcall(script, own.failed)
+  local ok, result = xpcall(script, host.failed)
   command = nil
   if inserts then
     clean()

@@ -5,47 +5,48 @@ use std::rc::Rc;
 use memchr::memmem;
 use mlua::{IntoLua, Lua, LuaString, MultiValue, Table, Value};
 
-use super::fault::{Given, NO_MEMORY, fault, type_name};
-use super::pattern::{Capture, Search, Wrong};
-use super::watchdog::{MAX_SCRIPT_MEMORY, Watch};
+use super::fault::{LuaArgs, OUT_OF_MEMORY, fault, type_name};
+use super::pattern::{Capture, MatchError, Search};
+use super::watchdog::{MAX_SCRIPT_MEMORY, Watchdog};
 
 /// Bytes that have a special meaning in patterns.
 const SPECIAL: &[u8] = b"^$*+?.([%-";
 
-pub(super) type Function = fn(&Given<'_>, &Rc<Watch>) -> mlua::Result<MultiValue>;
+pub(super) type Function = fn(&LuaArgs<'_>, &Rc<Watchdog>) -> mlua::Result<MultiValue>;
 
-pub(super) fn library(lua: &Lua, watch: &Rc<Watch>) -> mlua::Result<Table> {
+pub(super) fn library(lua: &Lua, watchdog: &Rc<Watchdog>) -> mlua::Result<Table> {
     let functions: [(&'static str, Function); 6] = [
-        ("find", |given, watch| find(given, watch, true)),
-        ("match", |given, watch| find(given, watch, false)),
+        ("find", |args, watchdog| find(args, watchdog, true)),
+        ("match", |args, watchdog| find(args, watchdog, false)),
         ("gmatch", gmatch),
         ("gfind", gmatch),
         ("gsub", gsub),
-        ("rep", |given, _| repeat(given)),
+        ("rep", |args, _| repeat(args)),
     ];
-    library_of(lua, watch, functions)
+    library_of(lua, watchdog, functions)
 }
 
 /// Builds a library table from `functions`, passing each the script's watchdog.
 pub(super) fn library_of<const N: usize>(
     lua: &Lua,
-    watch: &Rc<Watch>,
+    watchdog: &Rc<Watchdog>,
     functions: [(&'static str, Function); N],
 ) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     for (name, function) in functions {
-        let watch = Rc::clone(watch);
-        let function =
-            lua.create_function(move |lua, values| function(&Given { lua, name, values }, &watch))?;
+        let watchdog = Rc::clone(watchdog);
+        let function = lua.create_function(move |lua, values| {
+            function(&LuaArgs { lua, name, values }, &watchdog)
+        })?;
         table.raw_set(name, function)?;
     }
     Ok(table)
 }
 
-fn wrong(lua: &Lua, wrong: Wrong) -> mlua::Error {
-    match wrong {
-        Wrong::Pattern(text) => fault(lua, text),
-        Wrong::End(error) => error,
+fn to_lua_error(lua: &Lua, to_lua_error: MatchError) -> mlua::Error {
+    match to_lua_error {
+        MatchError::Pattern(text) => fault(lua, text),
+        MatchError::Aborted(error) => error,
     }
 }
 
@@ -56,7 +57,7 @@ fn one(lua: &Lua, value: impl IntoLua) -> mlua::Result<MultiValue> {
 fn captured(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value> {
     match capture {
         Capture::Part(part) => lua.create_string(&text[part])?.into_lua(lua),
-        Capture::Place(at) | Capture::Open(at) => (at + 1).into_lua(lua),
+        Capture::Position(at) | Capture::Open(at) => (at + 1).into_lua(lua),
     }
 }
 
@@ -70,16 +71,20 @@ fn all(
     let count = search.captures.len().max(1);
     let values = (0..count).map(|n| {
         let capture = search.capture(n, whole.clone());
-        captured(lua, text, capture.map_err(|error| wrong(lua, error))?)
+        captured(
+            lua,
+            text,
+            capture.map_err(|error| to_lua_error(lua, error))?,
+        )
     });
     values.collect()
 }
 
-fn find(given: &Given<'_>, watch: &Rc<Watch>, finds: bool) -> mlua::Result<MultiValue> {
-    let lua = given.lua;
-    let (text, pattern) = (given.string(0)?, given.string(1)?);
+fn find(args: &LuaArgs<'_>, watchdog: &Rc<Watchdog>, finds: bool) -> mlua::Result<MultiValue> {
+    let lua = args.lua;
+    let (text, pattern) = (args.string(0)?, args.string(1)?);
     let (text, pattern) = (&*text.as_bytes(), &*pattern.as_bytes());
-    let start = given.number_or(2, 1.0)?;
+    let start = args.number_or(2, 1.0)?;
     let start = if start < 0.0 {
         start + text.len() as f64
     } else {
@@ -87,26 +92,28 @@ fn find(given: &Given<'_>, watch: &Rc<Watch>, finds: bool) -> mlua::Result<Multi
     };
     // Clamp the start position to the bounds of the string.
     let start = (start as usize).min(text.len());
-    let is_plain = matches!(given.get(3), Some(value) if *value != Value::Boolean(false));
+    let is_plain = matches!(args.get(3), Some(value) if *value != Value::Boolean(false));
     if finds && (is_plain || !pattern.iter().any(|byte| SPECIAL.contains(byte))) {
         let Some(at) = memmem::find(&text[start..], pattern) else {
             return one(lua, Value::Nil);
         };
-        let places = [start + at + 1, start + at + pattern.len()];
-        return places
+        let positions = [start + at + 1, start + at + pattern.len()];
+        return positions
             .into_iter()
-            .map(|place| place.into_lua(lua))
+            .map(|position| position.into_lua(lua))
             .collect();
     }
     let (is_anchored, pattern) = match pattern {
         [b'^', rest @ ..] => (true, rest),
         pattern => (false, pattern),
     };
-    let look = || watch.check();
-    let mut search = Search::new(text, pattern, &look);
+    let check_limits = || watchdog.check();
+    let mut search = Search::new(text, pattern, &check_limits);
     let last = if is_anchored { start } else { text.len() };
     for at in start..=last {
-        let found = search.fits_at(at).map_err(|error| wrong(lua, error))?;
+        let found = search
+            .match_at(at)
+            .map_err(|error| to_lua_error(lua, error))?;
         let Some(end) = found else { continue };
         let mut values = Vec::new();
         if finds {
@@ -120,16 +127,19 @@ fn find(given: &Given<'_>, watch: &Rc<Watch>, finds: bool) -> mlua::Result<Multi
     one(lua, Value::Nil)
 }
 
-fn gmatch(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
-    let (text, pattern) = (given.string(0)?, given.string(1)?);
-    let (watch, mut from) = (Rc::clone(watch), 0);
-    let next = given.lua.create_function_mut(move |lua, ()| {
+fn gmatch(args: &LuaArgs<'_>, watchdog: &Rc<Watchdog>) -> mlua::Result<MultiValue> {
+    let (text, pattern) = (args.string(0)?, args.string(1)?);
+    let (watchdog, mut from) = (Rc::clone(watchdog), 0);
+    let next = args.lua.create_function_mut(move |lua, ()| {
         let (text, pattern) = (&*text.as_bytes(), &*pattern.as_bytes());
-        let look = || watch.check();
-        let mut search = Search::new(text, pattern, &look);
+        let check_limits = || watchdog.check();
+        let mut search = Search::new(text, pattern, &check_limits);
         while from <= text.len() {
             let at = from;
-            if let Some(end) = search.fits_at(at).map_err(|error| wrong(lua, error))? {
+            if let Some(end) = search
+                .match_at(at)
+                .map_err(|error| to_lua_error(lua, error))?
+            {
                 from = end + usize::from(end == at);
                 return Ok(MultiValue::from(all(lua, text, &search, at..end)?));
             }
@@ -137,34 +147,38 @@ fn gmatch(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
         }
         one(lua, Value::Nil)
     })?;
-    one(given.lua, next)
+    one(args.lua, next)
 }
 
 /// Appends the `gsub` replacement for the match `whole` to `out`.
 fn replace(
-    given: &Given<'_>,
-    watch: &Watch,
+    args: &LuaArgs<'_>,
+    watchdog: &Watchdog,
     text: &[u8],
     search: &Search<'_>,
     whole: std::ops::Range<usize>,
     out: &mut Vec<u8>,
 ) -> mlua::Result<()> {
-    let lua = given.lua;
+    let lua = args.lua;
     let capture = |n| {
         let capture = search.capture(n, whole.clone());
-        captured(lua, text, capture.map_err(|error| wrong(lua, error))?)
+        captured(
+            lua,
+            text,
+            capture.map_err(|error| to_lua_error(lua, error))?,
+        )
     };
-    let value = match given.get(2) {
+    let value = match args.get(2) {
         Some(Value::Table(table)) => {
             let key = capture(0)?;
-            watch.call(|| table.get::<Value>(key))?
+            watchdog.call(|| table.get::<Value>(key))?
         }
         Some(Value::Function(function)) => {
             let captures = all(lua, text, search, whole.clone())?;
-            watch.call(|| function.call::<Value>(MultiValue::from(captures)))?
+            watchdog.call(|| function.call::<Value>(MultiValue::from(captures)))?
         }
         _ => {
-            let form = given.string(2)?;
+            let form = args.string(2)?;
             let form = form.as_bytes();
             let mut form = &*form;
             while let Some(at) = memchr::memchr(b'%', form) {
@@ -181,7 +195,7 @@ fn replace(
                 form = form.get(at + 2..).unwrap_or_default();
             }
             out.extend_from_slice(form);
-            return watch.check();
+            return watchdog.check();
         }
     };
     match value {
@@ -202,30 +216,32 @@ fn as_text(lua: &Lua, value: &Value) -> mlua::Result<LuaString> {
     text.ok_or_else(|| fault(lua, "a string was expected"))
 }
 
-fn gsub(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
-    let lua = given.lua;
-    let (text, pattern) = (given.string(0)?, given.string(1)?);
+fn gsub(args: &LuaArgs<'_>, watchdog: &Rc<Watchdog>) -> mlua::Result<MultiValue> {
+    let lua = args.lua;
+    let (text, pattern) = (args.string(0)?, args.string(1)?);
     let (text, pattern) = (&*text.as_bytes(), &*pattern.as_bytes());
     let is_form = |value: &Value| {
         let kinds = ["string", "number", "table", "function"];
         kinds.contains(&type_name(value))
     };
-    if !given.get(2).is_some_and(is_form) {
-        return Err(given.wrong(2, "string/function/table expected"));
+    if !args.get(2).is_some_and(is_form) {
+        return Err(args.bad_argument(2, "string/function/table expected"));
     }
-    let most = given.number_or(3, text.len() as f64 + 1.0)?;
+    let max = args.number_or(3, text.len() as f64 + 1.0)?;
     let (is_anchored, pattern) = match pattern {
         [b'^', rest @ ..] => (true, rest),
         pattern => (false, pattern),
     };
-    let look = || watch.check();
-    let mut search = Search::new(text, pattern, &look);
+    let check_limits = || watchdog.check();
+    let mut search = Search::new(text, pattern, &check_limits);
     let (mut out, mut at, mut count) = (Vec::new(), 0, 0);
-    while (count as f64) < most {
-        let end = search.fits_at(at).map_err(|error| wrong(lua, error))?;
+    while (count as f64) < max {
+        let end = search
+            .match_at(at)
+            .map_err(|error| to_lua_error(lua, error))?;
         if let Some(end) = end {
             count += 1;
-            replace(given, watch, text, &search, at..end, &mut out)?;
+            replace(args, watchdog, text, &search, at..end, &mut out)?;
             check_len(out.len())?;
         }
         match (end, text.get(at)) {
@@ -249,16 +265,16 @@ fn gsub(given: &Given<'_>, watch: &Rc<Watch>) -> mlua::Result<MultiValue> {
 /// Fails if a string of `len` bytes would exceed the script memory limit.
 pub(super) fn check_len(len: usize) -> mlua::Result<()> {
     if len > MAX_SCRIPT_MEMORY {
-        return Err(mlua::Error::MemoryError(NO_MEMORY.to_owned()));
+        return Err(mlua::Error::MemoryError(OUT_OF_MEMORY.to_owned()));
     }
     Ok(())
 }
 
-fn repeat(given: &Given<'_>) -> mlua::Result<MultiValue> {
-    let (text, times) = (given.string(0)?, given.number(1)?);
+fn repeat(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {
+    let (text, times) = (args.string(0)?, args.number(1)?);
     // The cast turns a negative count into zero.
     let (text, times) = (text.as_bytes(), times as usize);
     check_len(text.len().saturating_mul(times))?;
     let times = if text.is_empty() { 0 } else { times };
-    one(given.lua, given.lua.create_string(text.repeat(times))?)
+    one(args.lua, args.lua.create_string(text.repeat(times))?)
 }

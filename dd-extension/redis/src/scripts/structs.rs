@@ -2,22 +2,22 @@
 
 use mlua::{IntoLua, Lua, MultiValue, Table, Value};
 
-use super::fault::{Given, fault, number_of};
+use super::fault::{LuaArgs, fault, number_of};
 use super::strings::check_len;
 
 /// Maximum size of an integer field, in bytes.
 const MAX_INTEGER: usize = 32;
 /// Alignment in bytes for a `!` option without a number.
-const ALIGNED: usize = 8;
+const DEFAULT_ALIGNMENT: usize = 8;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    type Function = fn(&Given<'_>) -> mlua::Result<MultiValue>;
+    type Function = fn(&LuaArgs<'_>) -> mlua::Result<MultiValue>;
     let functions: [(&'static str, Function); 3] =
         [("pack", pack), ("unpack", unpack), ("size", size)];
     for (name, function) in functions {
         let function =
-            lua.create_function(move |lua, values| function(&Given { lua, name, values }))?;
+            lua.create_function(move |lua, values| function(&LuaArgs { lua, name, values }))?;
         table.raw_set(name, function)?;
     }
     Ok(table)
@@ -25,7 +25,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
 
 /// One field of a format string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Part {
+enum Field {
     Integer {
         bytes: usize,
         is_signed: bool,
@@ -40,7 +40,7 @@ enum Part {
     Padding,
 }
 
-impl Part {
+impl Field {
     fn len(self) -> usize {
         match self {
             Self::Integer { bytes, .. } | Self::Chars(bytes) => bytes,
@@ -77,11 +77,11 @@ impl<'a> Format<'a> {
         (!digits.is_empty()).then(|| number().unwrap_or(usize::MAX))
     }
 
-    fn next(&mut self, lua: &Lua) -> mlua::Result<Option<Part>> {
-        let integer = |bytes, is_signed| Part::Integer { bytes, is_signed };
+    fn next(&mut self, lua: &Lua) -> mlua::Result<Option<Field>> {
+        let integer = |bytes, is_signed| Field::Integer { bytes, is_signed };
         while let [option, rest @ ..] = self.rest {
             self.rest = rest;
-            let part = match option {
+            let field = match option {
                 b'b' | b'B' => integer(1, *option == b'b'),
                 b'h' | b'H' => integer(2, *option == b'h'),
                 b'l' | b'L' => integer(8, *option == b'l'),
@@ -95,18 +95,18 @@ impl<'a> Format<'a> {
                     }
                     integer(bytes, *option == b'i')
                 }
-                b'f' => Part::Float,
-                b'd' => Part::Double,
-                b'c' => Part::Chars(self.number().unwrap_or(1)),
-                b's' => Part::Text,
-                b'x' => Part::Padding,
+                b'f' => Field::Float,
+                b'd' => Field::Double,
+                b'c' => Field::Chars(self.number().unwrap_or(1)),
+                b's' => Field::Text,
+                b'x' => Field::Padding,
                 b' ' => continue,
                 b'<' | b'>' => {
                     self.is_little = *option == b'<';
                     continue;
                 }
                 b'!' => {
-                    self.align = self.number().unwrap_or(ALIGNED);
+                    self.align = self.number().unwrap_or(DEFAULT_ALIGNMENT);
                     if !self.align.is_power_of_two() {
                         let text = format!("alignment {} is not a power of 2", self.align);
                         return Err(fault(lua, text));
@@ -118,15 +118,15 @@ impl<'a> Format<'a> {
                     return Err(fault(lua, text));
                 }
             };
-            return Ok(Some(part));
+            return Ok(Some(field));
         }
         Ok(None)
     }
 
-    /// Returns the number of padding bytes needed to align `part` at offset `at`.
-    fn gap(&self, part: Part, at: usize) -> usize {
-        let align = part.len().min(self.align);
-        if matches!(part, Part::Chars(_)) || !align.is_power_of_two() {
+    /// Returns the number of padding bytes needed to align `field` at offset `at`.
+    fn padding(&self, field: Field, at: usize) -> usize {
+        let align = field.len().min(self.align);
+        if matches!(field, Field::Chars(_)) || !align.is_power_of_two() {
             return 0;
         }
         at.next_multiple_of(align) - at
@@ -149,21 +149,21 @@ fn whole(number: f64) -> u64 {
     }
 }
 
-fn pack(given: &Given<'_>) -> mlua::Result<MultiValue> {
-    let lua = given.lua;
-    let format = given.string(0)?;
+fn pack(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {
+    let lua = args.lua;
+    let format = args.string(0)?;
     let format = format.as_bytes();
     let (mut format, mut out, mut at) = (Format::new(&format), Vec::new(), 1);
-    while let Some(part) = format.next(lua)? {
-        let gap = format.gap(part, out.len());
-        out.resize(out.len() + gap, 0);
-        match part {
-            Part::Padding => {
+    while let Some(field) = format.next(lua)? {
+        let padding = format.padding(field, out.len());
+        out.resize(out.len() + padding, 0);
+        match field {
+            Field::Padding => {
                 out.push(0);
                 continue;
             }
-            Part::Integer { bytes, .. } => {
-                let number = whole(given.number(at)?).to_le_bytes();
+            Field::Integer { bytes, .. } => {
+                let number = whole(args.number(at)?).to_le_bytes();
                 let byte = |n| number.get(n).copied().unwrap_or(0);
                 if format.is_little {
                     out.extend((0..bytes).map(byte));
@@ -171,20 +171,22 @@ fn pack(given: &Given<'_>) -> mlua::Result<MultiValue> {
                     out.extend((0..bytes).rev().map(byte));
                 }
             }
-            Part::Float => {
-                out.extend(format.ordered((given.number(at)? as f32).to_le_bytes()));
+            Field::Float => {
+                out.extend(format.ordered((args.number(at)? as f32).to_le_bytes()));
             }
-            Part::Double => out.extend(format.ordered(given.number(at)?.to_le_bytes())),
-            Part::Chars(_) | Part::Text => {
-                let text = given.string(at)?;
+            Field::Double => out.extend(format.ordered(args.number(at)?.to_le_bytes())),
+            Field::Chars(_) | Field::Text => {
+                let text = args.string(at)?;
                 let text = text.as_bytes();
-                let len = match part {
-                    Part::Chars(len) if len > 0 => len,
+                let len = match field {
+                    Field::Chars(len) if len > 0 => len,
                     _ => text.len(),
                 };
                 let text = text.get(..len);
-                out.extend_from_slice(text.ok_or_else(|| given.wrong(at, "string too short"))?);
-                if part == Part::Text {
+                out.extend_from_slice(
+                    text.ok_or_else(|| args.bad_argument(at, "string too short"))?,
+                );
+                if field == Field::Text {
                     out.push(0);
                 }
             }
@@ -212,19 +214,19 @@ fn integer(bytes: &[u8], is_signed: bool, is_little: bool) -> f64 {
     number.checked_shr(unused).unwrap_or(0) as f64
 }
 
-fn unpack(given: &Given<'_>) -> mlua::Result<MultiValue> {
-    let lua = given.lua;
-    let (format, data) = (given.string(0)?, given.string(1)?);
+fn unpack(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {
+    let lua = args.lua;
+    let (format, data) = (args.string(0)?, args.string(1)?);
     let (format, data) = (format.as_bytes(), data.as_bytes());
-    let start = given.number_or(2, 1.0)?;
+    let start = args.number_or(2, 1.0)?;
     if start < 1.0 {
-        return Err(given.wrong(2, "offset must be 1 or greater"));
+        return Err(args.bad_argument(2, "offset must be 1 or greater"));
     }
     let (mut format, mut at, mut values) = (Format::new(&format), start as usize - 1, Vec::new());
-    while let Some(part) = format.next(lua)? {
-        at += format.gap(part, at);
-        let mut len = part.len();
-        if part == Part::Chars(0) {
+    while let Some(field) = format.next(lua)? {
+        at += format.padding(field, at);
+        let mut len = field.len();
+        if field == Field::Chars(0) {
             let before = values.pop();
             let before = before.as_ref().and_then(number_of);
             let before = before.filter(|before| *before >= 0.0);
@@ -232,31 +234,31 @@ fn unpack(given: &Given<'_>) -> mlua::Result<MultiValue> {
             len = before.ok_or_else(wrong)? as usize;
         }
         let rest = data.get(at..).unwrap_or_default();
-        if part == Part::Text {
+        if field == Field::Text {
             let end = rest.iter().position(|byte| *byte == 0);
             len = end.ok_or_else(|| fault(lua, "unfinished string in data"))?;
         }
         let bytes = rest.get(..len);
-        let bytes = bytes.ok_or_else(|| given.wrong(1, "data string too short"))?;
+        let bytes = bytes.ok_or_else(|| args.bad_argument(1, "data string too short"))?;
         at += len;
-        match part {
-            Part::Padding => continue,
-            Part::Integer { is_signed, .. } => {
+        match field {
+            Field::Padding => continue,
+            Field::Integer { is_signed, .. } => {
                 values.push(Value::Number(integer(bytes, is_signed, format.is_little)));
             }
-            Part::Float => {
+            Field::Float => {
                 let mut little = [0; 4];
                 little.copy_from_slice(bytes);
                 let number = f32::from_le_bytes(format.ordered(little));
                 values.push(Value::Number(number.into()));
             }
-            Part::Double => {
+            Field::Double => {
                 let mut little = [0; 8];
                 little.copy_from_slice(bytes);
                 values.push(Value::Number(f64::from_le_bytes(format.ordered(little))));
             }
-            Part::Chars(_) => values.push(lua.create_string(bytes)?.into_lua(lua)?),
-            Part::Text => {
+            Field::Chars(_) => values.push(lua.create_string(bytes)?.into_lua(lua)?),
+            Field::Text => {
                 values.push(lua.create_string(bytes)?.into_lua(lua)?);
                 at += 1;
             }
@@ -266,15 +268,15 @@ fn unpack(given: &Given<'_>) -> mlua::Result<MultiValue> {
     Ok(values.into())
 }
 
-fn size(given: &Given<'_>) -> mlua::Result<MultiValue> {
-    let format = given.string(0)?;
+fn size(args: &LuaArgs<'_>) -> mlua::Result<MultiValue> {
+    let format = args.string(0)?;
     let format = format.as_bytes();
     let (mut format, mut len) = (Format::new(&format), 0_usize);
-    while let Some(part) = format.next(given.lua)? {
-        match part {
-            Part::Text => return Err(given.wrong(0, "option 's' has no fixed size")),
-            Part::Chars(0) => return Err(given.wrong(0, "option 'c0' has no fixed size")),
-            part => len = len.saturating_add(format.gap(part, len) + part.len()),
+    while let Some(field) = format.next(args.lua)? {
+        match field {
+            Field::Text => return Err(args.bad_argument(0, "option 's' has no fixed size")),
+            Field::Chars(0) => return Err(args.bad_argument(0, "option 'c0' has no fixed size")),
+            field => len = len.saturating_add(format.padding(field, len) + field.len()),
         }
     }
     Ok(MultiValue::from_iter([Value::Number(len as f64)]))

@@ -14,16 +14,16 @@ use mlua::{Error, Function, IntoLua, Lua, LuaOptions, MultiValue, StdLib, Table,
 
 use super::cache::{Digest, Script, digest, hex};
 use super::calls::Calls;
-use super::fault::{self, PRELUDE, Refused, refused, type_name};
+use super::fault::{self, PRELUDE, ReplyError, reply_error, type_name};
 use super::json_read::Settings;
-use super::watchdog::{End, Limits, MAX_SCRIPT_MEMORY, Watch};
+use super::watchdog::{AbortReason, Limits, MAX_SCRIPT_MEMORY, Watchdog};
 use super::{convert, json, msgpack, numbers, strings, structs};
 use crate::VERSION;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 
 /// If the VM uses more than this many bytes after a script, it is dropped instead of being reused.
-const KEPT: usize = 8 * 1024 * 1024;
+const MAX_REUSED_MEMORY: usize = 8 * 1024 * 1024;
 /// Maximum number of compiled scripts cached per thread. At the limit, the cache is cleared.
 const MAX_COMPILED: usize = 500;
 
@@ -44,76 +44,76 @@ struct Failure {
 }
 
 /// A Lua VM with the sandbox and libraries installed.
-pub(super) struct Machine {
+pub(super) struct LuaVm {
     lua: Lua,
     run: Function,
-    watch: Rc<Watch>,
+    watchdog: Rc<Watchdog>,
     state: Rc<State>,
     compiled: HashMap<Digest, Function>,
 }
 
 thread_local! {
-    static MACHINE: RefCell<Option<Machine>> = const { RefCell::new(None) };
+    static VM: RefCell<Option<LuaVm>> = const { RefCell::new(None) };
 }
 
-/// Calls `use_it` with this thread's VM, creating the VM if necessary.
+/// Calls `f` with this thread's VM, creating the VM if necessary.
 pub(super) fn with<R>(
-    use_it: impl FnOnce(&mut Machine) -> Result<R, ErrorReply>,
+    f: impl FnOnce(&mut LuaVm) -> Result<R, ErrorReply>,
 ) -> Result<R, ErrorReply> {
-    let machine = MACHINE.take().map_or_else(Machine::new, Ok);
-    let mut machine = machine.map_err(|error| broken(&error))?;
+    let vm = VM.take().map_or_else(LuaVm::new, Ok);
+    let mut vm = vm.map_err(|error| setup_error(&error))?;
     // mlua has a few thousand slots for values referenced from Rust, and panics if they run out. In
     // that case we roll back the script and drop the VM.
-    let done = catch_unwind(AssertUnwindSafe(|| {
-        let result = use_it(&mut machine);
-        (result, machine)
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        let result = f(&mut vm);
+        (result, vm)
     }));
-    let (result, machine) = done.map_err(|_| {
+    let (result, vm) = result.map_err(|_| {
         ErrorReply::new("ERR the script used too many values at once: nothing of it was written")
-            .of_all()
+            .aborting_transaction()
     })?;
-    if machine.lua.used_memory() <= KEPT {
-        MACHINE.set(Some(machine));
+    if vm.lua.used_memory() <= MAX_REUSED_MEMORY {
+        VM.set(Some(vm));
     }
     result
 }
 
-fn broken(error: &Error) -> ErrorReply {
+fn setup_error(error: &Error) -> ErrorReply {
     ErrorReply::new(format!("ERR {}", fault::text(error)))
 }
 
-impl Machine {
+impl LuaVm {
     fn new() -> mlua::Result<Self> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let options = LuaOptions::new().catch_rust_panics(false);
         let lua = Lua::new_with(libraries, options)?;
-        let watch = Watch::new(&lua)?;
+        let watchdog = Watchdog::new(&lua)?;
         let state = Rc::new(State::default());
-        let own = lua.create_table()?;
-        own.raw_set("string", strings::library(&lua, &watch)?)?;
-        own.raw_set("math", numbers::random(&lua)?)?;
-        own.raw_set("bit", numbers::bit(&lua)?)?;
-        own.raw_set("cjson", json::library(&lua, &watch, &state.json)?)?;
-        own.raw_set("cmsgpack", msgpack::library(&lua, &watch)?)?;
-        own.raw_set("struct", structs::library(&lua)?)?;
-        own.raw_set("redis", server(&lua, &state)?)?;
+        let host = lua.create_table()?;
+        host.raw_set("string", strings::library(&lua, &watchdog)?)?;
+        host.raw_set("math", numbers::random(&lua)?)?;
+        host.raw_set("bit", numbers::bit(&lua)?)?;
+        host.raw_set("cjson", json::library(&lua, &watchdog, &state.json)?)?;
+        host.raw_set("cmsgpack", msgpack::library(&lua, &watchdog)?)?;
+        host.raw_set("struct", structs::library(&lua)?)?;
+        host.raw_set("redis", server(&lua, &state)?)?;
         let (os, begun) = (lua.create_table()?, Instant::now());
         let clock = lua.create_function(move |_, ()| Ok(begun.elapsed().as_secs_f64()))?;
         os.raw_set("clock", clock)?;
-        own.raw_set("os", os)?;
-        let watched = Rc::clone(&watch);
-        let caught = lua.create_function(move |lua, (error, is_whole)| {
-            caught(lua, &watched, error, is_whole)
+        host.raw_set("os", os)?;
+        let hook_watchdog = Rc::clone(&watchdog);
+        let caught = lua.create_function(move |lua, (error, as_table)| {
+            caught(lua, &hook_watchdog, error, as_table)
         })?;
-        own.raw_set("caught", caught)?;
-        let noted = Rc::clone(&state);
+        host.raw_set("caught", caught)?;
+        let hook_state = Rc::clone(&state);
         let failed = lua.create_function(move |lua, error: Value| {
-            noted.failure.replace(Some(Failure::new(lua, &error)?));
+            hook_state.failure.replace(Some(Failure::new(lua, &error)?));
             Ok(())
         })?;
-        own.raw_set("failed", failed)?;
+        host.raw_set("failed", failed)?;
         let prelude = lua.load(include_str!("prelude.lua")).set_name(PRELUDE);
-        let (globals, run): (Table, Function) = prelude.call(own)?;
+        let (globals, run): (Table, Function) = prelude.call(host)?;
         lua.set_globals(globals)?;
         lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
         // Every GC cycle traverses all of the VM's own objects, while most scripts leave little
@@ -123,7 +123,7 @@ impl Machine {
         Ok(Self {
             lua,
             run,
-            watch,
+            watchdog,
             state,
             compiled: HashMap::new(),
         })
@@ -167,22 +167,22 @@ impl Machine {
         state.protocol.set(Protocol::Resp2);
         state.json.set(Settings::default());
         state.failure.replace(None);
-        self.watch.begin(limits, kills);
+        self.watchdog.begin(limits, kills);
         let start = reply.bytes().len();
-        let done = self.attempt(function, names, calls, reply);
-        let failure = match (self.watch.end(), done, state.failure.take()) {
-            (Some(end), ..) => return Err(end.error(script)),
+        let result = self.attempt(function, names, calls, reply);
+        let failure = match (self.watchdog.abort_reason(), result, state.failure.take()) {
+            (Some(reason), ..) => return Err(reason.error(script)),
             (None, Ok(None), _) => return Ok(()),
             (None, Ok(Some(_)), Some(failure)) => failure,
             // Lua does not call the error handler when it runs out of memory.
-            (None, Ok(Some(text)), None) => Failure::unplaced(&text),
-            (None, Err(error), _) => Failure::unplaced(&fault::text(&error)),
+            (None, Ok(Some(text)), None) => Failure::without_location(&text),
+            (None, Err(error), _) => Failure::without_location(&fault::text(&error)),
         };
-        if failure.text == Failure::unplaced(fault::NO_MEMORY).text {
-            return Err(End::Memory.error(script));
+        if failure.text == Failure::without_location(fault::OUT_OF_MEMORY).text {
+            return Err(AbortReason::Memory.error(script));
         }
         reply.truncate(start);
-        reply.error(&ErrorReply::new(failure.named(script)));
+        reply.error(&ErrorReply::new(failure.describe(script)));
         Ok(())
     }
 
@@ -195,7 +195,7 @@ impl Machine {
         calls: &mut Calls<'_>,
         reply: &mut Reply,
     ) -> mlua::Result<Option<String>> {
-        let (lua, watch, protocol) = (&self.lua, &self.watch, &self.state.protocol);
+        let (lua, watchdog, protocol) = (&self.lua, &self.watchdog, &self.state.protocol);
         let list = |texts: &[&[u8]]| {
             let list = lua.create_table_with_capacity(texts.len(), 0)?;
             for (at, text) in texts.iter().enumerate() {
@@ -208,10 +208,10 @@ impl Machine {
         lua.set_memory_limit(0)?;
         let (keys, arguments) = (list(keys)?, list(arguments)?);
         let (is_done, value): (bool, Value) = lua.scope(move |scope| {
-            let call = scope.create_function_mut(move |lua, words| {
-                let (catches, count, words): (bool, usize, Table) = words;
-                watch.check()?;
-                calls.call(lua, protocol.get(), catches, count, &words)
+            let call = scope.create_function_mut(move |lua, argv| {
+                let (catches, count, argv): (bool, usize, Table) = argv;
+                watchdog.check()?;
+                calls.call(lua, protocol.get(), catches, count, &argv)
             })?;
             lua.set_memory_limit(MAX_SCRIPT_MEMORY)?;
             self.run.call((script, call, keys, arguments))
@@ -225,15 +225,15 @@ impl Machine {
 }
 
 impl Failure {
-    fn unplaced(text: &str) -> Self {
+    fn without_location(text: &str) -> Self {
         let text = format!("ERR {text}");
         Self { text, line: None }
     }
 
     fn new(lua: &Lua, error: &Value) -> mlua::Result<Self> {
         let text = match error {
-            Value::Error(error) => match fault::cause(error).downcast_ref::<Refused>() {
-                Some(Refused(text)) => text.clone(),
+            Value::Error(error) => match fault::cause(error).downcast_ref::<ReplyError>() {
+                Some(ReplyError(text)) => text.clone(),
                 None => format!("ERR {}", fault::text(error)),
             },
             Value::Table(table) => match table.raw_get("err")? {
@@ -251,7 +251,7 @@ impl Failure {
     }
 
     /// Formats the error message with the script's digest and the error location.
-    fn named(&self, script: &Script) -> String {
+    fn describe(&self, script: &Script) -> String {
         let (text, script) = (&self.text, script.name());
         match &self.line {
             Some((source, line)) => format!("{text} script: {script}, on {source}:{line}."),
@@ -260,11 +260,11 @@ impl Failure {
     }
 }
 
-impl End {
+impl AbortReason {
     fn error(self, script: &Script) -> ErrorReply {
         let script = script.name();
         let text = match self {
-            Self::Late => return ErrorReply::LATE,
+            Self::TimedOut => return ErrorReply::SCRIPT_TIMEOUT,
             Self::Killed => {
                 format!("ERR Script killed by user with SCRIPT KILL... script: {script}")
             }
@@ -272,7 +272,7 @@ impl End {
                 "ERR not enough memory: a script has {MAX_SCRIPT_MEMORY} bytes for its values; nothing of it was written. script: {script}"
             ),
         };
-        ErrorReply::new(text).of_all()
+        ErrorReply::new(text).aborting_transaction()
     }
 }
 
@@ -280,20 +280,20 @@ impl End {
 /// = ...}` tables if `is_whole` is set, and strings otherwise.
 ///
 /// Fails if the script has been aborted, so that scripts cannot catch that.
-fn caught(lua: &Lua, watch: &Watch, error: Value, is_whole: bool) -> mlua::Result<Value> {
-    if watch.end().is_some() {
-        watch.check()?;
+fn caught(lua: &Lua, watchdog: &Watchdog, error: Value, as_table: bool) -> mlua::Result<Value> {
+    if watchdog.abort_reason().is_some() {
+        watchdog.check()?;
     }
     Ok(match &error {
         Value::Error(error) => {
             let text = lua.create_string(fault::text(error))?.into_lua(lua)?;
-            let is_reply = fault::cause(error).downcast_ref::<Refused>().is_some();
-            match is_whole && is_reply {
+            let is_reply = fault::cause(error).downcast_ref::<ReplyError>().is_some();
+            match as_table && is_reply {
                 true => Value::Table(lua.create_table_from([("err", text)])?),
                 false => text,
             }
         }
-        Value::Table(table) if !is_whole => match table.raw_get("err")? {
+        Value::Table(table) if !as_table => match table.raw_get("err")? {
             text @ Value::String(_) => text,
             _ => error,
         },
@@ -321,13 +321,13 @@ fn server(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
         table.raw_set(name, number)?;
     }
     table.raw_set("REDIS_VERSION", VERSION)?;
-    let log = lua.create_function(|lua, words: MultiValue| log(lua, &words))?;
+    let log = lua.create_function(|lua, argv: MultiValue| log(lua, &argv))?;
     table.raw_set("log", log)?;
-    let hash = lua.create_function(|lua, words: MultiValue| {
-        if words.len() != 1 {
-            return Err(refused("ERR wrong number of arguments"));
+    let hash = lua.create_function(|lua, argv: MultiValue| {
+        if argv.len() != 1 {
+            return Err(reply_error("ERR wrong number of arguments"));
         }
-        let text = lua.coerce_string(words[0].clone()).ok().flatten();
+        let text = lua.coerce_string(argv[0].clone()).ok().flatten();
         let digest = digest(
             &text
                 .map(|text| text.as_bytes().to_vec())
@@ -338,24 +338,24 @@ fn server(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     table.raw_set("sha1hex", hash)?;
     // All writes are replicated to all nodes, regardless of what the script requests.
     table.raw_set("replicate_commands", lua.create_function(|_, ()| Ok(true))?)?;
-    let set_repl = lua.create_function(|_, words: MultiValue| match words.len() {
+    let set_repl = lua.create_function(|_, argv: MultiValue| match argv.len() {
         1 => Ok(()),
-        _ => Err(refused("ERR redis.set_repl() requires two arguments.")),
+        _ => Err(reply_error("ERR redis.set_repl() requires two arguments.")),
     })?;
     table.raw_set("set_repl", set_repl)?;
     // These are stubs, because there is no debugger.
     table.raw_set("breakpoint", lua.create_function(|_, ()| Ok(false))?)?;
     table.raw_set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)?;
     let state = Rc::clone(state);
-    let set_protocol = lua.create_function(move |lua, words: MultiValue| {
-        if words.len() != 1 {
-            return Err(refused("ERR redis.setresp() requires one argument."));
+    let set_protocol = lua.create_function(move |lua, argv: MultiValue| {
+        if argv.len() != 1 {
+            return Err(reply_error("ERR redis.setresp() requires one argument."));
         }
-        let version = lua.coerce_number(words[0].clone()).ok().flatten();
+        let version = lua.coerce_number(argv[0].clone()).ok().flatten();
         state.protocol.set(match version {
             Some(2.0) => Protocol::Resp2,
             Some(3.0) => Protocol::Resp3,
-            _ => return Err(refused("ERR RESP version must be 2 or 3.")),
+            _ => return Err(reply_error("ERR RESP version must be 2 or 3.")),
         });
         Ok(())
     })?;
@@ -368,17 +368,17 @@ fn version_number() -> u32 {
     parts.fold(0, |sum, part| sum << 8 | part.parse().unwrap_or(0))
 }
 
-fn log(lua: &Lua, words: &MultiValue) -> mlua::Result<()> {
-    if words.len() < 2 {
+fn log(lua: &Lua, argv: &MultiValue) -> mlua::Result<()> {
+    if argv.len() < 2 {
         let text = "ERR redis.log() requires two arguments or more.";
-        return Err(refused(text));
+        return Err(reply_error(text));
     }
-    let Some(level) = fault::number_of(&words[0]) else {
+    let Some(level) = fault::number_of(&argv[0]) else {
         let text = "ERR First argument must be a number (log level).";
-        return Err(refused(text));
+        return Err(reply_error(text));
     };
-    let texts = words.iter().skip(1).map(|word| {
-        let text = lua.coerce_string(word.clone()).ok().flatten();
+    let texts = argv.iter().skip(1).map(|arg| {
+        let text = lua.coerce_string(arg.clone()).ok().flatten();
         text.map_or_else(String::new, |text| text.to_string_lossy())
     });
     let text = texts.collect::<Vec<_>>().join(" ");
@@ -392,7 +392,7 @@ fn log(lua: &Lua, words: &MultiValue) -> mlua::Result<()> {
         3.0 => {
             log!(target: "scripts::machine", warn, text, "a script says")
         }
-        _ => return Err(refused("ERR Invalid debug level.")),
+        _ => return Err(reply_error("ERR Invalid debug level.")),
     }
     Ok(())
 }

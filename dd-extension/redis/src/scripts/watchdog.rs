@@ -11,18 +11,18 @@ use mlua::{HookTriggers, Lua, VmState};
 /// Maximum memory that a script may use for its values, in bytes.
 pub const MAX_SCRIPT_MEMORY: usize = 256 * 1024 * 1024;
 /// Time limit for running the prelude when a VM is created.
-const MAKING: Duration = Duration::from_secs(60);
+const PRELUDE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of Lua instructions between time limit checks.
-const STEPS: u32 = 100;
+const CHECK_INTERVAL: u32 = 100;
 /// Check more often if the time between checks exceeds this. One instruction can copy megabytes.
-const SLOW: Duration = Duration::from_millis(1);
+const SLOW_THRESHOLD: Duration = Duration::from_millis(1);
 /// Check less often again if the time between checks falls below this.
-const FAST: Duration = Duration::from_micros(50);
+const FAST_THRESHOLD: Duration = Duration::from_micros(50);
 
 /// The reason why a script was aborted. All of its writes are rolled back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum End {
-    Late,
+pub(super) enum AbortReason {
+    TimedOut,
     Killed,
     Memory,
 }
@@ -37,13 +37,13 @@ pub(super) struct Limits {
 }
 
 /// A watchdog that aborts the running script when it times out or is killed.
-pub(super) struct Watch {
+pub(super) struct Watchdog {
     until: Cell<Instant>,
-    looked: Cell<Instant>,
+    last_check: Cell<Instant>,
     steps: Cell<u32>,
     /// The shared kill counter, and its value when this script was submitted.
     kills: RefCell<(Arc<AtomicU64>, u64)>,
-    end: Cell<Option<End>>,
+    abort_reason: Cell<Option<AbortReason>>,
     /// Current nesting depth of calls from Rust back into Lua.
     calls: Cell<usize>,
 }
@@ -51,44 +51,44 @@ pub(super) struct Watch {
 /// Maximum nesting depth of calls from Rust into Lua. Each level uses native stack space.
 const MAX_CALLS: usize = 20;
 
-impl Watch {
+impl Watchdog {
     pub(super) fn new(lua: &Lua) -> mlua::Result<Rc<Self>> {
         let now = Instant::now();
-        let watch = Rc::new(Self {
-            until: Cell::new(now + MAKING),
-            looked: Cell::new(now),
-            steps: Cell::new(STEPS),
+        let watchdog = Rc::new(Self {
+            until: Cell::new(now + PRELUDE_TIMEOUT),
+            last_check: Cell::new(now),
+            steps: Cell::new(CHECK_INTERVAL),
             kills: RefCell::default(),
-            end: Cell::new(None),
+            abort_reason: Cell::new(None),
             calls: Cell::new(0),
         });
-        watch.look_every(lua, STEPS)?;
-        Ok(watch)
+        watchdog.check_every(lua, CHECK_INTERVAL)?;
+        Ok(watchdog)
     }
 
     /// Resets the watchdog for a new script.
     pub(super) fn begin(&self, limits: Limits, kills: &Arc<AtomicU64>) {
         let now = Instant::now();
-        self.looked.set(now);
+        self.last_check.set(now);
         self.until.set(now + limits.time);
         self.kills.replace((Arc::clone(kills), limits.kills));
-        self.end.set(None);
+        self.abort_reason.set(None);
         self.calls.set(0);
     }
 
-    pub(super) fn end(&self) -> Option<End> {
-        self.end.get()
+    pub(super) fn abort_reason(&self) -> Option<AbortReason> {
+        self.abort_reason.get()
     }
 
     /// Fails if the script has timed out or been killed. Once it has failed it keeps failing, so
     /// catching the error does not help the script.
     pub(super) fn check(&self) -> mlua::Result<()> {
-        if self.end.get().is_none() {
+        if self.abort_reason.get().is_none() {
             let kills = self.kills.borrow();
             if kills.0.load(Ordering::Relaxed) != kills.1 {
-                self.end.set(Some(End::Killed));
+                self.abort_reason.set(Some(AbortReason::Killed));
             } else if Instant::now() >= self.until.get() {
-                self.end.set(Some(End::Late));
+                self.abort_reason.set(Some(AbortReason::TimedOut));
             } else {
                 return Ok(());
             }
@@ -108,19 +108,19 @@ impl Watch {
         result
     }
 
-    fn look_every(self: &Rc<Self>, lua: &Lua, steps: u32) -> mlua::Result<()> {
+    fn check_every(self: &Rc<Self>, lua: &Lua, steps: u32) -> mlua::Result<()> {
         self.steps.set(steps);
-        let watch = Rc::clone(self);
+        let watchdog = Rc::clone(self);
         let triggers = HookTriggers::new().every_nth_instruction(steps);
         lua.set_global_hook(triggers, move |lua, _| {
-            watch.check()?;
+            watchdog.check()?;
             let now = Instant::now();
-            let passed = now - watch.looked.replace(now);
-            let steps = watch.steps.get();
-            if passed > SLOW && steps > 1 {
-                watch.look_every(lua, steps / 10)?;
-            } else if passed < FAST && steps < STEPS {
-                watch.look_every(lua, steps * 10)?;
+            let elapsed = now - watchdog.last_check.replace(now);
+            let steps = watchdog.steps.get();
+            if elapsed > SLOW_THRESHOLD && steps > 1 {
+                watchdog.check_every(lua, steps / 10)?;
+            } else if elapsed < FAST_THRESHOLD && steps < CHECK_INTERVAL {
+                watchdog.check_every(lua, steps * 10)?;
             }
             Ok(VmState::Continue)
         })
@@ -131,12 +131,12 @@ impl Watch {
 mod tests {
     use super::*;
 
-    fn run(time: Duration, code: &str) -> (Option<End>, mlua::Result<()>) {
+    fn run(time: Duration, code: &str) -> (Option<AbortReason>, mlua::Result<()>) {
         let lua = Lua::new();
-        let watch = Watch::new(&lua).unwrap();
-        watch.begin(Limits { time, kills: 0 }, &Arc::default());
-        let done = lua.load(code).exec();
-        (watch.end(), done)
+        let watchdog = Watchdog::new(&lua).unwrap();
+        watchdog.begin(Limits { time, kills: 0 }, &Arc::default());
+        let result = lua.load(code).exec();
+        (watchdog.abort_reason(), result)
     }
 
     #[test]
@@ -146,32 +146,32 @@ mod tests {
             "coroutine.wrap(function() while true do end end)()",
             "local s = ('x'):rep(1000000) while true do local t = s .. 'y' end",
         ] {
-            let (end, done) = run(Duration::from_millis(5), code);
-            assert_eq!(end, Some(End::Late), "{code}");
-            assert!(done.is_err());
+            let (abort_reason, result) = run(Duration::from_millis(5), code);
+            assert_eq!(abort_reason, Some(AbortReason::TimedOut), "{code}");
+            assert!(result.is_err());
         }
-        let (end, done) = run(Duration::from_secs(60), "for n = 1, 10000 do end");
-        assert_eq!(end, None);
-        assert!(done.is_ok());
+        let (abort_reason, result) = run(Duration::from_secs(60), "for n = 1, 10000 do end");
+        assert_eq!(abort_reason, None);
+        assert!(result.is_ok());
     }
 
     #[test]
     fn a_kill_ends_what_was_there_before() {
         let lua = Lua::new();
-        let watch = Watch::new(&lua).unwrap();
+        let watchdog = Watchdog::new(&lua).unwrap();
         let kills = Arc::default();
         let limits = |kills| Limits {
             time: Duration::from_secs(60),
             kills,
         };
-        watch.begin(limits(0), &kills);
+        watchdog.begin(limits(0), &kills);
         kills.fetch_add(1, Ordering::Relaxed);
         assert!(lua.load("while true do end").exec().is_err());
-        assert_eq!(watch.end(), Some(End::Killed));
+        assert_eq!(watchdog.abort_reason(), Some(AbortReason::Killed));
         // A script that was killed before it started fails its first check.
-        watch.begin(limits(0), &kills);
-        assert!(watch.check().is_err());
-        watch.begin(limits(1), &kills);
-        assert!(watch.check().is_ok());
+        watchdog.begin(limits(0), &kills);
+        assert!(watchdog.check().is_err());
+        watchdog.begin(limits(1), &kills);
+        assert!(watchdog.check().is_ok());
     }
 }

@@ -11,26 +11,26 @@ use tokio_rustls::TlsAcceptor;
 /// Maximum number of rejections in progress at a time. Further connections are closed immediately.
 pub(crate) const MAX_REFUSED: usize = 32;
 /// Timeout for delivering the error to a rejected client.
-const FAREWELL: Duration = Duration::from_secs(1);
-pub(crate) const FULL: &[u8] = b"-ERR max number of clients reached\r\n";
+const REJECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const MAX_CLIENTS_ERROR: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// Sends the "max number of clients" error and closes the connection.
 pub(crate) async fn refuse(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<()> {
-    let told = async {
+    let send = async {
         match tls {
-            None => tell(stream).await,
-            Some(tls) => tell(tls.accept(stream).await?).await,
+            None => send_error(stream).await,
+            Some(tls) => send_error(tls.accept(stream).await?).await,
         }
     };
-    timeout(FAREWELL, told).await?
+    timeout(REJECT_TIMEOUT, send).await?
 }
 
-async fn tell(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
-    stream.write_all(FULL).await?;
+async fn send_error(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    stream.write_all(MAX_CLIENTS_ERROR).await?;
     stream.shutdown().await?;
     // Drain the input. Closing a socket with unread data resets the connection, and the client
     // might then miss the error.
-    let mut sent = [0; 1024];
-    while stream.read(&mut sent).await? > 0 {}
+    let mut discarded = [0; 1024];
+    while stream.read(&mut discarded).await? > 0 {}
     Ok(())
 }

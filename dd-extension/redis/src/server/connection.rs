@@ -15,7 +15,7 @@ use crate::dispatch::FLUSH_SIZE;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{MAX_REPLY, Reply};
 use crate::protocol::requests::Requests;
-use crate::pubsub::channels::{Message, Subscriber, in_shard};
+use crate::pubsub::channels::{Message, Subscriber, shard_name};
 use crate::scripts::run_long;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
@@ -26,7 +26,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long one client's commands may run before the task yields to other clients.
 const TIME_SLICE: Duration = Duration::from_millis(1);
 /// Number of keys that a flush deletes per transaction.
-const BATCH: usize = 1000;
+const FLUSH_BATCH_SIZE: usize = 1000;
 
 pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
@@ -37,46 +37,50 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     let (shared, client) = (Arc::clone(&session.shared), Arc::clone(&session.client));
     let mut buffered = shared.buffered.share();
     // When the partially received command started to arrive, if there is one.
-    let mut begun = None;
+    let mut partial_since = None;
     loop {
         pace(&session).await;
         shared.check_abandoned(&mut stream, &mut requests).await?;
-        let (mut commands, mut turn) = (0, Instant::now());
-        let mut last = turn;
-        while !client.is_ended() {
+        let (mut commands, mut slice_start) = (0, Instant::now());
+        let mut last = slice_start;
+        while !client.is_killed() {
             if !shared.clients.is_paused() {
-                let done = session.run_pipeline(&mut requests, &mut reply, turn + TIME_SLICE);
+                let done =
+                    session.run_pipeline(&mut requests, &mut reply, slice_start + TIME_SLICE);
                 if done > 0 {
                     (commands, last) = (commands + done, Instant::now());
                 }
             }
             // Offset of this command's reply in the buffer.
             let mut start = reply.bytes().len();
-            let words = match requests.next(session.is_authenticated) {
-                Ok(Some(words)) => words,
+            let argv = match requests.next(session.is_authenticated) {
+                Ok(Some(argv)) => argv,
                 Ok(None) => break,
                 Err(malformed) => {
                     reply.error(&ErrorReply::new(malformed.to_string()));
                     return write(&mut stream, &mut reply).await;
                 }
             };
-            check_no_http(words[0], &shared, address)?;
+            check_no_http(argv[0], &shared, address)?;
             if shared.clients.is_paused() {
                 write(&mut stream, &mut reply).await?;
-                shared.clients.turn(|| session.writes(&words)).await;
+                shared
+                    .clients
+                    .wait_until_resumed(|| session.writes(&argv))
+                    .await;
                 (start, last) = (0, Instant::now());
             }
-            let mut next = run(&mut session, &words, &mut reply).await;
+            let mut next = run(&mut session, &argv, &mut reply).await;
             if matches!(next, Next::RunLong) {
-                let words = words.iter().map(|word| word.to_vec()).collect();
-                (session, reply, next) = run_alone(session, reply, words).await?;
+                let argv = argv.iter().map(|arg| arg.to_vec()).collect();
+                (session, reply, next) = run_on_blocking_thread(session, reply, argv).await?;
             }
             let now = Instant::now();
-            shared.slow_log.note(now - last, &words, &client);
-            drop(words);
+            shared.slow_log.record(now - last, &argv, &client);
+            drop(argv);
             (commands, last) = (commands + 1, now);
             match next {
-                Next::GoOn => {}
+                Next::Continue => {}
                 Next::Quit => return write(&mut stream, &mut reply).await,
                 next => {
                     write(&mut stream, &mut reply).await?;
@@ -96,27 +100,29 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             if reply.bytes().len() >= FLUSH_SIZE {
                 write(&mut stream, &mut reply).await?;
             }
-            if last - turn >= TIME_SLICE {
+            if last - slice_start >= TIME_SLICE {
                 // Flush before yielding. Other clients can see these writes, so this client may
                 // learn of them over another connection, and must have its replies by then.
                 write(&mut stream, &mut reply).await?;
                 tokio::task::yield_now().await;
                 pace(&session).await;
                 shared.check_abandoned(&mut stream, &mut requests).await?;
-                (turn, last) = (Instant::now(), Instant::now());
+                (slice_start, last) = (Instant::now(), Instant::now());
             }
         }
         // Update the statistics before replying, so that the client never sees stale data about
         // itself.
         shared.clients.count(commands);
-        session.note(&reply);
+        session.update_client_info(&reply);
         write(&mut stream, &mut reply).await?;
-        let former = begun.filter(|_| commands == 0);
-        begun = requests
+        let previous = partial_since.filter(|_| commands == 0);
+        partial_since = requests
             .is_incomplete()
-            .then(|| former.unwrap_or_else(Instant::now));
+            .then(|| previous.unwrap_or_else(Instant::now));
         let idle = || shared.idle.map(|idle| Instant::now() + idle);
-        let until = begun.map(|begun| begun + CLIENT_TIMEOUT).or_else(idle);
+        let until = partial_since
+            .map(|partial_since| partial_since + CLIENT_TIMEOUT)
+            .or_else(idle);
         if !receive(&mut stream, &mut session, &mut requests, &mut reply, until).await? {
             return Ok(());
         }
@@ -149,15 +155,15 @@ async fn receive(
     tokio::select! {
         read = stream.read_buf(requests.buffer()) => Ok(read? > 0),
         message = next_message(&mut session.subscriber) => {
-            show(&message.ok_or_else(unread)?, reply);
+            write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
             while reply.bytes().len() < FLUSH_SIZE
                 && let Some(message) = session.subscriber.as_mut().and_then(Subscriber::try_next)
             {
-                show(&message, reply);
+                write_message(&message, reply);
             }
             Ok(true)
         }
-        () = client.ended() => Ok(false),
+        () = client.killed() => Ok(false),
         () = async { sleep_until(until.unwrap_or_else(Instant::now)).await }, if until.is_some() => {
             Err(io::ErrorKind::TimedOut.into())
         }
@@ -183,45 +189,45 @@ fn check_no_http(command: &[u8], shared: &Shared, client: SocketAddr) -> io::Res
 ///
 /// If a long script is already running and the command needs the replica lock, this waits
 /// asynchronously for the script instead of blocking a runtime thread on the lock.
-async fn run(session: &mut Session, words: &[&[u8]], reply: &mut Reply) -> Next {
+async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
     let shared = Arc::clone(&session.shared);
     let store = shared.store.by_bytes();
     let permit = match store.try_write_permit() {
         Ok(permit) => Some(permit),
-        Err(_) if !session.takes_lock(words) => None,
-        Err(_) => match timeout(shared.scripts.patience(), store.write_permit()).await {
+        Err(_) if !session.takes_lock(argv) => None,
+        Err(_) => match timeout(shared.scripts.busy_timeout(), store.write_permit()).await {
             Ok(permit) => Some(permit),
             Err(_) => {
                 reply.error(&ErrorReply::BUSY);
-                return Next::GoOn;
+                return Next::Continue;
             }
         },
     };
-    let next = session.run(words, reply);
+    let next = session.run(argv, reply);
     // Without a permit the command wrote nothing, and the current writer serves the blocked
     // clients.
     if permit.is_some() {
-        shared.serve_waiting();
+        shared.serve_blocked();
     }
     next
 }
 
 /// Reruns a command whose script was too slow, from the start and on its own thread. If the command
 /// may write, all other writers wait for it.
-async fn run_alone(
+async fn run_on_blocking_thread(
     mut session: Session,
     mut reply: Reply,
-    words: Vec<Vec<u8>>,
+    argv: Vec<Vec<u8>>,
 ) -> io::Result<(Session, Reply, Next)> {
     let shared = Arc::clone(&session.shared);
-    let permit = match session.writes(&slices(&words)) {
+    let permit = match session.writes(&slices(&argv)) {
         true => Some(shared.store.by_bytes().exclusive_permit().await),
         false => None,
     };
     run_long(&shared.scripts, move || {
-        let next = session.run(&slices(&words), &mut reply);
+        let next = session.run(&slices(&argv), &mut reply);
         if permit.is_some() {
-            session.shared.serve_waiting();
+            session.shared.serve_blocked();
         }
         drop(permit);
         (session, reply, next)
@@ -238,7 +244,7 @@ async fn finish(
     reply: &mut Reply,
 ) -> io::Result<()> {
     match next {
-        Next::GoOn | Next::Quit | Next::RunLong => {}
+        Next::Continue | Next::Quit | Next::RunLong => {}
         Next::Wait { nodes, millis } => reply.count(confirmed(session, nodes, millis).await),
         Next::Save => match session.shared.store.persisted().await {
             Ok(()) => reply.ok(),
@@ -252,18 +258,18 @@ async fn finish(
             let store = session.shared.store.by_bytes();
             throttle.wait(&store, reply).await;
         }
-        Next::Take(mut place) => loop {
+        Next::Block(mut handle) => loop {
             tokio::select! {
-                taken = place.wait(stream, requests) => {
+                taken = handle.wait(stream, requests) => {
                     match taken? {
                         Some(taken) => reply.append_all(&taken),
-                        None => reply.no_list(),
+                        None => reply.null_array(),
                     }
                     break;
                 }
                 // A blocked RESP3 client still receives pub/sub messages on the same connection.
                 message = next_message(&mut session.subscriber) => {
-                    show(&message.ok_or_else(unread)?, reply);
+                    write_message(&message.ok_or_else(slow_subscriber_error)?, reply);
                     write(stream, reply).await?;
                 }
             }
@@ -272,8 +278,8 @@ async fn finish(
     Ok(())
 }
 
-fn slices(words: &[Vec<u8>]) -> Vec<&[u8]> {
-    words.iter().map(Vec::as_slice).collect()
+fn slices(argv: &[Vec<u8>]) -> Vec<&[u8]> {
+    argv.iter().map(Vec::as_slice).collect()
 }
 
 /// Sends all buffered replies.
@@ -297,31 +303,31 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Message> {
     }
 }
 
-fn unread() -> io::Error {
+fn slow_subscriber_error() -> io::Error {
     io::Error::other("the subscriber did not read its messages fast enough")
 }
 
-fn show(message: &Message, reply: &mut Reply) {
-    if let Some(channel) = in_shard(&message.channel) {
+fn write_message(message: &Message, reply: &mut Reply) {
+    if let Some(channel) = shard_name(&message.channel) {
         reply.push(3);
-        reply.text("smessage");
-        reply.bytes_of(channel);
-        reply.bytes_of(&message.text);
+        reply.bulk_str("smessage");
+        reply.bulk(channel);
+        reply.bulk(&message.text);
         return;
     }
     match &message.pattern {
         Some(pattern) => {
             reply.push(4);
-            reply.text("pmessage");
-            reply.bytes_of(pattern);
+            reply.bulk_str("pmessage");
+            reply.bulk(pattern);
         }
         None => {
             reply.push(3);
-            reply.text("message");
+            reply.bulk_str("message");
         }
     }
-    reply.bytes_of(&message.channel);
-    reply.bytes_of(&message.text);
+    reply.bulk(&message.channel);
+    reply.bulk(&message.text);
 }
 
 /// Implements `WAIT`: waits until `nodes` other nodes have confirmed all local writes, or until
@@ -355,7 +361,7 @@ async fn delete_all(session: &Session) -> Result<(), ErrorReply> {
         let names: Vec<Vec<u8>> = {
             let view = store.view();
             let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let names = session.reader(&view).names(from).take(BATCH);
+            let names = session.reader(&view).names(from).take(FLUSH_BATCH_SIZE);
             names.map(<[u8]>::to_vec).collect()
         };
         let batch: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();

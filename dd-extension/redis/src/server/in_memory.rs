@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::interval;
 
 use crate::config::RedisConfig;
-use crate::server::SWEEP;
+use crate::server::SWEEP_INTERVAL;
 use crate::server::connection::serve;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
@@ -24,7 +24,7 @@ pub async fn serve_in_memory(store: Store, mut incoming: Receiver<DuplexStream>)
     tokio::pin!(stopped, serving);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let mut connections = JoinSet::new();
-    let mut sweep = interval(SWEEP);
+    let mut sweep = interval(SWEEP_INTERVAL);
     let mut last_id = 0;
     loop {
         // A random polling order would keep a seed from replaying.

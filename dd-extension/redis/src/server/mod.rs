@@ -18,8 +18,8 @@ use tokio::time::{interval, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use crate::config::RedisConfig;
-use crate::config::certificate::{Encryption, TlsError};
-use crate::server::client_limit::{FULL, MAX_REFUSED, refuse};
+use crate::config::certificate::{TlsConfig, TlsError};
+use crate::server::client_limit::{MAX_CLIENTS_ERROR, MAX_REFUSED, refuse};
 use crate::server::connection::serve;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::session::Session;
@@ -28,13 +28,13 @@ use dd_store::Store;
 use dd_store::by_bytes::{Contribution, is_reserved};
 
 /// Delay after a failed `accept`, such as when the system is out of resources.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which unused resources, such as sorted set indexes, are freed.
-pub(crate) const SWEEP: Duration = Duration::from_secs(30);
+pub(crate) const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Interval at which the certificate files are checked for changes.
-const LOOK: Duration = Duration::from_secs(5);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for the TLS handshake.
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A Redis-compatible server.
 ///
@@ -49,7 +49,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 pub struct RedisServer {
     local: SocketAddr,
     task: AbortHandle,
-    tls: Option<Encryption>,
+    tls: Option<TlsConfig>,
     shared: Weak<Shared>,
 }
 
@@ -84,7 +84,7 @@ impl RedisServer {
         if let Some(tls) = &tls {
             store
                 .by_bytes()
-                .contribute(Contribution::RedisCertificateEnds, &tls.ends);
+                .contribute(Contribution::RedisCertificateEnds, &tls.expires_at);
         }
         let shared = Arc::new(Shared::new(store, &config));
         let (weak, accept) = (Arc::downgrade(&shared), accept(listener, shared, config));
@@ -109,7 +109,7 @@ impl RedisServer {
     /// Returns a [`TlsError`] if the files can't be loaded. The server then keeps its current
     /// certificate.
     pub fn renew(&self) -> Result<(), TlsError> {
-        self.tls.as_ref().map_or(Ok(false), Encryption::renew)?;
+        self.tls.as_ref().map_or(Ok(false), TlsConfig::renew)?;
         Ok(())
     }
 
@@ -123,7 +123,7 @@ impl RedisServer {
         let Some(shared) = self.shared.upgrade() else {
             return;
         };
-        let needed_none = shared.passwords.is_empty();
+        let had_no_password = shared.passwords.is_empty();
         let passwords = passwords.into_iter().map(Into::into).collect();
         shared.passwords.replace(passwords);
         if shared.passwords.is_empty() {
@@ -131,8 +131,8 @@ impl RedisServer {
         }
         for client in shared.clients.all() {
             // A client that has not sent a password may stay only if it still has to authenticate.
-            if !client.has_valid_password().unwrap_or(!needed_none) {
-                client.end();
+            if !client.has_valid_password().unwrap_or(!had_no_password) {
+                client.kill();
             }
         }
     }
@@ -145,9 +145,9 @@ impl Drop for RedisServer {
 }
 
 /// A guard that decrements the client count when dropped.
-struct Client(Arc<Shared>);
+struct ClientCountGuard(Arc<Shared>);
 
-impl Drop for Client {
+impl Drop for ClientCountGuard {
     fn drop(&mut self) {
         self.0.client_count.fetch_sub(1, Ordering::Relaxed);
     }
@@ -160,9 +160,12 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
     // Dropping the set aborts its tasks, so all connections close together with the listener.
     let mut connections = JoinSet::new();
     let refused = Arc::new(Semaphore::new(MAX_REFUSED));
-    let (full, failing) = (LogThrottle::default(), LogThrottle::default());
-    let (mut sweep, mut look) = (interval(SWEEP), interval(LOOK));
-    let mut last = 0;
+    let (accept_warnings, reload_warnings) = (LogThrottle::default(), LogThrottle::default());
+    let (mut sweep, mut reload) = (
+        interval(SWEEP_INTERVAL),
+        interval(CERTIFICATE_POLL_INTERVAL),
+    );
+    let mut last_id = 0;
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -171,8 +174,8 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
                 shared.sweep();
                 continue;
             }
-            _ = look.tick(), if config.tls.is_some() => {
-                config.tls.iter().for_each(|tls| look_at(tls, &failing));
+            _ = reload.tick(), if config.tls.is_some() => {
+                config.tls.iter().for_each(|tls| reload_certificate(tls, &reload_warnings));
                 continue;
             }
             () = &mut stopped => return,
@@ -181,57 +184,57 @@ async fn accept(listener: TcpListener, shared: Arc<Shared>, config: RedisConfig)
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                if full.allows() {
+                if accept_warnings.allows() {
                     log!(warn, %error, "failed to accept a Redis client connection");
                 }
-                sleep(PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let tls = config.tls.as_ref().map(Encryption::acceptor);
-        let client = Client(Arc::clone(&shared));
+        let tls = config.tls.as_ref().map(TlsConfig::acceptor);
+        let client = ClientCountGuard(Arc::clone(&shared));
         let clients = shared.client_count.fetch_add(1, Ordering::Relaxed);
-        let is_short = is_reserved(&stream);
-        if clients >= config.clients || is_short {
+        let is_low_on_files = is_reserved(&stream);
+        if clients >= config.clients || is_low_on_files {
             let counts = &shared.clients.counts;
             counts.refused.fetch_add(1, Ordering::Relaxed);
             drop(client);
-            if full.allows() && is_short {
+            if accept_warnings.allows() && is_low_on_files {
                 log!(
                     warn,
                     clients,
                     "refusing new Redis clients because the open file limit is too low: raise \
                      it with LimitNOFILE in systemd or `ulimit -n` in a shell"
                 );
-            } else if full.allows() {
+            } else if accept_warnings.allows() {
                 log!(
                     warn,
                     clients,
                     "too many clients: refusing new Redis connections"
                 );
             }
-            if let Ok(place) = Arc::clone(&refused).try_acquire_owned() {
+            if let Ok(permit) = Arc::clone(&refused).try_acquire_owned() {
                 connections.spawn(async move {
                     if let Err(error) = refuse(stream, tls).await {
                         log!(debug, %address, %error, "failed to send the error reply to a refused client");
                     }
-                    drop(place);
+                    drop(permit);
                 });
             } else if tls.is_none() {
                 // Best effort: we can't wait to see whether the client receives the error.
-                let _ = stream.try_write(FULL);
+                let _ = stream.try_write(MAX_CLIENTS_ERROR);
             }
             continue;
         }
-        last += 1;
-        let session = shared.clients.connect(last, Some(&stream));
+        last_id += 1;
+        let session = shared.clients.connect(last_id, Some(&stream));
         let session = Session::new(Arc::clone(&shared), session);
         connections.spawn(connect(stream, address, tls, session, client));
     }
 }
 
 /// Reloads the certificate if its files have changed, and logs the outcome.
-fn look_at(tls: &Encryption, failing: &LogThrottle) {
+fn reload_certificate(tls: &TlsConfig, reload_warnings: &LogThrottle) {
     match tls.renew() {
         Ok(true) => {
             log!(
@@ -241,7 +244,7 @@ fn look_at(tls: &Encryption, failing: &LogThrottle) {
         }
         Ok(false) => {}
         // This may be temporary, if only one of the two files has been replaced so far.
-        Err(error) if failing.allows() => {
+        Err(error) if reload_warnings.allows() => {
             log!(warn, %error, "failed to reload the Redis TLS certificate; keeping the previous one");
         }
         Err(_) => {}
@@ -260,7 +263,7 @@ async fn connect(
     address: SocketAddr,
     tls: Option<TlsAcceptor>,
     session: Session,
-    client: Client,
+    client: ClientCountGuard,
 ) {
     let socket = SockRef::from(&stream);
     if let Err(error) = stream
@@ -269,15 +272,15 @@ async fn connect(
     {
         log!(debug, %error, "failed to set TCP options on a client connection; using the system defaults");
     }
-    let ended = match tls {
+    let result = match tls {
         None => serve(stream, session, address).await,
-        Some(tls) => match timeout(HANDSHAKE, tls.accept(stream)).await {
+        Some(tls) => match timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
             Ok(Ok(stream)) => serve(stream, session, address).await,
             Ok(Err(error)) => Err(error),
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         },
     };
-    if let Err(error) = ended {
+    if let Err(error) = result {
         log!(debug, %address, %error, "client connection closed with an error");
     }
     drop(client);

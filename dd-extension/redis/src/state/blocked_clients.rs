@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use crdt_core::Seqs;
 
-use crate::commands::pops::{AT_ONCE, Request, Source, Take};
-use crate::commands::reading::Reading;
+use crate::commands::pops::{BlockingOp, BlockingRequest, NON_BLOCKING, Source};
+use crate::commands::reading::StreamRead;
 use crate::keyspace::cursors::Cursors;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::Reply;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
-use crate::state::wait_queue::{Client, QueuePlace};
+use crate::state::wait_queue::{Client, WaitHandle};
 
 impl Shared {
     /// Serves the clients blocked on keys that a command has just added elements to. This takes the
     /// replica lock, so the caller must hold a write permit.
-    pub(crate) fn serve_waiting(&self) {
-        if self.waiting.len() > 0 {
+    pub(crate) fn serve_blocked(&self) {
+        if self.wait_queue.len() > 0 {
             self.check_stall();
         }
-        let take = |client: &Client, name: &[u8]| self.take_for(client, name);
-        self.waiting.serve_filled(take);
+        let take = |client: &Client, name: &[u8]| self.try_serve(client, name);
+        self.wait_queue.serve_ready(take);
     }
 
     /// Serves blocked clients whenever the store reports changes, and watches for outages and gaps.
@@ -41,29 +41,29 @@ impl Shared {
         let serve = || async {
             let _permit = store.write_permit().await;
             self.check_stall();
-            self.waiting
-                .serve(|client, name| self.take_for(client, name));
+            self.wait_queue
+                .serve(|client, name| self.try_serve(client, name));
         };
         tokio::select! {
             biased;
             () = async {
-                while self.waiting.changed().await {
+                while self.wait_queue.changed().await {
                     serve().await;
                 }
             } => {}
             () = async {
                 loop {
-                    self.waiting.retry_due().await;
+                    self.wait_queue.retry_due().await;
                     serve().await;
                 }
             } => {}
         }
-        self.waiting.end();
+        self.wait_queue.disconnect_all();
     }
 
     /// Tries to complete the blocked request of `client` from the key `name`. Returns `None` if the
     /// client has to keep waiting.
-    fn take_for(&self, client: &Client, name: &[u8]) -> Option<Reply> {
+    fn try_serve(&self, client: &Client, name: &[u8]) -> Option<Reply> {
         let request = &client.request;
         let mut reply = Reply::new(client.protocol);
         if request.source() == Source::Stream {
@@ -74,16 +74,18 @@ impl Shared {
                 .iter()
                 .any(|(_, seen)| seen.prefix() < Seqs::max(seen))
             {
-                self.waiting.retry_later(name);
+                self.wait_queue.retry_later(name);
             }
         }
         // Blocking commands never scan, so any client's cursors will do.
         let cursors = self.scans.of_client(0);
-        let taken = match &request.taking {
-            Take::Entries(reading) => self.read_on(&cursors, reading, &request.names, &mut reply),
-            taking => self.write(&cursors, request.is_seen_together(), |w| {
-                let is_there = taking.finds(w.read(), name) == Ok(true);
-                Ok(is_there && taking.run(w, name, &mut reply)?)
+        let taken = match &request.op {
+            BlockingOp::Entries(reading) => {
+                self.read_streams(&cursors, reading, &request.names, &mut reply)
+            }
+            op => self.write(&cursors, request.is_atomic(), |w| {
+                let exists = op.finds(w.read(), name) == Ok(true);
+                Ok(exists && op.run(w, name, &mut reply)?)
             }),
         };
         match taken {
@@ -106,27 +108,27 @@ impl Shared {
     fn take(
         &self,
         cursors: &Cursors,
-        request: &Request,
+        request: &BlockingRequest,
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
-        match &request.taking {
-            Take::Entries(reading) => self.read_on(cursors, reading, &request.names, reply),
-            _ => self.write(cursors, request.is_seen_together(), |w| {
-                request.take(w, reply)
-            }),
+        match &request.op {
+            BlockingOp::Entries(reading) => {
+                self.read_streams(cursors, reading, &request.names, reply)
+            }
+            _ => self.write(cursors, request.is_atomic(), |w| request.take(w, reply)),
         }
     }
 
     /// Reads new stream entries. Without a consumer group there is no progress to store, so this
     /// also works on a read replica.
-    fn read_on(
+    fn read_streams(
         &self,
         cursors: &Cursors,
-        reading: &Reading,
+        reading: &StreamRead,
         names: &[Vec<u8>],
         reply: &mut Reply,
     ) -> Result<bool, ErrorReply> {
-        if reading.only_reads() {
+        if reading.is_read_only() {
             reading.read(self.reader(&self.view(), cursors), names, reply)
         } else {
             self.write(cursors, false, |w| reading.take(w, names, reply))
@@ -139,28 +141,29 @@ impl Session {
     /// them. Otherwise, a blocking request is queued and its place in the queue is returned.
     pub(crate) fn take_or_wait(
         &self,
-        mut request: Request,
+        mut request: BlockingRequest,
         reply: &mut Reply,
-    ) -> Result<Option<QueuePlace>, ErrorReply> {
+    ) -> Result<Option<WaitHandle>, ErrorReply> {
         let shared = &self.shared;
-        if let Take::Entries(reading) = &mut request.taking {
-            reading.begin(
+        if let BlockingOp::Entries(reading) = &mut request.op {
+            reading.resolve_starts(
                 self.reader(&shared.view()),
                 &request.names,
-                &self.places,
+                &self.stream_positions,
                 &shared.recent_positions,
             )?;
         }
-        let take_now =
-            |request: &Request, reply: &mut Reply| shared.take(&self.cursors, request, reply);
-        if request.within == AT_ONCE {
+        let take_now = |request: &BlockingRequest, reply: &mut Reply| {
+            shared.take(&self.cursors, request, reply)
+        };
+        if request.timeout == NON_BLOCKING {
             if !take_now(&request, reply)? {
-                request.show_nothing(reply);
+                request.reply_null(reply);
             }
             return Ok(None);
         }
-        let take = |client: &Client, name: &[u8]| shared.take_for(client, name);
-        let waiting = &shared.waiting;
-        waiting.begin(self.client.id, request, reply, take_now, take)
+        let take = |client: &Client, name: &[u8]| shared.try_serve(client, name);
+        let wait_queue = &shared.wait_queue;
+        wait_queue.serve_or_enqueue(self.client.id, request, reply, take_now, take)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// reached, a client that needs more is disconnected.
 pub const MAX_BUFFERED: usize = 1024 * 1024 * 1024;
 /// A client that buffers no more than this many bytes does not count towards the limit.
-const FREE: usize = 64 * 1024;
+const EXEMPT_BYTES: usize = 64 * 1024;
 
 /// The total number of bytes buffered for all clients.
 #[derive(Debug, Default)]
@@ -16,12 +16,12 @@ pub(crate) struct BufferLimit(AtomicUsize);
 #[derive(Debug)]
 pub(crate) struct BufferShare<'a> {
     all: &'a BufferLimit,
-    own: usize,
+    held: usize,
 }
 
 impl BufferLimit {
     pub(crate) fn share(&self) -> BufferShare<'_> {
-        BufferShare { all: self, own: 0 }
+        BufferShare { all: self, held: 0 }
     }
 }
 
@@ -29,23 +29,23 @@ impl BufferShare<'_> {
     /// Updates the client's usage to `bytes`. Returns `false` if it grew and the total is now over
     /// the limit.
     pub(crate) fn set(&mut self, bytes: usize) -> bool {
-        let bytes = if bytes <= FREE { 0 } else { bytes };
-        if bytes == self.own {
+        let bytes = if bytes <= EXEMPT_BYTES { 0 } else { bytes };
+        if bytes == self.held {
             return true;
         }
-        let (own, all) = (std::mem::replace(&mut self.own, bytes), &self.all.0);
-        if bytes < own {
-            all.fetch_sub(own - bytes, Ordering::Relaxed);
+        let (held, all) = (std::mem::replace(&mut self.held, bytes), &self.all.0);
+        if bytes < held {
+            all.fetch_sub(held - bytes, Ordering::Relaxed);
             return true;
         }
-        let more = bytes - own;
+        let more = bytes - held;
         all.fetch_add(more, Ordering::Relaxed) + more <= MAX_BUFFERED
     }
 }
 
 impl Drop for BufferShare<'_> {
     fn drop(&mut self) {
-        self.all.0.fetch_sub(self.own, Ordering::Relaxed);
+        self.all.0.fetch_sub(self.held, Ordering::Relaxed);
     }
 }
 
@@ -57,7 +57,7 @@ mod tests {
     fn clients_share_a_limit() {
         let all = BufferLimit::default();
         let (mut one, mut other) = (all.share(), all.share());
-        assert!(one.set(FREE) && one.set(MAX_BUFFERED / 2));
+        assert!(one.set(EXEMPT_BYTES) && one.set(MAX_BUFFERED / 2));
         assert!(other.set(MAX_BUFFERED / 2));
         assert!(!one.set(MAX_BUFFERED / 2 + 1));
         assert!(one.set(1) && other.set(MAX_BUFFERED));

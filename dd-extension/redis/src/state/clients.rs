@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 /// All clients connected to a server.
 #[derive(Debug)]
 pub(crate) struct Clients {
-    began: Instant,
+    started: Instant,
     by_id: Mutex<BTreeMap<u64, Arc<Client>>>,
     is_paused: AtomicBool,
     pause: Mutex<Option<Pause>>,
@@ -29,7 +29,7 @@ pub(crate) struct Clients {
 struct Pause {
     until: Instant,
     /// Whether read-only commands may still run.
-    only_writes: bool,
+    writes_only: bool,
 }
 
 /// Statistics since the server started or they were last reset.
@@ -42,8 +42,8 @@ pub(crate) struct Counts {
     /// State for the commands-per-second rate: the last second in which commands were counted, the
     /// count for that second, and the count for the second before.
     second: AtomicU64,
-    present: AtomicU64,
-    former: AtomicU64,
+    current: AtomicU64,
+    previous: AtomicU64,
 }
 
 /// A connected client.
@@ -53,16 +53,16 @@ pub(crate) struct Client {
     /// The peer address and the local address of the connection.
     addresses: Option<(SocketAddr, SocketAddr)>,
     since: Instant,
-    about: Mutex<About>,
+    info: Mutex<ClientInfo>,
     /// The password that the client authenticated with, if any.
     password: Mutex<Option<AcceptedSecret>>,
-    is_ended: AtomicBool,
-    ended: Notify,
+    is_killed: AtomicBool,
+    killed: Notify,
 }
 
 /// The mutable client details shown by `CLIENT LIST`.
 #[derive(Clone, Debug)]
-pub(crate) struct About {
+pub(crate) struct ClientInfo {
     pub(crate) name: String,
     pub(crate) library: String,
     pub(crate) library_version: String,
@@ -78,7 +78,7 @@ pub(crate) struct About {
 impl Default for Clients {
     fn default() -> Self {
         Self {
-            began: Instant::now(),
+            started: Instant::now(),
             by_id: Mutex::default(),
             is_paused: AtomicBool::new(false),
             pause: Mutex::default(),
@@ -107,17 +107,18 @@ impl Clients {
     }
 
     /// Pauses all commands, or only writes, for the duration `time`.
-    pub(crate) fn pause(&self, time: Duration, only_writes: bool) {
+    pub(crate) fn pause(&self, time: Duration, writes_only: bool) {
         let mut pause = self.pause.lock();
         let until = Instant::now() + time;
         // As in Redis, a second pause never shortens or weakens an active one.
-        *pause = Some(pause.filter(|former| former.until > Instant::now()).map_or(
-            Pause { until, only_writes },
-            |former| Pause {
-                until: until.max(former.until),
-                only_writes: only_writes && former.only_writes,
-            },
-        ));
+        *pause = Some(
+            pause
+                .filter(|previous| previous.until > Instant::now())
+                .map_or(Pause { until, writes_only }, |previous| Pause {
+                    until: until.max(previous.until),
+                    writes_only: writes_only && previous.writes_only,
+                }),
+        );
         self.is_paused.store(true, Ordering::Release);
     }
 
@@ -128,13 +129,13 @@ impl Clients {
     }
 
     /// Waits until no pause applies to a command. `writes` returns whether the command is a write.
-    pub(crate) async fn turn(&self, writes: impl Fn() -> bool) {
+    pub(crate) async fn wait_until_resumed(&self, writes: impl Fn() -> bool) {
         while self.is_paused() {
             let resumed = self.resumed.notified();
             let pause = *self.pause.lock();
             match pause {
                 Some(pause) if pause.until > Instant::now() => {
-                    if pause.only_writes && !writes() {
+                    if pause.writes_only && !writes() {
                         break;
                     }
                     // A timeout and an explicit resume are handled the same way.
@@ -151,21 +152,21 @@ impl Clients {
 
     /// Adds executed commands to the statistics.
     pub(crate) fn count(&self, commands: u64) {
-        let (counts, now) = (&self.counts, self.began.elapsed().as_secs());
+        let (counts, now) = (&self.counts, self.started.elapsed().as_secs());
         counts.commands.fetch_add(commands, Ordering::Relaxed);
         let second = counts.second.swap(now, Ordering::Relaxed);
         if second != now {
-            let done = counts.present.swap(0, Ordering::Relaxed);
-            let former = if second + 1 == now { done } else { 0 };
-            counts.former.store(former, Ordering::Relaxed);
+            let done = counts.current.swap(0, Ordering::Relaxed);
+            let previous = if second + 1 == now { done } else { 0 };
+            counts.previous.store(previous, Ordering::Relaxed);
         }
-        counts.present.fetch_add(commands, Ordering::Relaxed);
+        counts.current.fetch_add(commands, Ordering::Relaxed);
     }
 
     /// Returns the number of commands executed in the last full second.
     pub(crate) fn rate(&self) -> u64 {
         self.count(0);
-        self.counts.former.load(Ordering::Relaxed)
+        self.counts.previous.load(Ordering::Relaxed)
     }
 }
 
@@ -193,7 +194,7 @@ impl Client {
             id,
             addresses,
             since: now,
-            about: Mutex::new(About {
+            info: Mutex::new(ClientInfo {
                 name: String::new(),
                 library: String::new(),
                 library_version: String::new(),
@@ -205,13 +206,13 @@ impl Client {
                 protocol: 2,
             }),
             password: Mutex::default(),
-            is_ended: AtomicBool::new(false),
-            ended: Notify::new(),
+            is_killed: AtomicBool::new(false),
+            killed: Notify::new(),
         }
     }
 
-    pub(crate) fn about(&self) -> parking_lot::MutexGuard<'_, About> {
-        self.about.lock()
+    pub(crate) fn info(&self) -> parking_lot::MutexGuard<'_, ClientInfo> {
+        self.info.lock()
     }
 
     pub(crate) fn has_addresses(&self, peer: Option<&[u8]>, local: Option<&[u8]>) -> bool {
@@ -232,7 +233,7 @@ impl Client {
     }
 
     /// Records the password that the client authenticated with.
-    pub(crate) fn let_in(&self, password: AcceptedSecret) {
+    pub(crate) fn set_password(&self, password: AcceptedSecret) {
         *self.password.lock() = Some(password);
     }
 
@@ -242,19 +243,19 @@ impl Client {
     }
 
     /// Asks the connection to close after its current command.
-    pub(crate) fn end(&self) {
-        self.is_ended.store(true, Ordering::Release);
-        self.ended.notify_one();
+    pub(crate) fn kill(&self) {
+        self.is_killed.store(true, Ordering::Release);
+        self.killed.notify_one();
     }
 
-    pub(crate) fn is_ended(&self) -> bool {
-        self.is_ended.load(Ordering::Acquire)
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Acquire)
     }
 
-    /// Waits until `end` is called.
-    pub(crate) async fn ended(&self) {
-        while !self.is_ended() {
-            self.ended.notified().await;
+    /// Waits until `kill` is called.
+    pub(crate) async fn killed(&self) {
+        while !self.is_killed() {
+            self.killed.notified().await;
         }
     }
 }
@@ -262,12 +263,12 @@ impl Client {
 impl std::fmt::Display for Client {
     /// Formats the client as a line of `CLIENT LIST`.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let about = self.about().clone();
+        let info = self.info().clone();
         let address = |address: Option<SocketAddr>| {
             address.map_or_else(String::new, |address| address.to_string())
         };
-        let listens = about.channels + about.patterns > 0;
-        let flags = match (listens, about.queued) {
+        let is_subscriber = info.channels + info.patterns > 0;
+        let flags = match (is_subscriber, info.queued) {
             (true, Some(_)) => "Px",
             (true, None) => "P",
             (false, Some(_)) => "x",
@@ -279,16 +280,16 @@ impl std::fmt::Display for Client {
             self.id,
             address(self.addresses.map(|both| both.0)),
             address(self.addresses.map(|both| both.1)),
-            about.name,
+            info.name,
             self.age().as_secs(),
-            about.last.elapsed().as_secs(),
-            about.channels,
-            about.patterns,
-            about.queued.map_or(-1, |queued| queued as i64),
-            about.command,
-            about.protocol,
-            about.library,
-            about.library_version,
+            info.last.elapsed().as_secs(),
+            info.channels,
+            info.patterns,
+            info.queued.map_or(-1, |queued| queued as i64),
+            info.command,
+            info.protocol,
+            info.library,
+            info.library_version,
         )
     }
 }
@@ -301,21 +302,21 @@ mod tests {
     async fn commands_wait_until_a_pause_is_over() {
         let clients = Clients::default();
         let begin = Instant::now();
-        clients.turn(|| true).await;
+        clients.wait_until_resumed(|| true).await;
         clients.pause(Duration::from_secs(5), true);
-        clients.turn(|| false).await;
+        clients.wait_until_resumed(|| false).await;
         assert_eq!(begin.elapsed(), Duration::ZERO);
-        clients.turn(|| true).await;
+        clients.wait_until_resumed(|| true).await;
         assert!(begin.elapsed() >= Duration::from_secs(5));
 
         clients.pause(Duration::from_secs(60), false);
         clients.pause(Duration::from_secs(1), true);
-        let (waiting, begin) = (clients.turn(|| false), Instant::now());
-        let ended = async {
+        let (waiting, begin) = (clients.wait_until_resumed(|| false), Instant::now());
+        let resume = async {
             tokio::time::sleep(Duration::from_secs(9)).await;
             clients.resume();
         };
-        tokio::join!(waiting, ended);
+        tokio::join!(waiting, resume);
         assert_eq!(begin.elapsed().as_secs(), 9);
     }
 

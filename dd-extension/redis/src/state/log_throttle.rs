@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-const PAUSE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Allows one kind of message to be logged at most once per minute.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ impl LogThrottle {
     /// Returns `true` if the message should be logged now.
     pub(crate) fn allows(&self) -> bool {
         let mut last = self.0.lock();
-        let allows = last.is_none_or(|last| last.elapsed() >= PAUSE);
+        let allows = last.is_none_or(|last| last.elapsed() >= LOG_INTERVAL);
         if allows {
             *last = Some(Instant::now());
         }
@@ -31,7 +31,7 @@ mod tests {
     async fn a_message_is_written_once_in_a_while() {
         let message = LogThrottle::default();
         assert!(message.allows() && !message.allows());
-        tokio::time::advance(PAUSE - Duration::from_millis(1)).await;
+        tokio::time::advance(LOG_INTERVAL - Duration::from_millis(1)).await;
         assert!(!message.allows());
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(message.allows() && !message.allows());

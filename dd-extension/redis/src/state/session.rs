@@ -12,7 +12,7 @@ use crate::keyspace::watched::Watched;
 use crate::protocol::error_reply::ErrorReply;
 use crate::protocol::reply::{Protocol, Reply};
 use crate::protocol::requests::MAX_REQUEST;
-use crate::pubsub::channels::{By, Subscriber};
+use crate::pubsub::channels::{Subscriber, SubscriptionKind};
 use crate::state::clients::Client;
 use crate::state::shared::Shared;
 
@@ -29,7 +29,7 @@ pub(crate) struct Session {
     pub(crate) watched: Watched,
     pub(crate) subscriber: Option<Subscriber>,
     pub(crate) cursors: Cursors,
-    pub(crate) places: Arc<StreamPositions>,
+    pub(crate) stream_positions: Arc<StreamPositions>,
     pub(crate) reply_mode: ReplyMode,
     /// The name of the last command, or empty if that command was unknown or rejected.
     pub(crate) command: &'static str,
@@ -67,7 +67,7 @@ impl Session {
             queue: None,
             watched: Watched::default(),
             subscriber: None,
-            places: Arc::default(),
+            stream_positions: Arc::default(),
             reply_mode: ReplyMode::On,
             command: "",
             has_written: false,
@@ -75,21 +75,26 @@ impl Session {
     }
 
     /// Copies the session's state to the client registry, for `CLIENT LIST` and `CLIENT INFO`.
-    pub(crate) fn note(&mut self, reply: &Reply) {
-        let mut about = self.client.about();
-        let of = |by| self.subscriber.as_ref().map_or(0, |own| own.count_of(by));
-        (about.channels, about.patterns) = (of(By::Channel), of(By::Pattern));
-        about.queued = self.queue.as_ref().map(|queue| queue.commands.len());
-        about.protocol = if reply.protocol == Protocol::Resp3 {
+    pub(crate) fn update_client_info(&mut self, reply: &Reply) {
+        let mut info = self.client.info();
+        let of = |by| {
+            self.subscriber
+                .as_ref()
+                .map_or(0, |subscriber| subscriber.count_of(by))
+        };
+        (info.channels, info.patterns) =
+            (of(SubscriptionKind::Channel), of(SubscriptionKind::Pattern));
+        info.queued = self.queue.as_ref().map(|queue| queue.commands.len());
+        info.protocol = if reply.protocol == Protocol::Resp3 {
             3
         } else {
             2
         };
-        about.command = match self.command {
+        info.command = match self.command {
             "" => "NULL",
             name => name,
         };
-        about.last = Instant::now();
+        info.last = Instant::now();
     }
 
     /// Returns `true` if the reply to the last command should be sent, and advances the reply mode.
@@ -110,7 +115,7 @@ impl Session {
 
     /// Returns `true` if the connection is in subscriber mode, meaning that it uses RESP2 and has
     /// subscriptions.
-    pub(crate) fn only_listens(&self, reply: &Reply) -> bool {
+    pub(crate) fn is_in_subscriber_mode(&self, reply: &Reply) -> bool {
         let listens = self
             .subscriber
             .as_ref()
@@ -120,15 +125,15 @@ impl Session {
 }
 
 impl Queue {
-    pub(crate) fn add(&mut self, words: &[&[u8]]) -> Result<(), ErrorReply> {
-        let lens = words.iter().map(|word| word.len());
+    pub(crate) fn add(&mut self, argv: &[&[u8]]) -> Result<(), ErrorReply> {
+        let lens = argv.iter().map(|arg| arg.len());
         self.bytes += lens.sum::<usize>();
         if self.commands.len() >= MAX_QUEUED || self.bytes > MAX_REQUEST {
             self.is_refused = true;
             return Err(ErrorReply::new("ERR too much between MULTI and EXEC"));
         }
-        let words = words.iter().map(|word| word.to_vec());
-        self.commands.push(words.collect());
+        let argv = argv.iter().map(|arg| arg.to_vec());
+        self.commands.push(argv.collect());
         Ok(())
     }
 }

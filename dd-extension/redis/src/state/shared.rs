@@ -21,13 +21,13 @@ use crate::pubsub::channels::Channels;
 use crate::pubsub::notifications::{self, EventKinds, Events, Notifier};
 use crate::pubsub::subscriber_counts;
 use crate::relay::Relay;
-use crate::scripts::{Scripts, may_take_long};
+use crate::scripts::{Scripts, is_long_script_thread};
 use crate::state::buffer_limit::BufferLimit;
 use crate::state::clients::Clients;
 use crate::state::heartbeat::Heartbeat;
 use crate::state::log_throttle::LogThrottle;
 use crate::state::slow_log::SlowLog;
-use crate::state::wait_queue::Waiting;
+use crate::state::wait_queue::WaitQueue;
 use dd_store::by_bytes::{Contribution, Secrets, WriteOptions, Writing, wall};
 use dd_store::{Store, StoreError, host};
 
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     pub(crate) passwords: Secrets,
     pub(crate) idle: Option<Duration>,
     /// Whether a client has sent a command that looks like acquiring a lock. This is logged once.
-    has_locks: AtomicBool,
+    has_logged_lock_hint: AtomicBool,
     pub(crate) scripts: Arc<Scripts>,
     pub(crate) started: Instant,
     pub(crate) indexes: Indexes,
@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     pub(crate) buffered: BufferLimit,
     /// Rate-limits the log warning about clients that send HTTP requests.
     pub(crate) http_warnings: LogThrottle,
-    pub(crate) waiting: Arc<Waiting>,
+    pub(crate) wait_queue: Arc<WaitQueue>,
     pub(crate) clients: Clients,
     pub(crate) max_clients: usize,
     pub(crate) slow_log: SlowLog,
@@ -57,17 +57,17 @@ pub(crate) struct Shared {
     /// Number of connected clients.
     pub(crate) client_count: Arc<AtomicUsize>,
     last_message: AtomicU64,
-    listening: Mutex<Listening>,
+    tasks: Mutex<PubSubTasks>,
 }
 
 /// The background tasks that watch the store while clients have pub/sub subscriptions.
 #[derive(Default)]
-struct Listening {
-    wanted: EventKinds,
+struct PubSubTasks {
+    enabled_events: EventKinds,
     relay: Option<Task>,
     /// Publishes subscriber counts. Keeps running after the last client unsubscribes, because the
     /// other nodes need to learn about that too.
-    counting: Option<Task>,
+    count_publisher: Option<Task>,
     notifier: Option<Task>,
 }
 
@@ -75,7 +75,7 @@ struct Listening {
 struct Task(AbortHandle);
 
 impl Task {
-    fn run(future: impl Future<Output = ()> + Send + 'static) -> Self {
+    fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(tokio::spawn(host::inherit(future)).abort_handle())
     }
 }
@@ -96,7 +96,7 @@ impl Shared {
             client_count,
             passwords: Secrets::new(config.passwords.clone()),
             idle: config.idle,
-            has_locks: AtomicBool::new(false),
+            has_logged_lock_hint: AtomicBool::new(false),
             scripts: Arc::new(Scripts::new(config.script_time)),
             started: Instant::now(),
             indexes: Indexes::default(),
@@ -105,7 +105,7 @@ impl Shared {
             events: Arc::default(),
             buffered: BufferLimit::default(),
             http_warnings: LogThrottle::default(),
-            waiting: Arc::new(Waiting::new(&store)),
+            wait_queue: Arc::new(WaitQueue::new(&store)),
             clients: Clients::default(),
             store,
             max_clients: config.clients,
@@ -114,9 +114,9 @@ impl Shared {
             stalled: StalledOrigins::default(),
             recent_positions: Arc::default(),
             last_message: AtomicU64::new(0),
-            listening: Mutex::new(Listening {
-                wanted: config.notifications,
-                ..Listening::default()
+            tasks: Mutex::new(PubSubTasks {
+                enabled_events: config.notifications,
+                ..PubSubTasks::default()
             }),
         }
     }
@@ -142,27 +142,27 @@ impl Shared {
 
     /// Runs `write` in a transaction, and notifies local clients if it succeeds.
     ///
-    /// If `is_seen_together` is set, other nodes see the writes atomically, unless the transaction
+    /// If `is_atomic` is set, other nodes see the writes atomically, unless the transaction
     /// touches too many keys.
     pub(crate) fn write<R>(
         &self,
         cursors: &Cursors,
-        is_seen_together: bool,
+        is_atomic: bool,
         write: impl FnOnce(&mut Writer<'_, '_>) -> Result<R, ErrorReply>,
     ) -> Result<R, ErrorReply> {
         let options = WriteOptions {
             together: false,
-            long: may_take_long(),
+            long: is_long_script_thread(),
         };
         let effects = RefCell::new(Effects::default());
         let run = |writing: Writing<'_, '_>| {
             // Only the finished transaction knows how many distinct keys it wrote.
-            if is_seen_together && !writing.is_alone {
+            if is_atomic && !writing.is_alone {
                 writing.transaction.make_atomic_if_few();
             }
             let mut effects = effects.borrow_mut();
             // A client that blocks after this point will see this transaction's writes.
-            effects.has_waiting = self.waiting.len() > 0;
+            effects.has_blocked_clients = self.wait_queue.len() > 0;
             effects.has_notifier = self.events.is_on();
             write(&mut Writer {
                 tx: writing.transaction,
@@ -174,25 +174,26 @@ impl Shared {
                 effects: &mut effects,
             })
         };
-        let tell = |result: &Result<R, ErrorReply>| {
+        let deliver_effects = |result: &Result<R, ErrorReply>| {
             if result.is_ok() {
-                self.tell(effects.take());
+                self.deliver_effects(effects.take());
             }
         };
-        self.store.by_bytes().write(options, run, tell)
+        self.store.by_bytes().write(options, run, deliver_effects)
     }
 
     /// Delivers the `effects` of a committed transaction to local clients.
-    fn tell(&self, effects: Effects) {
+    fn deliver_effects(&self, effects: Effects) {
         if effects.has_notifier {
             let events = (effects.events, effects.written);
-            self.events.tell(events, self.wanted(), &self.channels);
+            self.events
+                .publish(events, self.enabled_events(), &self.channels);
         }
         for (channel, text) in &effects.messages {
             self.channels.deliver(channel, text);
         }
-        self.waiting.note(&effects.filled);
-        if effects.may_be_lock && !self.has_locks.swap(true, Ordering::Relaxed) {
+        self.wait_queue.mark_ready(&effects.ready_keys);
+        if effects.may_be_lock && !self.has_logged_lock_hint.swap(true, Ordering::Relaxed) {
             log!(target: "shared", info,
                 "a client sent SET with NX and an expiry: if that is a lock, it holds among the clients of this node, and those of another node may get it too"
             );
@@ -227,62 +228,63 @@ impl Shared {
 
     /// Returns whether this read replica is connected to an upstream node, or `None` if it is not a
     /// read replica. Clients see this as the link between a Redis replica and its master.
-    pub(crate) fn is_fed(&self) -> Option<bool> {
+    pub(crate) fn has_upstream(&self) -> Option<bool> {
         self.store.by_bytes().is_fed()
     }
 
     /// Returns the next pub/sub message number. It is based on the wall clock, so that numbers also
     /// increase across restarts.
     pub(crate) fn next_message(&self, wall: u64) -> u64 {
-        let least = wall * 1000;
-        let next = |last: u64| Some(least.max(last + 1));
+        let min = wall * 1000;
+        let next = |last: u64| Some(min.max(last + 1));
         let last = self
             .last_message
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        least.max(last.unwrap_or_default() + 1)
+        min.max(last.unwrap_or_default() + 1)
     }
 
     /// Frees the indexes and listener tasks that no client has used since the last sweep.
     pub(crate) fn sweep(&self) {
         self.indexes.sweep();
-        self.listen();
+        self.update_pubsub_tasks();
     }
 
-    pub(crate) fn wanted(&self) -> EventKinds {
-        self.listening.lock().wanted
+    pub(crate) fn enabled_events(&self) -> EventKinds {
+        self.tasks.lock().enabled_events
     }
 
     /// Sets which keyspace notifications are enabled.
-    pub(crate) fn notify(&self, wanted: EventKinds) {
-        let mut listening = self.listening.lock();
-        listening.wanted = wanted;
-        listening.notifier = None;
-        drop(listening);
-        self.listen();
+    pub(crate) fn set_enabled_events(&self, enabled_events: EventKinds) {
+        let mut tasks = self.tasks.lock();
+        tasks.enabled_events = enabled_events;
+        tasks.notifier = None;
+        drop(tasks);
+        self.update_pubsub_tasks();
     }
 
     /// Starts or stops the listener tasks, depending on whether any client is subscribed. Watching
     /// the store adds overhead to every write, so we only do it when needed.
-    pub(crate) fn listen(&self) {
-        let mut listening = self.listening.lock();
-        if !self.channels.has_listener(b"") {
-            (listening.relay, listening.notifier) = (None, None);
+    pub(crate) fn update_pubsub_tasks(&self) {
+        let mut tasks = self.tasks.lock();
+        if !self.channels.has_subscriber(b"") {
+            (tasks.relay, tasks.notifier) = (None, None);
             return;
         }
-        if listening.counting.is_none() {
-            let counting = subscriber_counts::tell(self.store.clone(), Arc::clone(&self.channels));
-            listening.counting = Some(Task::run(counting));
+        if tasks.count_publisher.is_none() {
+            let count_publisher =
+                subscriber_counts::publish(self.store.clone(), Arc::clone(&self.channels));
+            tasks.count_publisher = Some(Task::spawn(count_publisher));
         }
-        if listening.relay.is_none() {
+        if tasks.relay.is_none() {
             let relay = Relay::new(&self.store, &self.channels);
-            listening.relay = Some(Task::run(relay.run()));
+            tasks.relay = Some(Task::spawn(relay.run()));
         }
-        let wanted = listening.wanted;
-        if !wanted.is_any() || !self.channels.has_listener(notifications::CHANNELS) {
-            listening.notifier = None;
-        } else if listening.notifier.is_none() {
-            let notifier = Notifier::new(&self.store, &self.channels, &self.events, wanted);
-            listening.notifier = Some(Task::run(notifier.run()));
+        let enabled_events = tasks.enabled_events;
+        if !enabled_events.is_any() || !self.channels.has_subscriber(notifications::CHANNELS) {
+            tasks.notifier = None;
+        } else if tasks.notifier.is_none() {
+            let notifier = Notifier::new(&self.store, &self.channels, &self.events, enabled_events);
+            tasks.notifier = Some(Task::spawn(notifier.run()));
         }
     }
 }

@@ -9,12 +9,12 @@ use crate::state::clients::Client;
 use dd_store::by_bytes::wall;
 
 /// Commands that take at least this long are logged.
-pub(crate) const SLOW: Duration = Duration::from_millis(10);
+pub(crate) const THRESHOLD: Duration = Duration::from_millis(10);
 /// Maximum number of entries. Beyond it, the oldest are dropped.
-pub(crate) const KEPT: usize = 128;
+pub(crate) const MAX_ENTRIES: usize = 128;
 /// Maximum number of arguments stored per entry, and of bytes stored per argument.
-const WORDS: usize = 32;
-const BYTES: usize = 128;
+const MAX_ARGS: usize = 32;
+const MAX_ARG_LEN: usize = 128;
 
 /// The most recent slow commands, newest first.
 #[derive(Debug, Default)]
@@ -33,25 +33,25 @@ pub(crate) struct Entry {
     /// When the command was logged, in Unix seconds.
     pub(crate) at: u64,
     pub(crate) took: Duration,
-    pub(crate) words: Vec<Vec<u8>>,
+    pub(crate) argv: Vec<Vec<u8>>,
     pub(crate) address: String,
     pub(crate) name: String,
 }
 
 impl SlowLog {
-    /// Logs the command `words` if `took` reaches the threshold.
-    pub(crate) fn note(&self, took: Duration, words: &[&[u8]], client: &Client) {
-        if took < SLOW {
+    /// Logs the command `argv` if `took` reaches the threshold.
+    pub(crate) fn record(&self, took: Duration, argv: &[&[u8]], client: &Client) {
+        if took < THRESHOLD {
             return;
         }
-        let shown = if words.len() > WORDS {
-            WORDS - 1
+        let shown = if argv.len() > MAX_ARGS {
+            MAX_ARGS - 1
         } else {
-            words.len()
+            argv.len()
         };
-        let mut kept: Vec<Vec<u8>> = words[..shown].iter().map(|word| shorten(word)).collect();
-        if shown < words.len() {
-            let more = words.len() - shown;
+        let mut kept: Vec<Vec<u8>> = argv[..shown].iter().map(|arg| shorten(arg)).collect();
+        if shown < argv.len() {
+            let more = argv.len() - shown;
             kept.push(format!("... ({more} more arguments)").into_bytes());
         }
         let mut entries = self.0.lock();
@@ -59,13 +59,13 @@ impl SlowLog {
             id: entries.next,
             at: wall() / 1000,
             took,
-            words: kept,
+            argv: kept,
             address: client.address(),
-            name: client.about().name.clone(),
+            name: client.info().name.clone(),
         };
         entries.next += 1;
         entries.all.push_front(entry);
-        entries.all.truncate(KEPT);
+        entries.all.truncate(MAX_ENTRIES);
     }
 
     /// Returns up to `count` entries, newest first.
@@ -82,9 +82,9 @@ impl SlowLog {
     }
 }
 
-fn shorten(word: &[u8]) -> Vec<u8> {
-    let mut kept = word[..word.len().min(BYTES)].to_vec();
-    if let more @ 1.. = word.len() - kept.len() {
+fn shorten(arg: &[u8]) -> Vec<u8> {
+    let mut kept = arg[..arg.len().min(MAX_ARG_LEN)].to_vec();
+    if let more @ 1.. = arg.len() - kept.len() {
         kept.extend_from_slice(format!("... ({more} more bytes)").as_bytes());
     }
     kept
@@ -98,17 +98,21 @@ mod tests {
     #[test]
     fn slow_commands_are_kept_up_to_a_limit() {
         let (log, client) = (SlowLog::default(), Clients::default().connect(1, None));
-        log.note(SLOW - Duration::from_micros(1), &[b"GET"], &client);
+        log.record(THRESHOLD - Duration::from_micros(1), &[b"GET"], &client);
         assert_eq!(log.len(), 0);
-        let long = [b'x'; BYTES + 5];
-        log.note(SLOW, &[&long[..]; WORDS + 1], &client);
+        let long = [b'x'; MAX_ARG_LEN + 5];
+        log.record(THRESHOLD, &[&long[..]; MAX_ARGS + 1], &client);
         let entry = log.newest(1).remove(0);
-        assert_eq!((entry.id, entry.words.len()), (0, WORDS));
-        assert!(entry.words[0].ends_with(b"x... (5 more bytes)"));
-        assert_eq!(entry.words[WORDS - 1], b"... (2 more arguments)");
-        (0..KEPT).for_each(|_| log.note(SLOW, &[b"GET"], &client));
-        let ids: Vec<u64> = log.newest(KEPT + 1).iter().map(|entry| entry.id).collect();
-        assert!(ids.into_iter().eq((1..=KEPT as u64).rev()));
+        assert_eq!((entry.id, entry.argv.len()), (0, MAX_ARGS));
+        assert!(entry.argv[0].ends_with(b"x... (5 more bytes)"));
+        assert_eq!(entry.argv[MAX_ARGS - 1], b"... (2 more arguments)");
+        (0..MAX_ENTRIES).for_each(|_| log.record(THRESHOLD, &[b"GET"], &client));
+        let ids: Vec<u64> = log
+            .newest(MAX_ENTRIES + 1)
+            .iter()
+            .map(|entry| entry.id)
+            .collect();
+        assert!(ids.into_iter().eq((1..=MAX_ENTRIES as u64).rev()));
         log.clear();
         assert_eq!(log.len(), 0);
     }

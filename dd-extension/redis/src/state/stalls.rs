@@ -54,10 +54,10 @@ impl Shared {
     }
 
     fn disconnect_blocked(&self, reason: &str) {
-        let clients = self.waiting.len();
+        let clients = self.wait_queue.len();
         if clients > 0 {
             log!(target: "stalls", info, clients, reason, "disconnecting blocked Redis clients");
-            self.waiting.end();
+            self.wait_queue.disconnect_all();
         }
     }
 

@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::pops::{Request, Source};
+use crate::commands::pops::{BlockingRequest, Source};
 use crate::keyspace::effects::Names;
 use crate::keyspace::{key_of, name_of_key};
 use crate::protocol::error_reply::ErrorReply;
@@ -30,7 +30,7 @@ use dd_store::by_bytes::KeyChanges;
 pub const MAX_WAITED: usize = 100_000;
 
 /// The blocked clients of a server.
-pub(crate) struct Waiting {
+pub(crate) struct WaitQueue {
     /// Lock order: this lock comes before the replica lock.
     queue: Mutex<Queue>,
     /// The number of clients in `queue`.
@@ -49,7 +49,7 @@ struct Queue {
     /// The blocked clients in arrival order.
     clients: BTreeMap<u64, Client>,
     by_name: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
-    last: u64,
+    last_ticket: u64,
     /// The total number of keys in all requests.
     names: usize,
 }
@@ -57,20 +57,20 @@ struct Queue {
 /// A blocked client.
 pub(crate) struct Client {
     id: u64,
-    pub(crate) request: Request,
+    pub(crate) request: BlockingRequest,
     pub(crate) protocol: Protocol,
     reply: oneshot::Sender<Reply>,
 }
 
 /// A blocked client's place in the queue. Dropping it removes the client from the queue.
-pub(crate) struct QueuePlace {
-    waiting: Arc<Waiting>,
-    number: u64,
+pub(crate) struct WaitHandle {
+    wait_queue: Arc<WaitQueue>,
+    ticket: u64,
     until: Option<Instant>,
     reply: oneshot::Receiver<Reply>,
 }
 
-impl Waiting {
+impl WaitQueue {
     pub(crate) fn new(store: &Store) -> Self {
         Self {
             queue: Mutex::default(),
@@ -88,10 +88,10 @@ impl Waiting {
     }
 
     /// Marks the keys that a committed transaction added elements to as ready.
-    pub(crate) fn note(&self, filled: &Names) {
-        if !filled.is_empty() {
+    pub(crate) fn mark_ready(&self, ready_keys: &Names) {
+        if !ready_keys.is_empty() {
             let mut ready = self.ready.lock();
-            filled.iter().for_each(|name| ready.insert(name));
+            ready_keys.iter().for_each(|name| ready.insert(name));
         }
     }
 
@@ -108,11 +108,11 @@ impl Waiting {
         self.has_retry.notified().await;
         tokio::time::sleep(RETRY_INTERVAL).await;
         let names = std::mem::take(&mut *self.retry.lock());
-        self.note(&names);
+        self.mark_ready(&names);
     }
 
     /// Marks the keys that the store has reported as changed as ready.
-    fn note_news(&self, queue: &Queue) {
+    fn mark_changed_ready(&self, queue: &Queue) {
         let changed = self.changes.take();
         let mut ready = self.ready.lock();
         match changed {
@@ -137,19 +137,19 @@ impl Waiting {
 
     /// Like `serve`, but returns early unless a client is blocked and a key is already marked as
     /// ready.
-    pub(crate) fn serve_filled(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
+    pub(crate) fn serve_ready(&self, take: impl Fn(&Client, &[u8]) -> Option<Reply>) {
         if self.len() > 0 && !self.ready.lock().is_empty() {
             self.serve(take);
         }
     }
 
     fn serve_queue(&self, queue: &mut Queue, take: &impl Fn(&Client, &[u8]) -> Option<Reply>) {
-        self.note_news(queue);
+        self.mark_changed_ready(queue);
         // Serving a move can make its destination ready, so loop until no ready keys are left.
         while let Some(name) = { self.ready.lock().pop_first() } {
             for source in [Source::List, Source::SortedSet] {
                 loop {
-                    let first = queue.of(&name, source).next();
+                    let first = queue.blocked_on(&name, source).next();
                     if !first.is_some_and(|first| self.serve_one(queue, first, &name, take)) {
                         break;
                     }
@@ -157,26 +157,26 @@ impl Waiting {
             }
             // Try every stream reader, since each may want different entries and reading does not
             // remove them.
-            let readers: Vec<u64> = queue.of(&name, Source::Stream).collect();
-            for number in readers {
-                self.serve_one(queue, number, &name, take);
+            let readers: Vec<u64> = queue.blocked_on(&name, Source::Stream).collect();
+            for ticket in readers {
+                self.serve_one(queue, ticket, &name, take);
             }
         }
     }
 
-    /// Tries to serve the client `number` from the key `name`. Returns `false` if there is no data
+    /// Tries to serve the client `ticket` from the key `name`. Returns `false` if there is no data
     /// for it.
     fn serve_one(
         &self,
         queue: &mut Queue,
-        number: u64,
+        ticket: u64,
         name: &[u8],
         take: &impl Fn(&Client, &[u8]) -> Option<Reply>,
     ) -> bool {
-        let client = queue.clients.get(&number);
+        let client = queue.clients.get(&ticket);
         let reply = client.and_then(|client| take(client, name));
         let Some((reply, client)) =
-            reply.and_then(|reply| Some((reply, self.forget(queue, number)?)))
+            reply.and_then(|reply| Some((reply, self.dequeue(queue, ticket)?)))
         else {
             return false;
         };
@@ -190,8 +190,8 @@ impl Waiting {
     pub(crate) fn unblock(&self, id: u64, with_error: bool) -> bool {
         let mut queue = self.queue.lock();
         let waits = queue.clients.iter().find(|(_, client)| client.id == id);
-        let number = waits.map(|(number, _)| *number);
-        let Some(client) = number.and_then(|number| self.forget(&mut queue, number)) else {
+        let ticket = waits.map(|(ticket, _)| *ticket);
+        let Some(client) = ticket.and_then(|ticket| self.dequeue(&mut queue, ticket)) else {
             return false;
         };
         let mut reply = Reply::new(client.protocol);
@@ -200,29 +200,29 @@ impl Waiting {
                 "UNBLOCKED client unblocked via CLIENT UNBLOCK",
             ));
         } else {
-            client.request.show_nothing(&mut reply);
+            client.request.reply_null(&mut reply);
         }
         let _ = client.reply.send(reply);
         true
     }
 
     /// Removes all clients from the queue, which closes their connections.
-    pub(crate) fn end(&self) {
+    pub(crate) fn disconnect_all(&self) {
         let mut queue = self.queue.lock();
-        while let Some((&number, _)) = queue.clients.first_key_value() {
-            self.forget(&mut queue, number);
+        while let Some((&ticket, _)) = queue.clients.first_key_value() {
+            self.dequeue(&mut queue, ticket);
         }
     }
 
-    fn forget(&self, queue: &mut Queue, number: u64) -> Option<Client> {
-        let client = queue.clients.remove(&number)?;
+    fn dequeue(&self, queue: &mut Queue, ticket: u64) -> Option<Client> {
+        let client = queue.clients.remove(&ticket)?;
         self.clients.fetch_sub(1, Ordering::Relaxed);
         queue.names -= client.request.names.len();
         for name in &client.request.names {
             let Some(clients) = queue.by_name.get_mut(name) else {
                 continue;
             };
-            clients.remove(&(client.request.source(), number));
+            clients.remove(&(client.request.source(), ticket));
             if clients.is_empty() {
                 queue.by_name.remove(name);
                 self.changes.remove(&key_of(name));
@@ -236,14 +236,14 @@ impl Waiting {
     /// Clients that are already blocked are served first, and then `take_now` is called. If it
     /// finds data and returns `true`, this returns `None`. Otherwise this returns the client's
     /// place in the queue.
-    pub(crate) fn begin(
+    pub(crate) fn serve_or_enqueue(
         self: &Arc<Self>,
         id: u64,
-        request: Request,
+        request: BlockingRequest,
         reply: &mut Reply,
-        take_now: impl FnOnce(&Request, &mut Reply) -> Result<bool, ErrorReply>,
+        take_now: impl FnOnce(&BlockingRequest, &mut Reply) -> Result<bool, ErrorReply>,
         take: impl Fn(&Client, &[u8]) -> Option<Reply>,
-    ) -> Result<Option<QueuePlace>, ErrorReply> {
+    ) -> Result<Option<WaitHandle>, ErrorReply> {
         let mut queue = self.queue.lock();
         self.serve_queue(&mut queue, &take);
         if take_now(&request, reply)? {
@@ -254,36 +254,36 @@ impl Waiting {
                 "ERR too many clients wait for lists: try again later",
             ));
         }
-        queue.last += 1;
-        let number = queue.last;
+        queue.last_ticket += 1;
+        let ticket = queue.last_ticket;
         queue.names += request.names.len();
         for name in &request.names {
             let clients = queue.by_name.entry(name.clone()).or_default();
             if clients.is_empty() {
                 self.changes.add(&key_of(name));
             }
-            clients.insert((request.source(), number));
+            clients.insert((request.source(), ticket));
         }
         let mut ready = self.ready.lock();
         request.names.iter().for_each(|name| ready.insert(name));
         drop(ready);
         let (sender, receiver) = oneshot::channel();
-        let within = request.within;
-        let until = within.and_then(|within| Instant::now().checked_add(within));
+        let timeout = request.timeout;
+        let until = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let client = Client {
             id,
             request,
             protocol: reply.protocol,
             reply: sender,
         };
-        queue.clients.insert(number, client);
+        queue.clients.insert(ticket, client);
         self.clients.fetch_add(1, Ordering::Relaxed);
         // Changes are tracked from here on. Serve again to catch data that arrived since
         // `take_now`.
         self.serve_queue(&mut queue, &take);
-        Ok(Some(QueuePlace {
-            waiting: Arc::clone(self),
-            number,
+        Ok(Some(WaitHandle {
+            wait_queue: Arc::clone(self),
+            ticket,
             until,
             reply: receiver,
         }))
@@ -292,14 +292,14 @@ impl Waiting {
 
 impl Queue {
     /// Returns the clients blocked on the key `name` with type `source`, in arrival order.
-    fn of(&self, name: &[u8], source: Source) -> impl Iterator<Item = u64> {
+    fn blocked_on(&self, name: &[u8], source: Source) -> impl Iterator<Item = u64> {
         let clients = self.by_name.get(name).into_iter();
         let of_source = clients.flat_map(move |all| all.range((source, 0)..=(source, u64::MAX)));
-        of_source.map(|(_, number)| *number)
+        of_source.map(|(_, ticket)| *ticket)
     }
 }
 
-impl QueuePlace {
+impl WaitHandle {
     /// Waits for the reply, or returns `None` on timeout. Fails if the client disconnects, or if
     /// the queue drops it, as when the store stops. Cancel-safe.
     pub(crate) async fn wait(
@@ -309,7 +309,7 @@ impl QueuePlace {
     ) -> io::Result<Option<Reply>> {
         /// Maximum number of bytes to read ahead while blocked. If a client sends more, we can't
         /// detect that it has disconnected.
-        const AHEAD: usize = 64 * 1024;
+        const MAX_READ_AHEAD: usize = 64 * 1024;
         let until = self.until;
         loop {
             tokio::select! {
@@ -322,7 +322,7 @@ impl QueuePlace {
                     // The reply may have arrived just before we left the queue.
                     return Ok(self.reply.try_recv().ok());
                 }
-                read = stream.read_buf(requests.buffer()), if requests.len() < AHEAD => {
+                read = stream.read_buf(requests.buffer()), if requests.len() < MAX_READ_AHEAD => {
                     if read? == 0 {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
@@ -332,12 +332,12 @@ impl QueuePlace {
     }
 
     fn leave(&self) {
-        let mut queue = self.waiting.queue.lock();
-        self.waiting.forget(&mut queue, self.number);
+        let mut queue = self.wait_queue.queue.lock();
+        self.wait_queue.dequeue(&mut queue, self.ticket);
     }
 }
 
-impl Drop for QueuePlace {
+impl Drop for WaitHandle {
     fn drop(&mut self) {
         self.leave();
     }

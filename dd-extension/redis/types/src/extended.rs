@@ -14,7 +14,7 @@ const DECIMALS: u32 = 17;
 /// Maximum magnitude of the decimal exponent.
 const MAX_POWER: i32 = 4931;
 /// Maximum length of the input, in bytes.
-const LONGEST: usize = 5 * 1024;
+const MAX_INPUT_LEN: usize = 5 * 1024;
 
 /// An extended-precision float, stored as an integer times a power of two.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Extended {
     /// Parses a finite number. Returns `None` if `text` is malformed or out of range.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
-        if text.len() > LONGEST {
+        if text.len() > MAX_INPUT_LEN {
             return None;
         }
         let (is_negative, digits) = match text.strip_prefix('-') {
@@ -60,8 +60,8 @@ impl Extended {
             // Shift left first, so that the quotient has enough significant bits.
             let more = scale.bits() + PRECISION + 1;
             let number = number << more;
-            let is_cut = &number % &scale != BigUint::ZERO;
-            Self::rounded(is_negative, number / scale, -(more as i64), is_cut)
+            let is_truncated = &number % &scale != BigUint::ZERO;
+            Self::rounded(is_negative, number / scale, -(more as i64), is_truncated)
         })
     }
 
@@ -70,9 +70,9 @@ impl Extended {
         Self::rounded(number < 0.0, bits, 0, false)
     }
 
-    /// Rounds to `PRECISION` bits, with ties to even. `is_cut` means that `bits` was truncated, so
+    /// Rounds to `PRECISION` bits, with ties to even. `is_truncated` means that `bits` was truncated, so
     /// the exact value is slightly greater.
-    fn rounded(is_negative: bool, bits: BigUint, power: i64, is_cut: bool) -> Self {
+    fn rounded(is_negative: bool, bits: BigUint, power: i64, is_truncated: bool) -> Self {
         let less = bits.bits().saturating_sub(PRECISION);
         let mut kept = &bits >> less;
         if less > 0 {
@@ -80,7 +80,7 @@ impl Extended {
             let half = BigUint::from(1u8) << (less - 1);
             let is_up = match rest.cmp(&half) {
                 Ordering::Less => false,
-                Ordering::Equal => is_cut || kept.bit(0),
+                Ordering::Equal => is_truncated || kept.bit(0),
                 Ordering::Greater => true,
             };
             kept += u8::from(is_up);
@@ -179,7 +179,7 @@ mod tests {
         ] {
             assert_eq!(Extended::parse(text.as_bytes()), None, "{text:?}");
         }
-        assert_eq!(Extended::parse(&[b'1'; LONGEST + 1]), None);
+        assert_eq!(Extended::parse(&[b'1'; MAX_INPUT_LEN + 1]), None);
         assert_eq!(sum("0e4000", "0.0"), "0");
     }
 }

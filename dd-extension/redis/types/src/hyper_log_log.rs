@@ -6,10 +6,10 @@
 use crdt_core::{OrSet, record};
 
 /// The number of registers.
-const REGISTERS: usize = 1 << INDEX;
+const REGISTERS: usize = 1 << INDEX_BITS;
 /// The number of hash bits that select a register. The remaining bits determine its value.
-const INDEX: u32 = 14;
-const COUNTED: usize = 64 - INDEX as usize;
+const INDEX_BITS: u32 = 14;
+const VALUE_BITS: usize = 64 - INDEX_BITS as usize;
 
 record! {
     /// A HyperLogLog sketch. Merging two sketches gives the sketch of their union.
@@ -20,22 +20,22 @@ record! {
     }
 }
 
-/// Returns the register entry for the item `thing`: its register index, and the position of the
+/// Returns the register entry for the item `item`: its register index, and the position of the
 /// first 1 bit in the rest of its hash.
-pub fn element(thing: &[u8]) -> u32 {
-    let hash = hash(thing);
+pub fn element(item: &[u8]) -> u32 {
+    let hash = hash(item);
     let index = hash as u32 % REGISTERS as u32;
-    let place = (hash >> INDEX | 1 << COUNTED).trailing_zeros() + 1;
-    index << 8 | place
+    let position = (hash >> INDEX_BITS | 1 << VALUE_BITS).trailing_zeros() + 1;
+    index << 8 | position
 }
 
 /// Computes Appleby's 64-bit MurmurHash2.
-fn hash(thing: &[u8]) -> u64 {
+fn hash(item: &[u8]) -> u64 {
     const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
     const SEED: u64 = 0xadc8_3b19;
     let mix = |number: u64| (number ^ number >> 47).wrapping_mul(FACTOR);
-    let (words, rest) = thing.as_chunks::<8>();
-    let mut hash = SEED ^ (thing.len() as u64).wrapping_mul(FACTOR);
+    let (words, rest) = item.as_chunks::<8>();
+    let mut hash = SEED ^ (item.len() as u64).wrapping_mul(FACTOR);
     for word in words {
         let word = mix(u64::from_le_bytes(*word).wrapping_mul(FACTOR));
         hash = (hash ^ word).wrapping_mul(FACTOR);
@@ -53,12 +53,12 @@ impl RedisHyperLogLogEdit<'_> {
     /// Adds a register entry. Returns `false` if the register's value is already at least as great.
     pub fn add(&mut self, element: u32) -> bool {
         let of_register = element & !0xff..=element | 0xff;
-        let former: Vec<u32> = self.view().registers().range(of_register).collect();
-        if former.iter().any(|former| *former >= element) {
+        let previous: Vec<u32> = self.view().registers().range(of_register).collect();
+        if previous.iter().any(|previous| *previous >= element) {
             return false;
         }
-        for former in former {
-            self.registers().remove(&former);
+        for previous in previous {
+            self.registers().remove(&previous);
         }
         self.registers().insert(&element)
     }
@@ -86,14 +86,14 @@ pub fn count(elements: impl IntoIterator<Item = u32>) -> u64 {
             *register = (element as u8).max(*register);
         }
     }
-    let mut with = [0u32; COUNTED + 2];
+    let mut with = [0u32; VALUE_BITS + 2];
     for register in registers {
-        with[usize::from(register).min(COUNTED + 1)] += 1;
+        with[usize::from(register).min(VALUE_BITS + 1)] += 1;
     }
     let all = REGISTERS as f64;
-    let full = f64::from(with[COUNTED + 1]);
+    let full = f64::from(with[VALUE_BITS + 1]);
     let mut sum = all * tau(1.0 - full / all);
-    for count in with[1..=COUNTED].iter().rev() {
+    for count in with[1..=VALUE_BITS].iter().rev() {
         sum = (sum + f64::from(*count)) / 2.0;
     }
     sum += all * sigma(f64::from(with[0]) / all);
@@ -105,9 +105,9 @@ fn sigma(mut share: f64) -> f64 {
     if share == 1.0 {
         return f64::INFINITY;
     }
-    let (mut factor, mut sum, mut former) = (1.0, share, f64::NAN);
-    while sum != former {
-        former = sum;
+    let (mut factor, mut sum, mut previous) = (1.0, share, f64::NAN);
+    while sum != previous {
+        previous = sum;
         share *= share;
         sum += share * factor;
         factor += factor;
@@ -120,9 +120,9 @@ fn tau(mut share: f64) -> f64 {
     if share == 0.0 || share == 1.0 {
         return 0.0;
     }
-    let (mut factor, mut sum, mut former) = (1.0, 1.0 - share, f64::NAN);
-    while sum != former {
-        former = sum;
+    let (mut factor, mut sum, mut previous) = (1.0, 1.0 - share, f64::NAN);
+    while sum != previous {
+        previous = sum;
         share = share.sqrt();
         factor /= 2.0;
         sum -= (1.0 - share).powi(2) * factor;
@@ -137,9 +137,9 @@ mod tests {
     /// The expected values come from Redis.
     #[test]
     fn things_are_counted_as_redis_does() {
-        for (things, expected) in [(0, 0), (1, 1), (5_000, 4_985), (100_000, 99_562)] {
-            let things = (1..=things).map(|thing: u32| element(thing.to_string().as_bytes()));
-            assert_eq!(count(things), expected);
+        for (items, expected) in [(0, 0), (1, 1), (5_000, 4_985), (100_000, 99_562)] {
+            let items = (1..=items).map(|item: u32| element(item.to_string().as_bytes()));
+            assert_eq!(count(items), expected);
         }
     }
 }

@@ -60,9 +60,9 @@ fn hexadecimal(text: &str) -> Option<f64> {
 /// is too large for a counter.
 pub fn billionths(text: &[u8]) -> Option<i128> {
     /// Maximum input length in bytes, which is more than any representable number needs.
-    const LONGEST: usize = 64;
+    const MAX_INPUT_LEN: usize = 64;
     let text = std::str::from_utf8(text).ok()?;
-    if text.len() > LONGEST {
+    if text.len() > MAX_INPUT_LEN {
         return None;
     }
     let (sign, digits) = match text.strip_prefix('-') {

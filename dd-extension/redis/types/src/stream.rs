@@ -321,7 +321,7 @@ struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    fn look(&self, place: usize) -> Option<Found<'a>> {
+    fn entry_at(&self, place: usize) -> Option<Found<'a>> {
         let is_left = self.left.contains(&place);
         is_left.then(|| found(self.node, self.log.nth(place)?))?
     }
@@ -339,7 +339,7 @@ impl<'a> Iterator for Entries<'a> {
 
     fn next(&mut self) -> Option<Found<'a>> {
         let heads = self.0.iter_mut().filter_map(|part| {
-            part.first = part.first.or_else(|| part.look(part.left.start));
+            part.first = part.first.or_else(|| part.entry_at(part.left.start));
             Some((part.first?, part))
         });
         let (next, part) = heads.min_by_key(|(first, _)| first.id)?;
@@ -354,7 +354,7 @@ impl DoubleEndedIterator for Entries<'_> {
         let heads = self.0.iter_mut().filter_map(|part| {
             part.last = part
                 .last
-                .or_else(|| part.look(part.left.end.checked_sub(1)?));
+                .or_else(|| part.entry_at(part.left.end.checked_sub(1)?));
             Some((part.last?, part))
         });
         let (next, part) = heads.max_by_key(|(last, _)| last.id)?;

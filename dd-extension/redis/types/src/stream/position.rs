@@ -136,7 +136,7 @@ impl Position {
             let gap = beyond.and_then(|entry| found(key, entry));
             for entry in entries {
                 if gap.is_some_and(|gap| entry.id >= gap.id) {
-                    self.note_ahead(log, entry)?;
+                    self.record_ahead(log, entry)?;
                 } else {
                     self.had.note(entry);
                 }
@@ -155,7 +155,11 @@ impl Position {
     }
 
     /// Adds `entry` to the range of its direct predecessor, or starts a new range.
-    fn note_ahead(&mut self, log: ChildrenRef<'_>, entry: &Found<'_>) -> Result<(), PayloadError> {
+    fn record_ahead(
+        &mut self,
+        log: ChildrenRef<'_>,
+        entry: &Found<'_>,
+    ) -> Result<(), PayloadError> {
         let key = entry.node;
         let index = below(log, entry.id.0).checked_sub(1);
         let previous = index.and_then(|index| found(key, log.nth(index)?));
@@ -246,7 +250,7 @@ impl RedisStreamView<'_> {
                 .of_nodes
                 .insert(key, last.map_or(Id(0), |last| last.id));
             for released in (gapless..horizon.deliverable_len(log)).filter_map(entry) {
-                position.note_ahead(log, &released)?;
+                position.record_ahead(log, &released)?;
             }
         }
         Ok(position)
