@@ -19,7 +19,7 @@ use crate::client::request;
 use crate::served::Served;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_is_asked_for() {
+async fn password_is_required() {
     let served = Served::alone_with(RedisConfig::default().password("secret")).await;
     let mut client = served.connect();
     for command in ["GET a", "PING", "SUBSCRIBE a", "FLUSHALL", "INFO"] {
@@ -110,7 +110,7 @@ async fn connections_are_encrypted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_is_replaced_while_it_is_in_use() {
+async fn certificate_is_reloaded_at_runtime() {
     let (issued, folder) = (Issued::new(), tempfile::tempdir().unwrap());
     let files = ["a.pem", "a.key"].map(|name| folder.path().join(name));
     let issue = || {

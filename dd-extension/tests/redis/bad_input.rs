@@ -8,7 +8,7 @@ use crate::client::request;
 use crate::served::Served;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_command_ends_the_connection() {
+async fn protocol_error_closes_the_connection() {
     let served = Served::alone().await;
     for bytes in [
         format!("*{}\r\n", MAX_ARGUMENTS + 1),
@@ -31,7 +31,7 @@ async fn what_is_no_command_ends_the_connection() {
 
 /// A web page can make the user's browser send such requests.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_speaks_http_is_disconnected_before_anything_is_done() {
+async fn http_request_is_disconnected_before_its_body_runs() {
     let served = Served::alone().await;
     let body = "SET webpage 1\r\n";
     for request in [
@@ -60,7 +60,7 @@ async fn who_speaks_http_is_disconnected_before_anything_is_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_scan_goes_on_whatever_others_do() {
+async fn scans_by_other_clients_do_not_evict_a_cursor() {
     let served = Served::alone().await;
     let (mut slow, mut busy) = (served.connect(), served.connect());
     for n in 0..20 {
@@ -90,7 +90,7 @@ async fn the_largest_string_is_stored_and_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_may_come_byte_by_byte_and_a_thousand_at_once() {
+async fn fragmented_and_pipelined_commands_are_parsed() {
     let served = Served::alone().await;
     let mut client = served.connect();
     for byte in request(&[b"SET", b"a", b"1"]) {
@@ -104,7 +104,7 @@ async fn a_command_may_come_byte_by_byte_and_a_thousand_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_commands_that_come_at_once_only_those_are_refused_that_pass_a_limit() {
+async fn failed_command_does_not_affect_the_rest_of_a_pipeline() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let long = vec![b'x'; 70_000];
@@ -138,7 +138,7 @@ async fn of_commands_that_come_at_once_only_those_are_refused_that_pass_a_limit(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_has_a_limit() {
+async fn queued_commands_are_limited() {
     let served = Served::alone().await;
     let mut client = served.connect();
     client.ask("MULTI");
@@ -152,7 +152,7 @@ async fn a_transaction_has_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn however_many_are_refused_each_is_told_so() {
+async fn every_rejected_client_gets_an_error() {
     let served = Served::alone_with(RedisConfig::default().clients(0)).await;
     let refused: Vec<_> = (0..100).map(|_| served.connect()).collect();
     for mut client in refused {
@@ -161,7 +161,7 @@ async fn however_many_are_refused_each_is_told_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_counted_and_idle_ones_leave() {
+async fn client_limit_and_idle_timeout_are_enforced() {
     let config = RedisConfig::default();
     let served = Served::alone_with(config.clients(2).idle(Duration::from_millis(200))).await;
     let (mut one, mut two) = (served.connect(), served.connect());

@@ -35,7 +35,7 @@ pub(crate) fn block_clients<const N: usize>(node: &Served, commands: [&str; N]) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_came_first_is_served_first() {
+async fn blocked_clients_are_served_in_arrival_order() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let clients = block_clients(
@@ -63,7 +63,7 @@ async fn who_came_first_is_served_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_fills_a_list_serves_those_who_wait() {
+async fn any_write_that_fills_a_list_unblocks_clients() {
     const QUEUE: Key<RedisList> = Key::new("q");
     let served = Served::alone().await;
     let mut client = served.connect();
@@ -100,7 +100,7 @@ async fn whatever_fills_a_list_serves_those_who_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_told_to_wait_no_longer() {
+async fn client_unblock_wakes_a_blocked_client() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let mut blocked = served.connect();
@@ -122,7 +122,7 @@ async fn clients_are_told_to_wait_no_longer() {
 
 /// A blocking pop sends the same notifications as if the element had already been there.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_taken_is_notified_as_taken() {
+async fn blocking_pops_send_pop_notifications() {
     let served = Served::alone().await;
     let [mut client, mut subscriber] = [(); 2].map(|()| served.connect());
     client.ask("CONFIG SET notify-keyspace-events Elzt");
@@ -167,7 +167,7 @@ async fn what_is_taken_is_notified_as_taken() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_gets_messages_meanwhile() {
+async fn blocked_resp3_client_receives_messages() {
     let served = Served::alone().await;
     let [mut client, mut blocked] = [(); 2].map(|()| served.connect());
     blocked.ask("HELLO 3");
@@ -181,7 +181,7 @@ async fn who_waits_gets_messages_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_types_are_waited_out() {
+async fn client_stays_blocked_when_a_key_gets_another_type() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let [mut blocked, mut mover] = block_clients(&served, ["BLPOP a b 0", "BRPOPLPUSH from a 0"]);
@@ -194,7 +194,7 @@ async fn other_types_are_waited_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_gone_takes_nothing() {
+async fn disconnected_client_consumes_no_element() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let [gone, mut stays] = block_clients(&served, ["BLPOP q 0", "BLPOP q 0"]);
@@ -213,7 +213,7 @@ async fn who_has_gone_takes_nothing() {
 
 /// Each job is delivered once, even though workers keep connecting, blocking and disconnecting.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_element_is_taken_once() {
+async fn each_element_is_popped_once() {
     const JOBS: usize = 2_000;
     let served = Served::alone().await;
     let workers: Vec<_> = (0..4)
@@ -246,7 +246,7 @@ async fn each_element_is_taken_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn elements_of_other_nodes_serve_those_who_wait() {
+async fn remote_pushes_unblock_clients() {
     let nodes = Served::three().await;
     let [mut first, mut second] = block_clients(&nodes[0], ["BLPOP q 0", "BLPOP q 0"]);
     nodes[1].connect().ask("RPUSH q 1");
@@ -256,7 +256,7 @@ async fn elements_of_other_nodes_serve_those_who_wait() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_wait_for_so_many_lists_at_most() {
+async fn number_of_blocked_keys_is_limited() {
     let served = Served::alone().await;
     let command = |names: &str| {
         let command = format!("BLPOP{names} 0");

@@ -25,7 +25,7 @@ fn info(client: &mut Client) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_are_listed_and_ended() {
+async fn clients_can_be_listed_and_killed() {
     let served = Served::alone().await;
     let [mut a, mut b, mut c] = [(); 3].map(|()| served.connect());
     a.ask("CLIENT SETNAME first");
@@ -58,7 +58,7 @@ async fn clients_are_listed_and_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn writes_wait_while_they_are_paused() {
+async fn client_pause_write_blocks_only_writes() {
     let served = Served::alone().await;
     let [mut a, mut b] = [(); 2].map(|()| served.connect());
     assert_eq!(a.ask("CLIENT PAUSE 60000 WRITE"), "+OK");
@@ -70,7 +70,7 @@ async fn writes_wait_while_they_are_paused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replies_are_left_out_if_a_client_wants_none() {
+async fn client_reply_suppresses_replies() {
     let served = Served::alone().await;
     let mut client = served.connect();
     client.send(b"CLIENT REPLY SKIP\r\nINCR k\r\nINCR k\r\n");
@@ -81,7 +81,7 @@ async fn replies_are_left_out_if_a_client_wants_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn monitoring_finds_its_fields() {
+async fn info_reports_the_fields_that_monitoring_needs() {
     let served = Served::alone().await;
     let mut client = served.connect();
     client.send(&request(&[b"INCR", b"k"]).repeat(100));
@@ -109,7 +109,7 @@ async fn monitoring_finds_its_fields() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_takes_long_is_in_the_log() {
+async fn slow_command_appears_in_the_slow_log() {
     let served = Served::alone().await;
     let mut client = served.connect();
     assert_eq!(client.ask("SLOWLOG LEN"), ":0");
@@ -137,7 +137,7 @@ fn events(client: &mut Client, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_have_the_names_that_redis_gives_them() {
+async fn keyspace_event_names_match_redis() {
     let served = Served::alone().await;
     let [mut a, mut b] = [(); 2].map(|()| served.connect());
     a.ask("CONFIG SET notify-keyspace-events KEA");
@@ -184,7 +184,7 @@ async fn events_have_the_names_that_redis_gives_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_that_are_not_wanted_are_not_told() {
+async fn disabled_event_classes_are_not_published() {
     let config = RedisConfig::default();
     assert_eq!(
         config.clone().notifications("Eq").unwrap_err(),
@@ -199,7 +199,7 @@ async fn events_that_are_not_wanted_are_not_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_pipeline_gives_way_to_others() {
+async fn long_pipeline_yields_to_other_clients() {
     let served = Served::alone().await;
     let [mut a, mut b] = [(); 2].map(|()| served.connect());
     let large = vec![b'x'; 10_000_000];

@@ -23,7 +23,7 @@ pub(crate) fn wait_for_reply(client: &mut Client, command: &str, reply: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_read_what_one_writes() {
+async fn writes_replicate_to_all_nodes() {
     let nodes = Served::three().await;
     let [mut a, mut b, mut c] = nodes.each_ref().map(Served::connect);
     for (write, read, reply) in [
@@ -154,7 +154,7 @@ async fn messages_reach_subscribers_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changes_are_notified_on_all_nodes() {
+async fn remote_writes_trigger_keyspace_notifications() {
     let nodes = Served::three().await;
     let [mut a, mut b, _] = nodes.each_ref().map(Served::connect);
     assert_eq!(b.ask("CONFIG SET notify-keyspace-events KEA"), "+OK");
@@ -168,7 +168,7 @@ async fn changes_are_notified_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_holds_among_the_clients_of_a_node() {
+async fn lock_excludes_clients_of_the_same_node() {
     let nodes = Served::three().await;
     let (mut client, mut other) = (nodes[0].connect(), nodes[0].connect());
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end return 0";
@@ -183,7 +183,7 @@ async fn a_lock_holds_among_the_clients_of_a_node() {
 
 /// Changes from other nodes also abort the transaction, once they have been replicated.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_watched_key_may_change_on_another_node() {
+async fn remote_write_to_a_watched_key_aborts_exec() {
     let nodes = Served::three().await;
     let (mut client, mut other) = (nodes[0].connect(), nodes[1].connect());
     client.ask("WATCH k");
@@ -197,7 +197,7 @@ async fn a_watched_key_may_change_on_another_node() {
 
 /// Load balancers use `PING` to decide where to route clients.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_loads_or_stops_wants_no_clients() {
+async fn loading_or_stopped_node_rejects_clients() {
     let loading = Served::loading().await;
     let mut client = loading.connect();
     for command in ["PING", "GET a", "SET a 1"] {
@@ -252,7 +252,7 @@ async fn subscribers_are_counted_on_all_nodes() {
 
 /// Client libraries wrap pipelines in transactions, even read-only ones.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reader_does_whatever_needs_no_writing() {
+async fn read_replica_serves_read_only_commands() {
     let served = Served::alone().await;
     let reader = served.reader().await;
     let [mut client, mut other] = [&served, &reader].map(Served::connect);

@@ -86,7 +86,7 @@ async fn bits_that_survive_a_delete_count_towards_the_length() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn counting_a_known_element_survives_a_delete() {
+async fn re_adding_to_a_hyperloglog_survives_a_concurrent_delete() {
     for add in ["PFADD k ann", "PFMERGE k other"] {
         let before = ["PFADD k ann bob", "PFADD other ann"];
         let mut pair = merged(&before, &[add], &["DEL k"]).await;

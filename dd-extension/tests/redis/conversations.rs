@@ -130,7 +130,7 @@ fn play(address: SocketAddr, conversation: Conversation) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn several_clients_are_told_what_redis_tells_them() {
+async fn conversations_get_the_expected_replies() {
     let served = Served::alone().await;
     CONVERSATIONS
         .iter()
@@ -138,7 +138,7 @@ async fn several_clients_are_told_what_redis_tells_them() {
 }
 
 #[test]
-fn redis_tells_them_so() {
+fn conversations_match_real_redis() {
     let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };

@@ -310,7 +310,7 @@ fn compare(here: SocketAddr, there: SocketAddr, rounds: u64) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn random_commands_have_the_replies_of_redis() {
+async fn random_commands_get_the_same_replies_as_from_redis() {
     let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };

@@ -11,7 +11,7 @@ fn many(count: usize, element: impl Fn(usize) -> String) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_go_from_redis_to_a_node_and_back() {
+async fn values_round_trip_between_redis_and_a_node() {
     let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };

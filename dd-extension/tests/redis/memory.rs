@@ -59,7 +59,7 @@ fn check(client: &mut Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_that_make_the_store_grow_are_refused_where_no_memory_is_left() {
+async fn commands_that_grow_the_store_are_rejected_when_out_of_memory() {
     static USED: AtomicU64 = AtomicU64::new(0);
     let max = MaxMemory::new(1000 << 30).counted_by(|| USED.load(Relaxed) << 30);
     let served = Served::alone_within(max).await;

@@ -12,7 +12,7 @@
 //! record their replies with:
 //!
 //! ```text
-//! RECORD=1 cargo test -p dd-extension --features redis --test redis redis_says_so
+//! RECORD=1 cargo test -p dd-extension --features redis --test redis recordings_match_real_redis
 //! ```
 
 use std::collections::BTreeSet;
@@ -84,7 +84,7 @@ pub(crate) fn sorted_reply(reply: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replies_are_those_of_redis() {
+async fn replies_match_the_recordings() {
     let served = Served::alone().await;
     let mut differences = String::new();
     for file in files() {
@@ -112,7 +112,7 @@ async fn replies_are_those_of_redis() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_page_has_all_commands() {
+async fn command_reference_lists_all_commands() {
     let served = Served::alone().await;
     let names = served.connect().ask("COMMAND LIST");
     let names: BTreeSet<String> = names
@@ -132,7 +132,7 @@ async fn the_page_has_all_commands() {
 }
 
 #[test]
-fn redis_says_so() {
+fn recordings_match_real_redis() {
     let Some(redis) = Redis::start_if_installed().unwrap() else {
         return;
     };

@@ -30,7 +30,7 @@ fn kill(client: &mut Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_that_takes_too_long_is_ended_and_undone() {
+async fn script_that_times_out_is_rolled_back() {
     let config = RedisConfig::default().script_time(Duration::from_millis(100));
     let served = Served::alone_with(config).await;
     let mut client = served.connect();
@@ -71,7 +71,7 @@ async fn a_script_that_takes_too_long_is_ended_and_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_that_takes_a_while_is_done_once() {
+async fn restarted_long_script_takes_effect_once() {
     let served = Served::alone().await;
     let (mut client, mut listener) = (served.connect(), served.connect());
     listener.ask("SUBSCRIBE news");
@@ -98,7 +98,7 @@ async fn a_script_that_takes_a_while_is_done_once() {
 
 // A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
+async fn long_script_can_be_killed_and_does_not_block_reads() {
     let nodes = Served::three().await;
     let [mut looping, mut other, mut there] = [0, 0, 1].map(|at: usize| nodes[at].connect());
     assert!(other.ask("SCRIPT KILL").starts_with("-NOTBUSY"));
@@ -127,7 +127,7 @@ async fn a_script_can_be_killed_and_others_go_on_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_that_was_just_begun_can_be_killed() {
+async fn script_can_be_killed_while_it_starts() {
     let served = Served::alone().await;
     let (mut looping, mut other) = (served.connect(), served.connect());
     // A Lua VM that uses this much memory is not reused, so each script takes a while to start.
@@ -142,7 +142,7 @@ async fn a_script_that_was_just_begun_can_be_killed() {
 
 // A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
+async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
     let served = Served::alone().await;
     let [mut looping, mut blocked, mut listener, mut other] = [0; 4].map(|_| served.connect());
     blocked.send(b"BLPOP q 0\r\n");
@@ -173,7 +173,7 @@ async fn others_go_on_while_a_script_writes_what_clients_wait_for() {
 
 // A single worker thread checks that a waiting client does not block the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_script_holds_up_neither_the_status_page_nor_who_waits_for_other_nodes() {
+async fn long_script_does_not_block_the_runtime_through_status_requests_or_barriers() {
     let served = Served::alone().await;
     let page = StatusPage::serve(served.store.clone(), "127.0.0.1:0".parse().unwrap());
     let page = page.await.unwrap();
@@ -204,7 +204,7 @@ async fn a_script_holds_up_neither_the_status_page_nor_who_waits_for_other_nodes
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_waits_for_long_is_told_that_the_server_is_busy() {
+async fn writer_gets_busy_error_during_a_long_script() {
     let config = RedisConfig::default().script_time(Duration::from_secs(2));
     let served = Served::alone_with(config).await;
     let (mut looping, mut other) = (served.connect(), served.connect());
@@ -242,7 +242,7 @@ async fn a_script_has_limits_on_its_size_and_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn depth_does_not_use_up_the_stack() {
+async fn deep_recursion_does_not_overflow_the_stack() {
     let served = Served::alone().await;
     let mut client = served.connect();
     for code in [
@@ -267,7 +267,7 @@ async fn depth_does_not_use_up_the_stack() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_leaves_nothing_for_the_next_one() {
+async fn no_state_leaks_between_scripts() {
     let served = Served::alone().await;
     let mut client = served.connect();
     for code in [
@@ -298,7 +298,7 @@ async fn a_script_leaves_nothing_for_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_are_known_to_the_node_that_was_sent_them() {
+async fn script_cache_is_per_node() {
     let nodes = Served::three().await;
     let [mut a, mut b, _] = nodes.each_ref().map(Served::connect);
     let call = "EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0";
@@ -311,14 +311,14 @@ async fn scripts_are_known_to_the_node_that_was_sent_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_has_one_time() {
+async fn time_is_frozen_during_a_script() {
     let served = Served::alone().await;
     let code = "local first = redis.call('time') for n = 1, 1000 do local now = redis.call('time') assert(now[1] == first[1] and now[2] == first[2]) end return #first";
     assert_eq!(run(&mut served.connect(), code), ":2");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_nodes_see_all_writes_of_a_script_together() {
+async fn script_writes_replicate_atomically() {
     let nodes = Served::three().await;
     let [mut a, mut b, _] = nodes.each_ref().map(Served::connect);
     for n in 0..300 {
@@ -348,7 +348,7 @@ async fn other_nodes_see_all_writes_of_a_script_together() {
 /// Runs typical application scripts on two nodes concurrently. The cases match the table in
 /// `docs/redis.md`.
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_on_two_nodes_are_merged_by_what_they_call() {
+async fn concurrent_scripts_merge_like_the_commands_they_call() {
     let nodes = Served::three().await;
     let mut clients = nodes.each_ref().map(Served::connect);
     let each = |clients: &mut [Client; 3], code: &str| {
@@ -389,7 +389,7 @@ async fn scripts_on_two_nodes_are_merged_by_what_they_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_nodes_may_both_set_what_is_not_there() {
+async fn set_if_missing_script_can_succeed_on_two_nodes() {
     let nodes = Served::three().await;
     let [mut a, mut b, mut c] = nodes.each_ref().map(Served::connect);
     let add = "if redis.call('exists', 'k') == 0 then redis.call('set', 'k', ARGV[1], 'EX', 100) return 1 end return 0";
@@ -414,7 +414,7 @@ async fn two_nodes_may_both_set_what_is_not_there() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_passes_as_many_words_as_in_redis() {
+async fn script_can_pass_as_many_arguments_as_in_redis() {
     let served = Served::alone().await;
     let mut client = served.connect();
     let code = "local t = {} for n = 1, 7900 do t[n] = 'm' .. n end return redis.call('sadd', 's', unpack(t))";

@@ -20,7 +20,7 @@ pub(crate) fn ids(reply: &str) -> Vec<(u64, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn entries_of_all_nodes_stay_in_one_order() {
+async fn all_nodes_order_entries_the_same_way() {
     const EACH: usize = 200;
     let nodes = Served::three().await;
     let writers = nodes.each_ref().map(|node| {
@@ -58,7 +58,7 @@ fn add_out_of_order(nodes: &[Served; 3], name: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_reads_on_gets_entries_that_come_late() {
+async fn resuming_reader_gets_late_entries() {
     let nodes = Served::three().await;
     let (mut reader, mut worker) = (nodes[0].connect(), nodes[0].connect());
     let mut crossed = 0;
@@ -95,7 +95,7 @@ async fn who_reads_on_gets_entries_that_come_late() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_share_entries_and_consumers_share_them_out() {
+async fn readers_get_every_entry_and_consumers_split_them() {
     let nodes = Served::three().await;
     let mut client = nodes[0].connect();
     client.ask("XADD s 1-1 a 1");
@@ -153,7 +153,7 @@ async fn a_group_moves_to_another_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_have_so_many_groups_and_consumers_at_most() {
+async fn groups_and_consumers_are_limited() {
     const STREAM: Key<RedisStream> = Key::new("s");
     let served = Served::alone().await;
     let mut client = served.connect();
@@ -189,7 +189,7 @@ async fn streams_have_so_many_groups_and_consumers_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_gives_out_so_many_entries_before_they_are_acknowledged() {
+async fn pending_entries_are_limited() {
     const STREAM: Key<RedisStream> = Key::new("s");
     let served = Served::alone().await;
     let mut client = served.connect();

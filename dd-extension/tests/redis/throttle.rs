@@ -30,7 +30,7 @@ fn without_times(reply: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replies_are_the_five_numbers_of_redis_cell() {
+async fn reply_format_matches_redis_cell() {
     let served = Served::alone().await;
     let mut client = served.connect();
     for (units, reply) in [
@@ -56,7 +56,7 @@ async fn replies_are_the_five_numbers_of_redis_cell() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn arguments_that_are_none_are_refused() {
+async fn invalid_calls_are_rejected() {
     let served = Served::alone().await;
     let mut client = served.connect();
     for (command, reply) in [
@@ -88,7 +88,7 @@ async fn arguments_that_are_none_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_of_all_nodes_together_get_no_more_than_the_limit() {
+async fn limit_is_shared_by_all_nodes() {
     let nodes = Served::three().await;
     let address = nodes.each_ref().map(Served::address);
     let calls = address.map(|address| {
@@ -108,7 +108,7 @@ async fn clients_of_all_nodes_together_get_no_more_than_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_behind_one_that_waits_keep_their_order() {
+async fn pipeline_keeps_its_order_while_a_throttle_waits() {
     let nodes = Served::three().await;
     let mut client = nodes[0].connect();
     let mut sent = String::new();
@@ -124,7 +124,7 @@ async fn commands_behind_one_that_waits_keep_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_in_rust_shares_the_limit() {
+async fn limit_is_shared_with_the_rust_api() {
     const CALLS: Budgets = Budgets::every(Duration::from_secs(1_000_000_000), 5, "calls/");
     let served = Served::alone().await;
     let calls = served.store.budgets(&CALLS).unwrap();

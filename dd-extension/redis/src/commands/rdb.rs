@@ -494,7 +494,7 @@ mod tests {
     ];
 
     #[test]
-    fn values_of_redis_are_read() {
+    fn payloads_written_by_redis_are_decoded() {
         let [hash, scores, list, integers, text] =
             WRITTEN.map(|body| read(&with_footer(body)).unwrap());
         let Value::Hash(fields) = hash else { panic!() };
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_values_are_refused() {
+    fn corrupt_payloads_are_rejected() {
         for body in WRITTEN {
             for len in 0..body.len() {
                 assert!(read(&with_footer(&body[..len])).is_err());
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unpacked_has_a_limit() {
+    fn decompressed_size_is_limited() {
         let mut decoder = Decoder {
             rest: b"\xc3\x04\x04\x02abc\xc3\x04\x04\x02abc",
             budget: 0,

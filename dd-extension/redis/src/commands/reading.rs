@@ -316,7 +316,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn places_in_so_many_streams_are_remembered() {
+    fn positions_are_remembered_up_to_the_limit() {
         let (positions, id) = (StreamPositions::default(), Id::new(5, 0));
         let position = Position::after(Id::new(1, 0));
         for stream in 0..MAX_PLACES {

@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_have_different_places() {
+    fn samples_contain_distinct_indexes() {
         assert_eq!(sample(0, 5).len(), 0);
         assert_eq!(sample(5, 9).len(), 5);
         let mut seen = BTreeSet::new();

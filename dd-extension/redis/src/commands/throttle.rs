@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_becomes_the_window_in_which_it_fills() {
+    fn window_lasts_as_long_as_the_bucket_takes_to_fill() {
         assert_eq!(window("k 15 30 60"), Ok((16, 32_000)));
         assert_eq!(window("k 0 30 60"), Ok((1, 2_000)));
         assert_eq!(window("k 999 1000 60 5"), Ok((1000, 60_000)));
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_that_cannot_be_are_refused() {
+    fn invalid_rates_are_rejected() {
         for args in ["k -1 1 1", "k 1 0 1", "k 1 1 0", "k 1 1 1 -1"] {
             assert_eq!(window(args), Err(ErrorReply::NOT_POSITIVE), "{args}");
         }

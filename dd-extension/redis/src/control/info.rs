@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_shown_for_people() {
+    fn byte_counts_are_human_readable() {
         assert_eq!(human(512), "512B");
         assert_eq!(human(1536), "1.50K");
         assert_eq!(human(3 << 30), "3.00G");

@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_found_by_any_spelling() {
+    fn command_lookup_ignores_case() {
         assert_eq!(
             COMMANDS.find(b"GeT").map(|command| command.name),
             Some("get")
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_commands_are_found_with_both_names() {
+    fn subcommands_resolve_by_both_words() {
         let resolve = |argv: &[&[u8]]| COMMANDS.resolve(argv).map(|command| command.name);
         assert_eq!(resolve(&[b"CLIENT", b"Id"]), Ok("client|id"));
         assert_eq!(resolve(&[b"client"]), Ok("client"));

@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_goes_on_however_many_others_there_are() {
+    fn cursor_survives_many_other_scans() {
         let scans = Scans::default();
         let [slow, busy, shared] = [1, 2, 3].map(|id| scans.of_client(id));
         assert_eq!(slow.resume_after(b"0"), Ok(None));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_comes_back_on_another_connection() {
+    fn cursor_survives_a_reconnect() {
         let scans = Scans::default();
         let cursor = scans.of_client(1).after(b"a");
         for _ in 0..100_000 {
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn each_has_so_much_room_and_no_more() {
+    fn cursor_quotas_are_enforced() {
         let scans = Scans::default();
         let client = scans.of_client(1);
         let all: Vec<u64> = (0..=MAX_SCANS).map(|_| client.after(b"a")).collect();

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_come_in_their_order_and_once() {
+    fn names_are_deduplicated_in_insertion_order() {
         let mut names = Names::default();
         for name in [b"b", b"a", b"b", b"c", b"a"] {
             names.insert(name);

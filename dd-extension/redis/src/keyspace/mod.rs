@@ -395,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_has_a_key_and_their_order_is_kept() {
+    fn escaping_round_trips_and_preserves_order() {
         let names: [&[u8]; 9] = [
             b"",
             b"\0",

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn scores_are_ordered_and_come_back() {
+    fn score_encoding_round_trips_and_preserves_order() {
         let scores = [
             f64::NEG_INFINITY,
             -2.5,
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_of_scores_and_members_are_places() {
+    fn score_and_member_ranges_map_to_ranks() {
         let ranks = ranks(&[(1.0, "a"), (2.0, "b"), (2.0, "c"), (3.0, "d")]);
         let by_score = |min, max| ranks.by_score(min, max);
         assert_eq!(by_score(Limit::Included(2.0), Limit::Included(2.0)), 1..3);

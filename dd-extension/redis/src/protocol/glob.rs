@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_fit_as_clients_expect() {
+    fn patterns_match_like_redis() {
         for (pattern, is_match, not) in [
             ("h?llo", vec!["hello", "hallo"], vec!["hllo", "heello"]),
             ("h*llo", vec!["hllo", "heeeello"], vec!["hello!"]),
@@ -118,13 +118,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_of_many_stars_takes_no_longer() {
+    fn many_stars_do_not_take_exponential_time() {
         let pattern = [b"a*".repeat(1000), b"b".to_vec()].concat();
         assert!(!matches(&pattern, &b"a".repeat(20_000)));
     }
 
     #[test]
-    fn the_literal_beginning_is_found() {
+    fn prefix_stops_at_the_first_special_character() {
         assert_eq!(prefix(b"user:*"), b"user:");
         assert_eq!(prefix(b"user"), b"user");
         assert_eq!(prefix(br"u\*"), b"u");

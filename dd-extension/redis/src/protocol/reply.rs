@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn each_protocol_has_its_own_form() {
+    fn replies_are_encoded_in_resp2_and_resp3() {
         let all = |reply: &mut Reply| {
             reply.map(1);
             reply.bulk_str("a");

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn commands_come_in_pieces_of_any_length() {
+    fn commands_are_parsed_from_chunks_of_any_size() {
         let bytes =
             b"*2\r\n$3\r\nGET\r\n$4\r\na\r\nb\r\n\r\n*0\r\n PING  'a b' \r\n*1\r\n$0\r\n\r\nquit\n";
         let expected: Vec<Vec<Vec<u8>>> = [
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_typed_with_and_without_quotes() {
+    fn inline_commands_support_quotes_and_escapes() {
         let typed = br#"SET "a \x00\n\"" 'it\'s \n' a"b" "" x\n
 "#;
         let argv = read(typed, typed.len()).unwrap().remove(0);
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_lengths_end_a_connection() {
+    fn malformed_input_is_a_protocol_error() {
         for bytes in [
             "*1048577\r\n",
             "*x\r\n",
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_send_little() {
+    fn unauthenticated_clients_have_stricter_limits() {
         for bytes in ["*11\r\n", "*1\r\n$16385\r\n"] {
             let next = |is_authenticated| {
                 let mut requests = Requests::default();
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_length_takes_no_memory() {
+    fn announced_length_is_not_preallocated() {
         let mut requests = Requests::default();
         requests
             .buffer()

@@ -352,7 +352,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn messages_come_by_channel_and_by_pattern() {
+    async fn messages_are_delivered_by_channel_and_by_pattern() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
         assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn channels_of_clusters_stand_apart() {
+    async fn shard_channels_have_their_own_namespace() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
         assert!(subscriber.subscribe(SubscriptionKind::Shard, b"news"));
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_subscriber_that_does_not_read_is_cut_off() {
+    async fn slow_subscriber_is_disconnected() {
         let channels = Arc::<Channels>::default();
         let mut subscriber = Subscriber::new(&channels);
         assert!(subscriber.subscribe(SubscriptionKind::Channel, b"news"));

@@ -396,7 +396,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wanted_notifications_are_read_and_shown() {
+    fn event_flags_are_parsed_and_formatted() {
         assert!(!EventKinds::parse("").unwrap().is_any());
         assert!(!EventKinds::parse("K").unwrap().is_any());
         assert!(EventKinds::parse("Ex").unwrap().is_any());

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn digests_are_read_as_they_are_written() {
+    fn digests_round_trip_through_hex() {
         let digest = digest(b"return 1");
         assert_eq!(hex(&digest), "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         assert_eq!(
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn scripts_that_are_used_stay() {
+    fn recently_used_scripts_are_not_evicted() {
         let (cache, used) = (Cache::default(), script("return 'used'"));
         cache.add(&used);
         let first = script("return 0");

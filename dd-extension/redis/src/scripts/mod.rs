@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kill_counts_from_when_a_script_is_there() {
+    fn kill_applies_once_a_long_script_is_registered() {
         let scripts = Scripts::new(MAX_SCRIPT_TIME);
         assert!(!scripts.kill());
         let limits = scripts.begin_long();

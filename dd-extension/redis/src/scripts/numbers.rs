@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_as_in_c() {
+    fn numbers_are_formatted_like_printf_g() {
         for (number, digits, text) in [
             (0.0, 14, "0"),
             (-0.0, 14, "-0"),

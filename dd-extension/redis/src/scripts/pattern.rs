@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_fit() {
+    fn patterns_match_like_lua() {
         for (text, pattern, found) in [
             ("hello", "l+", Some(2..4)),
             ("hello", "l-o", Some(2..5)),
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_has_limits() {
+    fn captures_depth_and_time_are_limited() {
         let fails = |text: &str, pattern: &str| find(text, pattern).is_err();
         let brackets = "()".repeat(MAX_CAPTURES);
         assert!(!fails("", &brackets));

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loop_ends() {
+    fn infinite_loop_times_out() {
         for code in [
             "while true do end",
             "coroutine.wrap(function() while true do end end)()",
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kill_ends_what_was_there_before() {
+    fn kill_aborts_only_scripts_submitted_earlier() {
         let lua = Lua::new();
         let watchdog = Watchdog::new(&lua).unwrap();
         let kills = Arc::default();

@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_share_a_limit() {
+    fn all_clients_count_towards_one_limit() {
         let all = BufferLimit::default();
         let (mut one, mut other) = (all.share(), all.share());
         assert!(one.set(EXEMPT_BYTES) && one.set(MAX_BUFFERED / 2));

@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn commands_wait_until_a_pause_is_over() {
+    async fn commands_wait_until_a_pause_ends() {
         let clients = Clients::default();
         let begin = Instant::now();
         clients.wait_until_resumed(|| true).await;
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn commands_are_counted_by_the_second() {
+    async fn rate_counts_the_last_full_second() {
         let clients = Clients::default();
         clients.count(5);
         assert_eq!(clients.rate(), 0);

@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_message_is_written_once_in_a_while() {
+    async fn message_is_allowed_once_per_interval() {
         let message = LogThrottle::default();
         assert!(message.allows() && !message.allows());
         tokio::time::advance(LOG_INTERVAL - Duration::from_millis(1)).await;

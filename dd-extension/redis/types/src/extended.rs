@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_those_of_long_doubles() {
+    fn sums_match_long_double() {
         for (a, b, expected) in [
             ("3.0000000001", "1", "4.0000000001"),
             ("0.1", "0.2", "0.3"),
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_no_finite_number_is_refused() {
+    fn malformed_and_non_finite_numbers_are_rejected() {
         for text in [
             "",
             "-",

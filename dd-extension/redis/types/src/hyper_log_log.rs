@@ -136,7 +136,7 @@ mod tests {
 
     /// The expected values come from Redis.
     #[test]
-    fn things_are_counted_as_redis_does() {
+    fn estimates_match_redis() {
         for (items, expected) in [(0, 0), (1, 1), (5_000, 4_985), (100_000, 99_562)] {
             let items = (1..=items).map(|item: u32| element(item.to_string().as_bytes()));
             assert_eq!(count(items), expected);

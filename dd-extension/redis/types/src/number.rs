@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn integers_are_written_in_one_way() {
+    fn only_canonical_integers_are_parsed() {
         for (text, number) in [
             ("0", Some(0)),
             ("-7", Some(-7)),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn decimals_come_back_as_they_were() {
+    fn decimals_round_trip() {
         for text in [
             "0",
             "1",
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_read_as_c_does() {
+    fn floats_are_parsed_like_strtod() {
         for (text, number) in [
             ("1", Some(1.0)),
             ("+.5", Some(0.5)),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_as_short_as_can_be() {
+    fn floats_use_the_shortest_representation() {
         for (number, text) in [
             (3.0, "3"),
             (0.1, "0.1"),
