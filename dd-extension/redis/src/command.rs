@@ -247,23 +247,23 @@ impl Table {
 
 /// Unsupported Redis commands, each with a hint for the error message.
 const UNSUPPORTED_HINTS: [(&str, &str); 9] = [
-    ("migrate", "each node has all keys"),
-    ("swapdb", "there is one database"),
+    ("migrate", "every node already has all keys"),
+    ("swapdb", "only database 0 exists"),
     (
         "cluster",
-        "each node has all keys and takes writes: use a client for one server",
+        "every node has all keys and accepts writes, so use a standalone client",
     ),
     (
         "readonly",
-        "each node has all keys and takes writes: use a client for one server",
+        "every node has all keys and accepts writes, so use a standalone client",
     ),
     (
         "readwrite",
-        "each node has all keys and takes writes: use a client for one server",
+        "every node has all keys and accepts writes, so use a standalone client",
     ),
-    ("replicaof", "nodes find each other by --seed"),
-    ("slaveof", "nodes find each other by --seed"),
-    ("failover", "each node takes writes"),
+    ("replicaof", "use --seed to connect nodes"),
+    ("slaveof", "use --seed to connect nodes"),
+    ("failover", "every node accepts writes"),
     ("shutdown", "stop the process"),
 ];
 

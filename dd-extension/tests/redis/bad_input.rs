@@ -146,7 +146,11 @@ async fn queued_commands_are_limited() {
     for _ in 0..MAX_QUEUED {
         assert_eq!(client.reply(), "+QUEUED");
     }
-    assert!(client.ask("INCR a").starts_with("-ERR too much"));
+    assert!(
+        client
+            .ask("INCR a")
+            .starts_with("-ERR transaction is too large")
+    );
     assert!(client.ask("EXEC").starts_with("-EXECABORT"));
     assert_eq!(client.ask("EXISTS a"), ":0");
 }
@@ -169,7 +173,7 @@ async fn client_limit_and_idle_timeout_are_enforced() {
     assert_eq!(two.ask("PING"), "+PONG");
     let refused = served.connect().rest();
     assert_eq!(refused, "-ERR max number of clients reached\r\n");
-    assert_eq!(one.rest(), "", "it said nothing for too long");
+    assert_eq!(one.rest(), "", "the idle client should be disconnected");
     assert_eq!(two.rest(), "");
     assert_eq!(served.connect().ask("PING"), "+PONG");
     const { assert!(MAX_CLIENTS >= 10_000) };

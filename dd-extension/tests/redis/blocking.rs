@@ -17,7 +17,10 @@ pub(crate) fn wait_until_blocked(address: SocketAddr, count: usize) {
         .ask("INFO clients")
         .contains(&format!("blocked_clients:{count}\\r"))
     {
-        assert!(begin.elapsed() < Duration::from_secs(60), "nobody waits");
+        assert!(
+            begin.elapsed() < Duration::from_secs(60),
+            "timed out waiting for {count} blocked clients"
+        );
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -278,7 +281,7 @@ async fn number_of_blocked_keys_is_limited() {
     client.send(&command(" q"));
     assert_eq!(
         client.reply(),
-        "-ERR too many clients wait for lists: try again later"
+        "-ERR too many keys have blocked clients: try again later"
     );
     client.ask("RPUSH 77 x");
     assert_eq!(workers[77 % CLIENTS].reply(), r#"*["77", "x"]"#);
@@ -299,6 +302,9 @@ async fn a_reply_does_not_wait_for_the_end_of_a_long_pipeline() {
     assert_eq!(client.reply(), ":1");
     let done = other.ask("GET n");
     let done: usize = done.trim_matches('"').parse().unwrap();
-    assert!(done < COMMANDS, "all were done before the first reply");
+    assert!(
+        done < COMMANDS,
+        "the whole pipeline ran before the first reply"
+    );
     (2..=COMMANDS).for_each(|n| assert_eq!(client.reply(), format!(":{n}")));
 }

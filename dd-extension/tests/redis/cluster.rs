@@ -210,10 +210,13 @@ async fn loading_or_stopped_node_rejects_clients() {
     let mut client = served.connect();
     assert_eq!(client.ask("PING"), "+PONG");
     served.dd.stop().await.unwrap();
-    assert_eq!(client.rest(), "", "it is disconnected");
+    assert_eq!(client.rest(), "", "the client should be disconnected");
     let begin = Instant::now();
     while std::net::TcpStream::connect(served.address()).is_ok() {
-        assert!(begin.elapsed() < Duration::from_secs(60), "it listens");
+        assert!(
+            begin.elapsed() < Duration::from_secs(60),
+            "the server is still listening"
+        );
     }
 }
 

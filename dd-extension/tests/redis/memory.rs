@@ -88,7 +88,7 @@ async fn commands_that_grow_the_store_are_rejected_when_out_of_memory() {
     let limit = format!("*[\"maxmemory\", \"{}\"]", 1000_u64 << 30);
     assert_eq!(client.ask("CONFIG GET maxmemory"), limit);
     USED.store(0, Relaxed);
-    assert_eq!(client.ask("SET k 1"), "+OK", "at once");
+    assert_eq!(client.ask("SET k 1"), "+OK", "writes should resume");
     let peak = format!("used_memory_peak:{}\\r", 1001_u64 << 30);
     let info = client.ask("INFO memory");
     assert!(info.contains(&peak), "{info}");

@@ -105,7 +105,7 @@ async fn replies_match_the_recordings() {
             }
         }
         if text.lines().count() != actual.lines().count() {
-            differences += "there are more or fewer replies\n";
+            differences += "the number of replies differs\n";
         }
     }
     assert!(differences.is_empty(), "{differences}");

@@ -165,7 +165,7 @@ async fn script_that_pushes_to_a_blocked_key_does_not_stall_other_clients() {
     assert!(looping.reply().starts_with("-ERR Script killed by user"));
     assert!(
         begun.elapsed() < MAX_SCRIPT_TIME / 2,
-        "they waited for the script"
+        "other clients were blocked by the script"
     );
     assert_eq!(other.ask("RPUSH q b"), ":1");
     assert_eq!(blocked.reply(), r#"*["q", "b"]"#);
@@ -237,7 +237,7 @@ async fn a_script_has_limits_on_its_size_and_memory() {
     }
     let longest = "-".repeat(MAX_SCRIPT);
     assert_eq!(run(&mut client, &longest), "$nothing");
-    let refusal = format!("-ERR a script has at most {MAX_SCRIPT} bytes");
+    let refusal = format!("-ERR script exceeds the limit of {MAX_SCRIPT} bytes");
     assert_eq!(run(&mut client, &(longest + "-")), refusal);
 }
 

@@ -202,6 +202,6 @@ async fn the_remains_of_a_destroyed_group_do_not_count_towards_the_limit() {
     assert!(
         pair.a
             .ask("XGROUP CREATE s g 0")
-            .starts_with("-ERR there are")
+            .starts_with("-ERR limit of")
     );
 }

@@ -33,7 +33,7 @@ async fn all_nodes_order_entries_the_same_way() {
     let made = writers.map(|writer| writer.join().unwrap());
     assert!(made.iter().all(|ids| ids.is_sorted()));
     let all: BTreeSet<(u64, u64)> = made.concat().into_iter().collect();
-    assert_eq!(all.len(), 3 * EACH, "no two nodes make the same id");
+    assert_eq!(all.len(), 3 * EACH, "IDs must be unique across nodes");
     let mut clients = nodes.each_ref().map(Served::connect);
     for client in &mut clients {
         wait_for_reply(client, "XLEN s", &format!(":{}", 3 * EACH));
@@ -76,7 +76,10 @@ async fn resuming_reader_gets_late_entries() {
                 .last()
                 .map(|(millis, seq)| format!("{millis}-{seq}"))
                 .unwrap();
-            assert!(new.into_iter().all(|id| read.insert(id)), "twice: {reply}");
+            assert!(
+                new.into_iter().all(|id| read.insert(id)),
+                "duplicate entry: {reply}"
+            );
         }
         while taken.len() < 2 {
             let read = format!("XREADGROUP GROUP g c BLOCK 9000 STREAMS {name} >");
@@ -164,9 +167,7 @@ async fn groups_and_consumers_are_limited() {
         let done = client.ask(&format!("EVAL \"{add}\" 1 s {first} {last}"));
         assert_eq!(done, "$nothing");
     }
-    let refusal = |max: usize, of: &str| {
-        format!("-ERR there are {max} {of} already, and no more can be added")
-    };
+    let refusal = |max: usize, of: &str| format!("-ERR limit of {max} {of} reached");
     assert_eq!(
         client.ask("XGROUP CREATE s more 0"),
         refusal(MAX_GROUPS, "groups")
@@ -209,7 +210,7 @@ async fn pending_entries_are_limited() {
     let read = "XREADGROUP GROUP g c STREAMS s >";
     assert_eq!(ids(&client.ask(read)), [(9, 1)]);
     let refusal = format!(
-        "-ERR {MAX_PENDING} entries of this group wait for XACK, and no more are given out before some are acknowledged"
+        "-ERR {MAX_PENDING} entries are pending in this group: acknowledge some with XACK before reading more"
     );
     assert_eq!(client.ask(read), refusal);
     assert_eq!(client.ask("XCLAIM s g c 0 9-2 FORCE"), refusal);

@@ -87,9 +87,7 @@ fn check_limit(count: usize, max: usize, of: &str) -> CommandResult {
     if count < max {
         return Ok(());
     }
-    Err(ErrorReply::new(format!(
-        "ERR there are {max} {of} already, and no more can be added"
-    )))
+    Err(ErrorReply::new(format!("ERR limit of {max} {of} reached")))
 }
 
 /// Returns how many more pending entries `group` can hold, or an error if it is full.
@@ -99,7 +97,7 @@ pub(super) fn pending_capacity(group: &StreamGroupView<'_>) -> Result<usize, Err
         return Ok(capacity);
     }
     Err(ErrorReply::new(format!(
-        "ERR {MAX_PENDING} entries of this group wait for XACK, and no more are given out before some are acknowledged"
+        "ERR {MAX_PENDING} entries are pending in this group: acknowledge some with XACK before reading more"
     )))
 }
 

@@ -329,7 +329,7 @@ pub(crate) fn refcount(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) ->
 
 pub(crate) fn idletime(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     with_type(r, args[0], reply, |_, _| {
-        Err(ErrorReply::new("ERR the use of keys is not counted here"))
+        Err(ErrorReply::new("ERR key access is not tracked"))
     })
 }
 

@@ -17,10 +17,10 @@ const FOOTER: usize = 10;
 
 const BAD_FORMAT: ErrorReply = ErrorReply::from_static("ERR Bad data format");
 const STREAM: ErrorReply = ErrorReply::from_static(
-    "ERR streams are not read or written as bytes here: copy their entries with XRANGE and XADD",
+    "ERR DUMP and RESTORE do not support streams: copy the entries with XRANGE and XADD",
 );
 const HYPER_LOG_LOG: ErrorReply = ErrorReply::from_static(
-    "ERR what PFADD wrote is not read or written as bytes here: add the elements anew",
+    "ERR DUMP and RESTORE do not support HyperLogLogs: add the elements again with PFADD",
 );
 
 /// The type tags that appear in the first byte of a payload.

@@ -344,6 +344,6 @@ mod tests {
             assert_eq!(sample.len(), 3);
             seen.extend(sample);
         }
-        assert!(seen.into_iter().eq(0..10), "each place is drawn at times");
+        assert!(seen.into_iter().eq(0..10), "every index should be drawn");
     }
 }

@@ -106,7 +106,7 @@ mod tests {
         let args: Vec<&[u8]> = args.split(' ').map(str::as_bytes).collect();
         match Throttle::parse(&args)?.budget.supply {
             Supply::Every { millis, limit, .. } => Ok((limit, millis)),
-            Supply::Stock => panic!("a stock"),
+            Supply::Stock => panic!("expected a windowed supply"),
         }
     }
 

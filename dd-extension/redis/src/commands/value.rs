@@ -69,7 +69,7 @@ impl Value {
             Some(<RedisStream as Kind>::NAME) => Self::Stream(r.view::<RedisStream>(name)?.copy()?),
             Some(other) => {
                 let text = format!(
-                    "ERR a value of the type {other} is renamed and copied by Rust programs only"
+                    "ERR a value of type {other} can only be renamed or copied through the Rust API"
                 );
                 return Err(ErrorReply::new(text));
             }

@@ -62,7 +62,7 @@ pub(crate) fn getuser(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -
 
 pub(crate) fn setuser(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
     Err(ErrorReply::from_static(
-        "ERR there is one user here, default: its passwords are options of the node",
+        "ERR only the default user is supported: set its passwords in the node's configuration",
     ))
 }
 
@@ -106,7 +106,7 @@ pub(crate) fn genpass(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     };
     let mut random = [0; MAX_BITS / 8];
     getrandom::fill(&mut random)
-        .map_err(|error| ErrorReply::new(format!("ERR the system has no randomness: {error}")))?;
+        .map_err(|error| ErrorReply::new(format!("ERR failed to get random bytes: {error}")))?;
     let mut password = String::new();
     for byte in random {
         // Writing to a `String` can't fail.
@@ -135,6 +135,6 @@ pub(crate) fn dryrun(all: &'static Table, args: Arguments<'_>, reply: &mut Reply
 
 pub(crate) fn no_file(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
     Err(ErrorReply::from_static(
-        "ERR This Redis instance is not configured to use an ACL file. Its passwords are options of the node",
+        "ERR This Redis instance is not configured to use an ACL file. Set passwords in the node's configuration",
     ))
 }

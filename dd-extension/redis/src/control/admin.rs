@@ -146,7 +146,7 @@ pub(crate) fn wait(_: &mut Session, args: Arguments<'_>, _: &mut Reply) -> Sessi
 
 /// Fails if the node has no data directory. A node that has one persists its data continuously.
 fn check_disk(s: &Session) -> CommandResult {
-    let text = "ERR this node has no folder: its data is on the other nodes";
+    let text = "ERR this node has no data directory to save to";
     let disk = s.shared.store.by_bytes().disk()?;
     disk.map(drop).ok_or_else(|| ErrorReply::new(text))
 }

@@ -221,7 +221,7 @@ pub(crate) fn tracking(_: &mut Session, args: Arguments<'_>, reply: &mut Reply) 
     match *args {
         [switch] if is(switch, "OFF") => ok(reply),
         [switch, ..] if is(switch, "ON") => Err(ErrorReply::new(
-            "ERR keys that a client has read are not tracked here: subscribe to notifications of changes",
+            "ERR client tracking is not supported: use keyspace notifications instead",
         )),
         _ => Err(ErrorReply::SYNTAX),
     }

@@ -55,7 +55,7 @@ pub(crate) fn set(s: &mut Session, args: Arguments<'_>, reply: &mut Reply) -> Se
         if !is(name, NOTIFY) {
             let name = String::from_utf8_lossy(name);
             return Err(ErrorReply::new(format!(
-                "ERR CONFIG SET failed - {name} is not set here: the options of the node are"
+                "ERR CONFIG SET failed - {name} cannot be changed at runtime: use the node's configuration"
             )));
         }
         let letters = EventKinds::parse(&String::from_utf8_lossy(value));

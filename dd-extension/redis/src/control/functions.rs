@@ -60,7 +60,7 @@ pub(crate) fn delete(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
 
 pub(crate) fn load(_: Arguments<'_>, _: &mut Reply) -> CommandResult {
     Err(ErrorReply::from_static(
-        "ERR functions are not kept here: send the code as a script, with EVAL",
+        "ERR functions are not supported: use EVAL instead",
     ))
 }
 

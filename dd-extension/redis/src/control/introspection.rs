@@ -169,7 +169,10 @@ fn list(all: &'static Table, parent: &str, reply: &mut Reply) {
         })
         .collect();
     reply.array(subcommands.len() + 1);
-    reply.simple_string(&format!("{} <part>. The parts are:", parent.to_uppercase()));
+    reply.simple_string(&format!(
+        "{} <subcommand>. Available subcommands:",
+        parent.to_uppercase()
+    ));
     subcommands
         .iter()
         .for_each(|subcommand| reply.simple_string(subcommand));

@@ -68,7 +68,7 @@ fn add(
         .get_or_insert_with(|| Subscriber::new(channels));
     for name in args {
         if !subscriber.subscribe(by, name) {
-            let text = format!("ERR a client has at most {MAX_SUBSCRIPTIONS} subscriptions");
+            let text = format!("ERR cannot have more than {MAX_SUBSCRIPTIONS} subscriptions");
             return Err(ErrorReply::new(text));
         }
         reply.push(3);

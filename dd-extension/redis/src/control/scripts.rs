@@ -48,7 +48,7 @@ pub(crate) fn kill(s: &mut Session, _: Arguments<'_>, reply: &mut Reply) -> Sess
 pub(crate) fn debug(args: Arguments<'_>, reply: &mut Reply) -> CommandResult {
     if !is(args[0], "NO") {
         return Err(ErrorReply::new(
-            "ERR there is no debugger: SCRIPT DEBUG NO alone is known",
+            "ERR script debugging is not supported: only SCRIPT DEBUG NO is accepted",
         ));
     }
     reply.ok();

@@ -163,7 +163,7 @@ impl Cursors {
         let position = position.map(|position| position.name.clone());
         positions.reassign(cursor, Owner::Used);
         let unknown =
-            "ERR this node does not know the cursor: begin the scan with 0, and stay with one node";
+            "ERR unknown cursor: restart the scan at 0, and send all of its calls to the same node";
         position.map(Some).ok_or_else(|| ErrorReply::new(unknown))
     }
 }

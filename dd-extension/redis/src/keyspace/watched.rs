@@ -76,7 +76,7 @@ impl Watched {
     pub(crate) fn add(&mut self, r: Reader<'_>, names: &[&[u8]]) -> Result<(), ErrorReply> {
         if self.0.len() + names.len() > MAX_WATCHED {
             return Err(ErrorReply::new(format!(
-                "ERR a client watches {MAX_WATCHED} keys at most: EXEC, DISCARD or UNWATCH them first"
+                "ERR cannot watch more than {MAX_WATCHED} keys: call EXEC, DISCARD or UNWATCH first"
             )));
         }
         let state = |name| state(r.values, &key_of(name));

@@ -44,7 +44,7 @@ impl ErrorReply {
     /// A script exceeded its time limit. Clients don't see this error if the script can be retried
     /// with a longer limit.
     pub(crate) const SCRIPT_TIMEOUT: Self = Self::from_static(
-        "ERR the script took too long: it was ended, and nothing of it was written",
+        "ERR the script took too long: it was aborted and its writes were rolled back",
     )
     .aborting_transaction();
 
@@ -73,7 +73,7 @@ impl ErrorReply {
     /// Clients match on this text, so it must be the same as in Redis.
     pub(crate) const OUT_OF_MEMORY: Self =
         Self::from_static("OOM command not allowed when used memory > 'maxmemory'.");
-    const STOPPING: Self = Self::from_static("LOADING the node is being stopped: use another node");
+    const STOPPING: Self = Self::from_static("LOADING the node is shutting down: use another node");
 
     pub(crate) fn wrong_arity(command: &str) -> Self {
         Self::new(format!(
@@ -99,7 +99,7 @@ impl From<StoreError> for ErrorReply {
             StoreError::Stopped => Self::STOPPING,
             StoreError::Update(error) => error.into(),
             StoreError::OutOfMemory { node } => Self::new(format!(
-                "{} That is so on node {node}, and each node holds everything: delete data, or give that node more memory",
+                "{} Node {node} is out of memory, and every node stores all data: delete data, or give that node more memory",
                 Self::OUT_OF_MEMORY
             )),
             error => Self::new(format!("ERR {error}")),

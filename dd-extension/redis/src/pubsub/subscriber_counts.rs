@@ -29,7 +29,7 @@ pub(crate) async fn publish(store: Store, channels: Arc<Channels>) {
         channels.wait_for_change().await;
         let permit = store.by_bytes().write_permit().await;
         if let Err(error) = write(&store, &channels) {
-            log!(target: "subscriber_counts", debug, %error, "other nodes don't know how many clients listen here");
+            log!(target: "subscriber_counts", debug, %error, "failed to publish this node's subscriber counts");
         }
         drop(permit);
         sleep(PUBLISH_INTERVAL).await;

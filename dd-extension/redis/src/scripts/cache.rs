@@ -58,7 +58,7 @@ pub(crate) struct Script {
 impl Script {
     pub(crate) fn new(text: &[u8]) -> Result<Self, ErrorReply> {
         if text.len() > MAX_SCRIPT {
-            let text = format!("ERR a script has at most {MAX_SCRIPT} bytes");
+            let text = format!("ERR script exceeds the limit of {MAX_SCRIPT} bytes");
             return Err(ErrorReply::new(text));
         }
         let mut script = Self {

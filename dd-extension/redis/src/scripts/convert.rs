@@ -9,7 +9,7 @@ use crate::protocol::reply::{Protocol, Reply};
 
 /// Parses one reply from the front of `rest` into a Lua value.
 pub(super) fn value(lua: &Lua, protocol: Protocol, rest: &mut &[u8]) -> mlua::Result<Value> {
-    let malformed = || reply_error("ERR a reply can't be read");
+    let malformed = || reply_error("ERR failed to parse the command's reply");
     let end = memchr::memchr(b'\n', rest).ok_or_else(malformed)?;
     let (line, tail) = rest.split_at(end + 1);
     *rest = tail;

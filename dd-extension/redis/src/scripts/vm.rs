@@ -69,7 +69,7 @@ pub(super) fn with<R>(
         (result, vm)
     }));
     let (result, vm) = result.map_err(|_| {
-        ErrorReply::new("ERR the script used too many values at once: nothing of it was written")
+        ErrorReply::new("ERR the script used too many values at once: its writes were rolled back")
             .aborting_transaction()
     })?;
     if vm.lua.used_memory() <= MAX_REUSED_MEMORY {
@@ -269,7 +269,7 @@ impl AbortReason {
                 format!("ERR Script killed by user with SCRIPT KILL... script: {script}")
             }
             Self::Memory => format!(
-                "ERR not enough memory: a script has {MAX_SCRIPT_MEMORY} bytes for its values; nothing of it was written. script: {script}"
+                "ERR not enough memory: the script exceeded the limit of {MAX_SCRIPT_MEMORY} bytes, and its writes were rolled back. script: {script}"
             ),
         };
         ErrorReply::new(text).aborting_transaction()
@@ -384,13 +384,13 @@ fn log(lua: &Lua, argv: &MultiValue) -> mlua::Result<()> {
     let text = texts.collect::<Vec<_>>().join(" ");
     match level {
         0.0 => {
-            log!(target: "scripts::machine", debug, text, "a script says")
+            log!(target: "scripts::machine", debug, text, "message from a script")
         }
         1.0 | 2.0 => {
-            log!(target: "scripts::machine", info, text, "a script says")
+            log!(target: "scripts::machine", info, text, "message from a script")
         }
         3.0 => {
-            log!(target: "scripts::machine", warn, text, "a script says")
+            log!(target: "scripts::machine", warn, text, "message from a script")
         }
         _ => return Err(reply_error("ERR Invalid debug level.")),
     }

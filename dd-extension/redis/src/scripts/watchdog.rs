@@ -93,7 +93,7 @@ impl Watchdog {
                 return Ok(());
             }
         }
-        Err(mlua::Error::runtime("the script has to end"))
+        Err(mlua::Error::runtime("the script was aborted"))
     }
 
     /// Runs `call`, a callback from Rust into Lua, subject to the nesting limit.

@@ -127,7 +127,7 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             return Ok(());
         }
         if !buffered.set(requests.len()) {
-            let text = "ERR too much is on its way from all clients: try again later";
+            let text = "ERR the server's client buffers are full: try again later";
             reply.error(&ErrorReply::new(text));
             return write(&mut stream, &mut reply).await;
         }

@@ -130,7 +130,7 @@ impl Queue {
         self.bytes += lens.sum::<usize>();
         if self.commands.len() >= MAX_QUEUED || self.bytes > MAX_REQUEST {
             self.is_refused = true;
-            return Err(ErrorReply::new("ERR too much between MULTI and EXEC"));
+            return Err(ErrorReply::new("ERR transaction is too large"));
         }
         let argv = argv.iter().map(|arg| arg.to_vec());
         self.commands.push(argv.collect());

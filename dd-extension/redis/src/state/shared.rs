@@ -195,7 +195,7 @@ impl Shared {
         self.wait_queue.mark_ready(&effects.ready_keys);
         if effects.may_be_lock && !self.has_logged_lock_hint.swap(true, Ordering::Relaxed) {
             log!(target: "shared", info,
-                "a client sent SET with NX and an expiry: if that is a lock, it holds among the clients of this node, and those of another node may get it too"
+                "a client sent SET with NX and an expiry: if this is a lock, it only excludes clients of this node, and a client of another node may acquire it too"
             );
         }
     }

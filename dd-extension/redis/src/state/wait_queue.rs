@@ -251,7 +251,7 @@ impl WaitQueue {
         }
         if queue.names + request.names.len() > MAX_WAITED {
             return Err(ErrorReply::new(
-                "ERR too many clients wait for lists: try again later",
+                "ERR too many keys have blocked clients: try again later",
             ));
         }
         queue.last_ticket += 1;
