@@ -42,7 +42,8 @@ pub(super) struct Command {
     /// The command is rejected until the node has caught up, even though it reads no keys. Load
     /// balancers use it as a readiness check.
     pub(super) when_ready: bool,
-    /// The command writes nothing, but it or its follow-up step takes the replica lock.
+    /// The command writes nothing, but its handler or the resulting [`Next`] action takes the
+    /// replica lock.
     pub(super) locks: bool,
     /// The command runs a read-only script.
     pub(super) is_read_only: bool,

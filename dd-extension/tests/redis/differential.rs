@@ -8,8 +8,8 @@ use dd_testkit::redis::Redis;
 use crate::client::Client;
 use crate::served::Served;
 
-/// Command templates. A word in braces is a placeholder from `PLACEHOLDERS`. Everything after a `?` is
-/// optional, and a leading `~` marks a reply whose elements are unordered.
+/// Command templates. A word in braces is a placeholder from `PLACEHOLDERS`. Everything after a `?`
+/// is optional, and a leading `~` marks a reply whose elements are unordered.
 const COMMANDS: &str = "
 GET {key}
 ~MGET {key} {key}

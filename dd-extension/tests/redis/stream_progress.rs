@@ -1,4 +1,5 @@
-//! A consumer group keeps its progress during a sync and next to nodes of an earlier version.
+//! A consumer group keeps its progress during a sync and in a cluster with nodes of an older
+//! version.
 
 use std::time::Duration;
 
@@ -66,7 +67,8 @@ async fn read_during_sync(producer_name: &str, consumer_name: &str) -> bool {
         connection.run(write).await;
         sleep(Duration::from_secs(1)).await;
     }
-    // Unlike a first read, this overwrites none of its own events, so it leaves no gap in a sync.
+    // Creating the group at `$`, unlike a first read, overwrites none of this node's events, so the
+    // sync has no gap.
     assert_eq!(consumer.ask("XGROUP CREATE s g $").await, "+OK");
     assert_eq!(ids(&consumer.ask("XADD s 3 n 1").await), [(3, 0)]);
     sleep(Duration::from_secs(1)).await;
@@ -100,7 +102,8 @@ async fn read_during_sync(producer_name: &str, consumer_name: &str) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn progress_in_a_log_that_has_yet_to_arrive_is_kept() {
-    // A sync sends one origin after another, so one of these has the order that we need.
+    // A sync sends one origin after another, so one of the two role assignments delivers the
+    // progress before the log.
     assert!(read_during_sync("a", "b").await || read_during_sync("b", "a").await);
 }
 

@@ -47,8 +47,8 @@ impl Consumer {
         Blob(self.consumer.clone())
     }
 
-    /// Creates the consumer or updates its last-seen time. If `received` is set, also records that it
-    /// received entries.
+    /// Creates the consumer or updates its last-seen time. If `received` is set, also records that
+    /// it received entries.
     pub(super) fn touch(
         &self,
         w: &mut Writer<'_, '_>,
@@ -187,7 +187,8 @@ fn begin(r: Reader<'_>, args: Arguments<'_>) -> Result<Id, ErrorReply> {
         .0)
 }
 
-/// Moves a group to `begin`. After `$`, it also gets entries with lower IDs that arrive later.
+/// Moves a group's start position to `begin`. A group that starts at `$` also receives entries with
+/// lower IDs that arrive later from other nodes.
 fn start_at(w: &mut Writer<'_, '_>, args: Arguments<'_>, begin: Id) -> CommandResult {
     let r = w.read();
     let position = if args[2] == b"$" && !w.is_alone {
@@ -229,7 +230,8 @@ pub(crate) fn create(
             stream.groups().remove(&destroyed);
         }
     }
-    // A read that was concurrent with `XGROUP DESTROY` may have left something behind.
+    // A read that was concurrent with `XGROUP DESTROY` may have left progress records under this
+    // name, which the new group must not inherit.
     w.edit::<RedisStream>(name)?.groups().remove(group);
     start_at(w, args, begin)?;
     reply.ok();

@@ -1,7 +1,8 @@
 //! Serializes values in the Redis RDB format, for `DUMP` and `RESTORE`.
 //!
-//! Redis 7.0 and later can read our output. We can read the output of Redis 5.0 and later, up to
-//! RDB version 12, for the type tags listed in `kind`. Streams and HyperLogLogs are not supported.
+//! Redis 7.0 and later can read our output. We can read the output of Redis 5.0 and later if its
+//! RDB version is at most 12 and its type tag is listed in `kind`. Streams and HyperLogLogs are not
+//! supported.
 
 use super::value::Value;
 use crate::MAX_STRING;

@@ -30,7 +30,7 @@ impl StreamPositions {
     fn record(&self, name: &[u8], last: Id, position: Position) {
         let mut positions = self.0.lock();
         if positions.len() >= MAX_PLACES {
-            // The evicted streams fall back to the node-wide `RecentPositions`.
+            // Reads of the evicted streams fall back to the node-wide `RecentPositions`.
             positions.clear();
         }
         positions.insert(name.to_vec(), (last, position));

@@ -104,7 +104,7 @@ pub(super) fn sample(len: usize, count: usize) -> BTreeSet<usize> {
     sample
 }
 
-/// Returns the children at the indexes `indexes`, in order.
+/// Returns the children at `indexes`, in order.
 pub(super) fn at_indexes<'a>(
     all: ChildrenRef<'a>,
     indexes: &BTreeSet<usize>,

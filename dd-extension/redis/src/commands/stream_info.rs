@@ -79,7 +79,7 @@ pub(crate) fn stream(r: Reader<'_>, args: Arguments<'_>, reply: &mut Reply) -> C
     Ok(())
 }
 
-/// Skips the remains of destroyed groups.
+/// Skips destroyed groups, of which a concurrent read can leave records behind.
 fn live_groups<'a>(
     groups: impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)>,
 ) -> impl Iterator<Item = (Vec<u8>, StreamGroupView<'a>)> {

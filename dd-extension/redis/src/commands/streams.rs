@@ -206,7 +206,8 @@ fn remove(w: &mut Writer<'_, '_>, name: &[u8], entries: &[(u64, Id)]) -> Result<
     Ok(removed)
 }
 
-/// Drops the records of sealed incarnations that have no entries left.
+/// Drops the metadata of each empty log whose writer's incarnation is sealed, and so can never
+/// append again.
 fn retire_logs(w: &mut Writer<'_, '_>, name: &[u8]) -> CommandResult {
     let r = w.read();
     for (log, node) in r.view::<RedisStream>(name)?.finished_logs(r.context) {
@@ -234,8 +235,8 @@ enum IdArgument {
     Explicit(Id),
 }
 
-/// Number of low bits of the sequence number that identify the writer. Chosen so that the whole
-/// sequence number still fits in a JavaScript number.
+/// Number of low bits of the sequence number that identify the writer. Chosen so that JavaScript
+/// can still represent the whole sequence number exactly.
 const WRITER_BITS: u32 = 32;
 
 /// Returns the ID for a new entry that follows `last`.

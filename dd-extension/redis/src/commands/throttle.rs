@@ -55,8 +55,8 @@ impl Throttle {
         })
     }
 
-    /// Spends units from this node's lease and writes the reply. If the lease is too small, returns
-    /// `self` without replying.
+    /// Spends units from this node's lease (its share of the limit) and writes the reply. If the
+    /// lease is too small, returns `self` without replying.
     pub(crate) fn spend(self, store: &ByteStore, reply: &mut Reply) -> Option<Self> {
         let is_too_much = self.units > self.limit;
         let is_done = is_too_much || self.units == 0 || store.try_spend(&self.budget, self.units);

@@ -1,5 +1,5 @@
-//! Command dispatch: looks up each command in the [table](crate::dispatch::table), and either runs it or
-//! queues it for `EXEC`.
+//! Command dispatch: looks up each command in the [table](crate::dispatch::table), and either runs
+//! it or queues it for `EXEC`.
 
 mod pipeline;
 mod run;
@@ -24,7 +24,8 @@ use crate::state::session::Session;
 pub(crate) const FLUSH_SIZE: usize = 64 * 1024;
 
 impl Session {
-    /// Returns `true` if running `argv` now may write. A command that is only queued does not.
+    /// Returns `true` if running `argv` now may write. Queuing a command inside `MULTI` is not a
+    /// write.
     pub(crate) fn writes(&self, argv: &[&[u8]]) -> bool {
         COMMANDS
             .resolve(argv)
@@ -34,7 +35,7 @@ impl Session {
             })
     }
 
-    /// Returns `true` if the command or its follow-up step takes the replica lock.
+    /// Returns `true` if the command or the resulting [`Next`] action takes the replica lock.
     pub(crate) fn takes_lock(&self, argv: &[&[u8]]) -> bool {
         self.writes(argv) || COMMANDS.resolve(argv).is_ok_and(|command| command.locks)
     }

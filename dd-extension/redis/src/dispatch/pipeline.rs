@@ -16,7 +16,7 @@ use crate::state::session::{ReplyMode, Session};
 impl Session {
     /// Runs a batch of pipelined commands, and returns how many it ran.
     ///
-    /// A batch consists of either reads, which share one snapshot, or [eligible](may_join) writes,
+    /// A batch consists of either reads, which share one snapshot, or [eligible](can_batch) writes,
     /// which share one transaction. It ends at the first command of another kind, or at the
     /// deadline `until`. Each command gets its own reply, and one that fails does not affect the
     /// others.
@@ -117,7 +117,7 @@ impl Pipeline<'_> {
     }
 
     /// Looks up the command for `argv`. Returns `None` unless the arity is valid and `accepts`
-    /// accepts the command and its argument count.
+    /// returns `true` for the command and its argument count.
     fn find(
         &self,
         argv: &[&[u8]],
@@ -133,7 +133,7 @@ impl Pipeline<'_> {
         (command.accepts_argc(argv.len()) && accepts(command, argv.len())).then_some(command)
     }
 
-    /// Runs buffered commands for as long as `accepts` accepts them.
+    /// Runs buffered commands for as long as `accepts` returns `true` for them.
     fn run_while(
         &mut self,
         accepts: impl Fn(&Command, usize) -> bool,

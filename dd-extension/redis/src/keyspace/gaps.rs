@@ -1,5 +1,6 @@
 //! Finds gaps in the causal context that have stopped closing.
 //!
+//! A gap is a range of events from one origin that is missing although later events have arrived.
 //! Stream entries beyond a gap are held back to keep their order. If their origin fails mid-sync,
 //! the gap may stay open for days, so we release them once nothing more arrives from that origin.
 
@@ -17,7 +18,8 @@ const RELEASE_AFTER: Duration = Duration::from_secs(20);
 /// Delay between two checks of the causal context.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The origins whose entries are delivered in spite of a gap, each with its number of events.
+/// The origins whose entries are delivered despite a gap, each with the number of its events that
+/// we had seen when it stalled.
 #[derive(Default)]
 pub(crate) struct StalledOrigins(Mutex<BTreeMap<ReplicaId, u64>>);
 

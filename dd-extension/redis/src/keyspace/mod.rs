@@ -83,7 +83,8 @@ impl<'a> Reader<'a> {
         Horizon {
             context: self.context,
             released: self.stalled.released(self.context),
-            // The position of an `XREAD` client only lists logs that this node has had.
+            // Unlike a consumer group's replicated progress, an `XREAD` position is local, so it
+            // never refers to a writer's log that has yet to arrive.
             may_lack_logs: false,
         }
     }
@@ -307,8 +308,8 @@ impl Writer<'_, '_> {
         self.tx.edit::<T>(&key_of(name))
     }
 
-    /// Reads a string that the caller will then [edit](Self::edit_known) as a whole. Individually
-    /// written bits are folded into the string first.
+    /// Reads a string that the caller is about to [edit](Self::edit_known) as a single value.
+    /// Individually written bits are folded into the string first.
     pub(crate) fn read_whole<R>(
         &mut self,
         name: &[u8],

@@ -151,7 +151,7 @@ impl Ranks {
         start..end.max(start)
     }
 
-    /// Returns the members with the ranks `range`, in order.
+    /// Returns the members whose ranks are in `range`, in order.
     pub(crate) fn at(&self, range: Range<usize>) -> Vec<Ranked> {
         let first = self.0.first_where(|sum| sum.0 > range.start);
         let Some((first, (), _)) = first.filter(|_| !range.is_empty()) else {

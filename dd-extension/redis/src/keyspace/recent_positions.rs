@@ -1,9 +1,10 @@
 //! The positions of recent `XREAD` replies, for readers that change connections.
 //!
-//! A client continues from the last ID that it received, which does not say whether it has the
-//! entries with lower IDs that arrived late. Its connection knows that. A pooled client may use
-//! another connection for its next read, and then this table stands in. The table cannot tell
-//! readers apart, so it answers with what all of them have received, and entries may repeat.
+//! A client continues from the last ID that it received, but entries with lower IDs can arrive late
+//! from other nodes. Each connection therefore remembers its exact position. This table is the
+//! fallback for a pooled client that sends its next read on another connection. It cannot tell
+//! readers apart, so it returns the position that all of them have reached, and entries may be
+//! delivered twice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -60,7 +61,8 @@ impl RecentPositions {
         }
     }
 
-    /// Records a reply that ended with `last`, and moved a reader from the ID `from` to `position`.
+    /// Records a reply that ended with `last`, and that moved a reader from the ID `from` to
+    /// `position`.
     pub(crate) fn record(&self, name: &[u8], from: Option<Id>, last: Id, position: &Position) {
         let name: Arc<[u8]> = name.into();
         let mut table = self.0.lock();
@@ -83,7 +85,8 @@ impl RecentPositions {
 }
 
 impl Table {
-    /// Merges `position` into the slot `key`. `adds_reader` says that the reply ended at this ID.
+    /// Merges `position` into the slot `key`. `adds_reader` is set if the reply ended at the slot's
+    /// ID, so that one more reader will resume there.
     fn merge(&mut self, key: Key, position: &Position, adds_reader: bool) {
         let slot = self.slots.entry(key.clone()).or_insert_with(|| {
             self.order.push_back(key.clone());

@@ -52,7 +52,7 @@ impl Reply {
         self.bytes.truncate(len);
     }
 
-    /// Removes and returns everything from the offset `offset` on, so that a reply can be inserted
+    /// Removes and returns everything from `offset` on, so that a reply can be inserted
     /// there.
     pub(crate) fn split_off(&mut self, offset: usize) -> Vec<u8> {
         self.bytes.split_off(offset)

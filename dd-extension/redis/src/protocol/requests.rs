@@ -114,7 +114,7 @@ impl Requests {
     }
 
     /// Returns the current command's name and arguments. It remains current until it is
-    /// [consumed](Self::pass).
+    /// [consumed](Self::consume).
     pub(crate) fn argv(&self) -> Argv<'_> {
         let mut argv = Argv::with_capacity(self.arguments.len());
         for range in &self.arguments {

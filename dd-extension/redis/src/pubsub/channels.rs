@@ -203,7 +203,8 @@ impl Channels {
         self.0.lock().by_pattern.keys().cloned().collect()
     }
 
-    /// Returns `true` if any subscription may match a channel whose name starts with `channel_prefix`.
+    /// Returns `true` if any subscription may match a channel whose name starts with
+    /// `channel_prefix`.
     pub(crate) fn has_subscriber(&self, channel_prefix: &[u8]) -> bool {
         let registry = self.0.lock();
         let from = (Bound::Included(channel_prefix), Bound::Unbounded);

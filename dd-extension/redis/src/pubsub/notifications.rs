@@ -138,7 +138,7 @@ fn letter_of(kind: Option<&str>) -> u8 {
     entry.map_or(b'g', |(_, letter, _)| *letter)
 }
 
-/// Returns the event that Redis emits for the key at index `index` among the keys of `command`.
+/// Returns the event that Redis emits for the key at `index` among the keys of `command`.
 /// Expiry and deletion events are derived from the key's state instead.
 fn name_of_event(command: &'static str, index: usize, args: Arguments<'_>) -> Option<&'static str> {
     Some(match (command, index) {

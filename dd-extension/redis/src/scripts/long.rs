@@ -21,8 +21,8 @@ pub(crate) fn is_long_script_thread() -> bool {
     LIMITS.get().is_some()
 }
 
-/// Registers a long script from the moment it starts waiting for a thread. A script that is killed
-/// while waiting stops at its first step.
+/// A guard that counts a long script as running from the moment it starts waiting for a thread. A
+/// script that is killed while waiting stops at its first step.
 struct Running {
     scripts: Arc<Scripts>,
     limits: Limits,

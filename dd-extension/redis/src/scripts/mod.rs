@@ -3,9 +3,9 @@
 //! A script runs on the node that the client is connected to and holds the replica lock. Other
 //! nodes see its writes atomically.
 //!
-//! A script first runs on a runtime thread. If it has not finished after [`INLINE_TIME_LIMIT`], it is rolled
-//! back and restarted on a blocking thread. Other writers then wait without blocking the runtime,
-//! and readers see the state from before the script.
+//! A script first runs on a runtime thread. If it has not finished after [`INLINE_TIME_LIMIT`], it
+//! is rolled back and restarted on a blocking thread. Other writers then wait without blocking the
+//! runtime, and readers see the state from before the script.
 
 mod cache;
 mod calls;

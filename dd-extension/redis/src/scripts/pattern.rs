@@ -42,8 +42,8 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Creates a matcher. `check_limits` is called periodically, and aborts the search by returning an
-    /// error.
+    /// Creates a matcher. `check_limits` is called periodically, and aborts the search by returning
+    /// an error.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],

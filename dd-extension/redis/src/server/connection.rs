@@ -101,8 +101,9 @@ pub(crate) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
                 write(&mut stream, &mut reply).await?;
             }
             if last - slice_start >= TIME_SLICE {
-                // Flush before yielding. Other clients can see these writes, so this client may
-                // learn of them over another connection, and must have its replies by then.
+                // Flush before yielding. Once other tasks run, the application can observe these
+                // writes over another connection, and it expects to have received the replies by
+                // then.
                 write(&mut stream, &mut reply).await?;
                 tokio::task::yield_now().await;
                 pace(&session).await;
@@ -204,8 +205,8 @@ async fn run(session: &mut Session, argv: &[&[u8]], reply: &mut Reply) -> Next {
         },
     };
     let next = session.run(argv, reply);
-    // Without a permit the command wrote nothing, and the current writer serves the blocked
-    // clients.
+    // Without a permit the command cannot have written. The script that holds the lock will serve
+    // the blocked clients when it finishes.
     if permit.is_some() {
         shared.serve_blocked();
     }

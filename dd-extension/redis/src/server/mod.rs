@@ -130,7 +130,8 @@ impl RedisServer {
             return;
         }
         for client in shared.clients.all() {
-            // A client that has not sent a password may stay only if it still has to authenticate.
+            // A client that never sent a password was either admitted without one, and must be
+            // disconnected, or has yet to authenticate, and may stay.
             if !client.has_valid_password().unwrap_or(!had_no_password) {
                 client.kill();
             }

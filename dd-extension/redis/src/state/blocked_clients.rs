@@ -25,8 +25,8 @@ impl Shared {
         self.wait_queue.serve_ready(take);
     }
 
-    /// Serves blocked clients whenever the store reports changes, and watches for outages and gaps.
-    /// Runs until the store is stopped.
+    /// Serves blocked clients whenever the store reports changes, and watches for outages and for
+    /// gaps in the causal context. Runs until the store is stopped.
     pub(crate) async fn serve_changed(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -67,7 +67,8 @@ impl Shared {
         let request = &client.request;
         let mut reply = Reply::new(client.protocol);
         if request.source() == Source::Stream {
-            // A gap can close without any change to the stream's key.
+            // Entries may be held back by a gap in the causal context. The gap can close without
+            // any change to the stream's key, so poll until it does.
             let view = self.view();
             if view
                 .context()
@@ -138,7 +139,8 @@ impl Shared {
 
 impl Session {
     /// Completes `request` immediately if elements are available and no other client is waiting for
-    /// them. Otherwise, a blocking request is queued and its place in the queue is returned.
+    /// them. Otherwise, a blocking request is queued and a handle for awaiting its reply is
+    /// returned.
     pub(crate) fn take_or_wait(
         &self,
         mut request: BlockingRequest,

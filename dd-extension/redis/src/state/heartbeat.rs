@@ -8,8 +8,8 @@ use tokio::time::Instant;
 pub(crate) const HEARTBEAT_MS: u64 = 250;
 /// A gap between heartbeats of this many milliseconds is a stall.
 const STALL_MS: u64 = 3000;
-/// Milliseconds after a stall during which input is suspect. This covers connections that were
-/// still waiting to be accepted.
+/// Milliseconds after a stall during which input may come from clients that have already given up.
+/// This covers connections that were still waiting to be accepted.
 const SUSPECT_MS: u64 = 2000;
 
 /// The server's heartbeat. Times are milliseconds since `started`.

@@ -156,7 +156,8 @@ impl Shared {
         };
         let effects = RefCell::new(Effects::default());
         let run = |writing: Writing<'_, '_>| {
-            // Only the finished transaction knows how many distinct keys it wrote.
+            // Atomic replication has a limit on distinct keys, which the transaction checks once
+            // all writes are known.
             if is_atomic && !writing.is_alone {
                 writing.transaction.make_atomic_if_few();
             }
@@ -200,8 +201,8 @@ impl Shared {
         }
     }
 
-    /// Fails if the store is stopped or the node has not caught up yet. Until it has, it would
-    /// serve stale values as if they were current.
+    /// Fails if the store is stopped or the node has not caught up yet. A node that is still
+    /// catching up would serve stale values as if they were current.
     pub(crate) fn check_ready(&self) -> Result<(), ErrorReply> {
         if self.store.by_bytes().is_stopped() {
             return Err(StoreError::Stopped.into());

@@ -27,8 +27,8 @@ const CLOSE_WAIT: Duration = Duration::from_millis(1);
 
 impl Shared {
     /// Disconnects blocked clients if the process has just stalled, and returns whether a stall
-    /// ended recently. Any task may be the first to wake, so each checks before acting for a
-    /// client.
+    /// ended recently. Any task may be the first to run after a stall, so every task calls this
+    /// before it acts for a client.
     pub(crate) fn check_stall(&self) -> bool {
         self.heartbeat
             .beat(|| self.disconnect_blocked("this node was paused"))

@@ -37,7 +37,8 @@ pub(crate) struct WaitQueue {
     clients: AtomicUsize,
     /// Keys that may have data for a blocked client. No other lock is taken while this one is held.
     ready: Mutex<Names>,
-    /// Streams to check again shortly, because their readers may be waiting for a gap to close.
+    /// Streams to check again shortly, because their readers may be waiting for a gap in the causal
+    /// context to close.
     retry: Mutex<Names>,
     has_retry: Notify,
     /// A subscription to changes of the keys that clients are blocked on.
@@ -46,7 +47,7 @@ pub(crate) struct WaitQueue {
 
 #[derive(Default)]
 struct Queue {
-    /// The blocked clients in arrival order.
+    /// The blocked clients by ticket number, which increases in arrival order.
     clients: BTreeMap<u64, Client>,
     by_name: HashMap<Vec<u8>, BTreeSet<(Source, u64)>>,
     last_ticket: u64,
@@ -87,7 +88,7 @@ impl WaitQueue {
         self.clients.load(Ordering::Relaxed)
     }
 
-    /// Marks the keys that a committed transaction added elements to as ready.
+    /// Marks `ready_keys` as ready, so that the clients blocked on them are served next.
     pub(crate) fn mark_ready(&self, ready_keys: &Names) {
         if !ready_keys.is_empty() {
             let mut ready = self.ready.lock();
@@ -111,7 +112,7 @@ impl WaitQueue {
         self.mark_ready(&names);
     }
 
-    /// Marks the keys that the store has reported as changed as ready.
+    /// Takes the changed keys from the store's subscription, and marks them as ready.
     fn mark_changed_ready(&self, queue: &Queue) {
         let changed = self.changes.take();
         let mut ready = self.ready.lock();
@@ -164,8 +165,8 @@ impl WaitQueue {
         }
     }
 
-    /// Tries to serve the client `ticket` from the key `name`. Returns `false` if there is no data
-    /// for it.
+    /// Tries to serve the client with `ticket` from the key `name`. Returns `false` if there is no
+    /// data for that client.
     fn serve_one(
         &self,
         queue: &mut Queue,
@@ -234,8 +235,8 @@ impl WaitQueue {
     /// Serves `request` immediately or adds it to the back of the queue.
     ///
     /// Clients that are already blocked are served first, and then `take_now` is called. If it
-    /// finds data and returns `true`, this returns `None`. Otherwise this returns the client's
-    /// place in the queue.
+    /// finds data and returns `true`, this returns `None`. Otherwise the client is queued, and this
+    /// returns its handle.
     pub(crate) fn serve_or_enqueue(
         self: &Arc<Self>,
         id: u64,
@@ -301,7 +302,8 @@ impl Queue {
 
 impl WaitHandle {
     /// Waits for the reply, or returns `None` on timeout. Fails if the client disconnects, or if
-    /// the queue drops it, as when the store stops. Cancel-safe.
+    /// the server drops its blocked clients because the store stopped, the process stalled or the
+    /// majority became unreachable. Cancel-safe.
     pub(crate) async fn wait(
         &mut self,
         stream: &mut (impl AsyncRead + Unpin),

@@ -70,8 +70,8 @@ impl Extended {
         Self::rounded(number < 0.0, bits, 0, false)
     }
 
-    /// Rounds to `PRECISION` bits, with ties to even. `is_truncated` means that `bits` was truncated, so
-    /// the exact value is slightly greater.
+    /// Rounds to `PRECISION` bits, with ties to even. `is_truncated` means that `bits` was
+    /// truncated, so the exact value is slightly greater.
     fn rounded(is_negative: bool, bits: BigUint, power: i64, is_truncated: bool) -> Self {
         let less = bits.bits().saturating_sub(PRECISION);
         let mut kept = &bits >> less;

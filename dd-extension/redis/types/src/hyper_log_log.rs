@@ -20,7 +20,7 @@ record! {
     }
 }
 
-/// Returns the register entry for the item `item`: its register index, and the position of the
+/// Returns the register entry for `item`: its register index, and the position of the
 /// first 1 bit in the rest of its hash.
 pub fn element(item: &[u8]) -> u32 {
     let hash = hash(item);

@@ -649,7 +649,8 @@ impl RedisStreamEdit<'_> {
 impl StreamGroupView<'_> {
     /// Returns false if this is only the remnant of a destroyed group, left by a concurrent read.
     pub fn exists(&self) -> bool {
-        // Nodes that write no marks may have a group in use that has no start position.
+        // Nodes of an older version do not write `marks`, and may be using a group that has no
+        // start position.
         !self.begin().is_empty() || (self.marks().is_empty() && !self.passed().is_empty())
     }
 

@@ -1,7 +1,9 @@
-//! Tells who wrote a group's progress.
+//! Identifies the replicas that wrote a consumer group's progress.
 //!
-//! Nodes that write no marks leave the old ones behind when they run `XGROUP SETID`. If they then
-//! consume the same entries again, their progress equals a stale mark, and only its author differs.
+//! A group stores its progress in `passed`, and a copy for each start position in `marks`. Nodes of
+//! an older version do not update `marks`, so their `XGROUP SETID` leaves stale copies behind. If
+//! they then consume the same entries again, `passed` equals a stale copy, and only the author
+//! tells the two apart.
 
 use crdt_core::kernel::{Cursor, NodeRef};
 use crdt_core::{Crdt, MaxRegister, OrMap, ReplicaId, ShapeText};

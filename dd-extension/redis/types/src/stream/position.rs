@@ -1,7 +1,8 @@
 //! The exact position of a reader in a stream.
 //!
-//! Normally this is one ID per log. If a gap in a log stays open, the entries beyond it are
-//! released, and the position lists them as ranges so that the gap can still be filled later.
+//! Normally this is one ID per log. If missing events leave a gap in a log for too long, the
+//! entries beyond it are delivered anyway, and the position lists them as ranges so that the gap
+//! can still be filled later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -21,8 +22,8 @@ pub struct Horizon<'a> {
     pub context: &'a Context,
     /// The origins whose entries are delivered in spite of a gap.
     pub released: BTreeSet<ReplicaId>,
-    /// Whether a group's progress may have arrived ahead of the logs that it refers to. A sync can
-    /// lack a whole origin, which leaves no gap in `context`.
+    /// Whether a group's progress may have arrived ahead of the logs that it refers to. During a
+    /// sync, all events of an origin may still be missing, which `context` does not show as a gap.
     pub may_lack_logs: bool,
 }
 
@@ -189,7 +190,8 @@ fn through(log: ChildrenRef<'_>, id: Id) -> usize {
 }
 
 impl<'a> LogsView<'a> {
-    /// Returns the entries that a reader at `position` has not received, including held ones.
+    /// Returns the entries that a reader at `position` has not received, including those held back
+    /// by a gap.
     pub fn unread(self, position: &Position) -> Entries<'a> {
         self.unread_within(position, ChildrenRef::len)
     }

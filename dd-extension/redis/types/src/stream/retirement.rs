@@ -33,7 +33,7 @@ impl RedisStreamEdit<'_> {
     /// If two nodes concurrently retire different logs of `node`, only one summary survives. The
     /// last ID stays exact, but the number of entries that were ever added can be off.
     pub fn retire(&mut self, log: u64, node: u64) {
-        // `node` itself is the key of the log that the node writes while it is alone.
+        // `node` itself may be the key of a log, so the summary uses its bitwise complement.
         let summary = !node;
         let [retired, earlier] = [log, summary].map(|key| {
             let end = self.view().ends().get(&key);
