@@ -36,10 +36,10 @@ pub use config::{
 };
 pub use consistency::Consistency;
 pub use disk::error::{DiskError, OpenError};
-pub use disk::files::Files;
 pub use disk::log::{Between, DiskLog, DiskNotice, Opened};
 pub use disk::reader::{DiskFile, Restored, Unread};
 pub use disk::snapshot::{DiskSnapshot, Kept};
+pub use disk::storage::Files;
 pub use keyspace::changed_keys::Changed;
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::stale_view::{StaleViews, View};

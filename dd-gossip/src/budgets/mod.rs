@@ -15,7 +15,7 @@
 //! [`Count`] recovers those units.
 
 mod count;
-mod hand;
+mod lease;
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use std::time::Duration;
 use crdt_core::{Crdt, MaxRegister, PnCounter, ReplicaId, Shape, holds};
 
 pub use count::{Count, CountError};
-pub use hand::{Ended, Hand};
+pub use lease::{Ended, Hand};
 
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::disk::error::{DiskError, OpenError};
-use crate::disk::files::Files;
 use crate::disk::reader::{DiskFile, Restored, Unread, read};
 use crate::disk::record::{FORMAT, MAX_RECORD, Mark, Record};
 use crate::disk::snapshot::{DiskSnapshot, Kept};
+use crate::disk::storage::Files;
 use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 

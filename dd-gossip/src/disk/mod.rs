@@ -6,9 +6,9 @@
 //! `docs/design/disk.md` for the design.
 
 pub(crate) mod error;
-pub(crate) mod files;
 pub(crate) mod log;
 pub(crate) mod reader;
 pub(crate) mod record;
 pub(crate) mod snapshot;
+pub(crate) mod storage;
 mod tail;
