@@ -150,6 +150,7 @@ pub struct Timing {
     /// How long local writes are batched before they are pushed. The first write after an idle
     /// period is pushed immediately. A longer interval saves bandwidth, and a shorter one reduces
     /// latency. Defaults to 1 ms.
+    #[doc(alias("push interval"))]
     pub flush: Duration,
     /// Delay between receiving other replicas' events and checking whether some peers are missing
     /// them. In a full mesh, the origin's own push arrives first. In other topologies, this is the
@@ -157,6 +158,7 @@ pub struct Timing {
     pub relay: Duration,
     /// The anti-entropy interval: how often contexts are compared with a random peer, with 25%
     /// jitter. Defaults to 1 s.
+    #[doc(alias("anti-entropy interval"))]
     pub exchange: Duration,
     /// Maximum anti-entropy interval while comparisons find no differences. Defaults to 8 s.
     pub exchange_idle: Duration,

@@ -9,6 +9,7 @@ use std::num::NonZeroUsize;
 /// single node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("quorum"))]
 pub enum Consistency {
     /// Only the local node.
     Local,

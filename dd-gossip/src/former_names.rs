@@ -1,46 +1,67 @@
 //! Deprecated aliases that keep released names working.
-#![allow(missing_docs, reason = "each note says what it is")]
+#![allow(missing_docs, reason = "the deprecation notes explain each item")]
 
 use crdt_core::ReplicaId;
 
-use crate::{Replica, StaleViews, Time, TombstonesAwaited};
+use crate::{
+    ClaimOutcome, CompactionHook, Lease, PersistedState, ReadError, Replica, StaleViews, Time,
+    TombstonesAwaited,
+};
 
-#[deprecated(note = "its name is `StaleViews`")]
+// A re-export can't be deprecated. It is needed because traits have no aliases.
+pub use crate::Storage as Files;
+
+#[deprecated(note = "renamed to `Lease`")]
+pub type Hand = Lease;
+
+#[deprecated(note = "renamed to `ClaimOutcome`")]
+pub type Ended = ClaimOutcome;
+
+#[deprecated(note = "renamed to `PersistedState`")]
+pub type Kept = PersistedState;
+
+#[deprecated(note = "renamed to `CompactionHook`")]
+pub type Between<'b> = CompactionHook<'b>;
+
+#[deprecated(note = "renamed to `ReadError`")]
+pub type Unread = ReadError;
+
+#[deprecated(note = "renamed to `StaleViews`")]
 pub type Standby = StaleViews;
 
-#[deprecated(note = "its name is `TombstonesAwaited`")]
+#[deprecated(note = "renamed to `TombstonesAwaited`")]
 pub type RecordsAwaited = TombstonesAwaited;
 
-#[deprecated(note = "its name is `MAX_TOMBSTONES`")]
+#[deprecated(note = "renamed to `MAX_TOMBSTONES`")]
 pub const MAX_RECORDS: usize = crate::MAX_TOMBSTONES;
 
-#[deprecated(note = "who joins gets everything from one peer")]
+#[deprecated(note = "a joining node syncs from a single peer")]
 pub const MAX_SOURCES: usize = 1;
 
-#[deprecated(note = "who joins gets everything from one peer")]
+#[deprecated(note = "a joining node syncs from a single peer")]
 pub const SHARES: u8 = 1;
 
-#[deprecated(note = "its name is `MAX_PUSH_EVENTS`")]
+#[deprecated(note = "renamed to `MAX_PUSH_EVENTS`")]
 pub const MAX_FLUSH_EVENTS: u64 = crate::MAX_PUSH_EVENTS;
 
 #[doc(hidden)]
 impl Replica {
-    #[deprecated(note = "its name is `stale_views`")]
+    #[deprecated(note = "renamed to `stale_views`")]
     pub fn standby(&self) -> &StaleViews {
         self.stale_views()
     }
 
-    #[deprecated(note = "its name is `reset`")]
+    #[deprecated(note = "renamed to `reset`")]
     pub fn reborn(&self, replica: ReplicaId, nonce: u64, now: Time) -> Self {
         self.reset(replica, nonce, now)
     }
 
-    #[deprecated(note = "its name is `push_now`")]
+    #[deprecated(note = "renamed to `push_now`")]
     pub fn flush_now(&mut self, now: Time) {
         self.push_now(now);
     }
 
-    #[deprecated(note = "its name is `tombstones_awaited`")]
+    #[deprecated(note = "renamed to `tombstones_awaited`")]
     pub fn records_awaited(&self, now: Time) -> TombstonesAwaited {
         self.tombstones_awaited(now)
     }

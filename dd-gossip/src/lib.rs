@@ -29,17 +29,17 @@ mod time;
 mod transport;
 mod wire;
 
-pub use budgets::{Budget, Count, CountError, Ended, Hand, MAX_UNITS, Supply};
+pub use budgets::{Budget, ClaimOutcome, Count, CountError, Lease, MAX_UNITS, Supply};
 pub use config::{
     Config, ConfigError, MAX_CHUNK, MAX_INTERVAL, MAX_KEY, MAX_PART, MIN_CHUNK, MIN_INTERVAL,
     MIN_SHARED, Timing,
 };
 pub use consistency::Consistency;
 pub use disk::error::{DiskError, OpenError};
-pub use disk::log::{Between, DiskLog, DiskNotice, Opened};
-pub use disk::reader::{DiskFile, Restored, Unread};
-pub use disk::snapshot::{DiskSnapshot, Kept};
-pub use disk::storage::Files;
+pub use disk::log::{CompactionHook, DiskLog, DiskNotice, Opened};
+pub use disk::reader::{DiskFile, ReadError, Restored};
+pub use disk::snapshot::{DiskSnapshot, PersistedState};
+pub use disk::storage::Storage;
 pub use keyspace::changed_keys::Changed;
 pub use keyspace::key_names::is_reserved;
 pub use keyspace::stale_view::{StaleViews, View};
@@ -76,5 +76,6 @@ pub use wire::traffic::{Traffic, TrafficByKind};
 #[doc(hidden)]
 #[allow(deprecated)]
 pub use former_names::{
-    MAX_FLUSH_EVENTS, MAX_RECORDS, MAX_SOURCES, RecordsAwaited, SHARES, Standby,
+    Between, Ended, Files, Hand, Kept, MAX_FLUSH_EVENTS, MAX_RECORDS, MAX_SOURCES, RecordsAwaited,
+    SHARES, Standby, Unread,
 };

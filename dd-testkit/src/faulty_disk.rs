@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use dd_gossip::Files;
+use dd_gossip::Storage;
 
 use crate::rng::Rng;
 
@@ -266,7 +266,7 @@ impl Disk {
     }
 }
 
-impl Files for FaultyDisk {
+impl Storage for FaultyDisk {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let files = self.files().into_iter();
         Ok(files

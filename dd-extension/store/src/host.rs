@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::SystemTime;
 
-use dd_gossip::Files;
+use dd_gossip::Storage;
 
 /// The environment of one simulated process.
 pub trait Host: Send + Sync {
@@ -26,7 +26,7 @@ pub trait Host: Send + Sync {
 
     /// Returns the snapshot and log files. The lock file and the member list stay in the data
     /// directory.
-    fn files(&self) -> Box<dyn Files>;
+    fn files(&self) -> Box<dyn Storage>;
 
     /// Returns `Pending` while the process is paused or dead.
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()>;

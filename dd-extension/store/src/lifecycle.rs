@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dd_gossip::{
-    Config, ConfigError, DiskLog, DiskNotice, Files, NodeId, OpenError, Opened, Replica, Time,
+    Config, ConfigError, DiskLog, DiskNotice, NodeId, OpenError, Opened, Replica, Storage, Time,
 };
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -224,7 +224,7 @@ impl Running {
     fn start(
         cluster: &Cluster,
         config: StoreConfig,
-        opened: Option<Opened<Box<dyn Files>>>,
+        opened: Option<Opened<Box<dyn Storage>>>,
     ) -> Result<Self, StartError> {
         config.validate()?;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
@@ -347,7 +347,7 @@ async fn open(
     cluster: &Cluster,
     folder: Arc<DataFolder>,
     config: StoreConfig,
-) -> Result<Opened<Box<dyn Files>>, StartError> {
+) -> Result<Opened<Box<dyn Storage>>, StartError> {
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     let seed = host::random().map_err(|error| StartError::Random(error.to_string()))?;
     let (id, node) = (cluster.id().clone(), cluster.node().clone());
@@ -356,7 +356,7 @@ async fn open(
         files.keep_history(keep).map_err(StartError::History)?;
     }
     let host = host::current();
-    let files: Box<dyn Files> = match &host {
+    let files: Box<dyn Storage> = match &host {
         Some(host) => host.files(),
         None => Box::new(files),
     };

@@ -25,14 +25,15 @@ const GIVE_UP: Duration = Duration::from_secs(3);
 
 /// A lease: the units of one budget that this process may spend without contacting other nodes.
 #[derive(Clone, Debug)]
-pub struct Hand {
+#[doc(alias("escrow"))]
+pub struct Lease {
     budget: Budget,
     /// The replica ID and the period under which the units were claimed.
     of: Option<(ReplicaId, Period)>,
     units: u64,
     claim: Option<Claim>,
     /// The number of finished claims, and the outcome of the last one.
-    ended: (u64, Option<Ended>),
+    ended: (u64, Option<ClaimOutcome>),
     /// When the last claim ended for lack of units.
     short: Option<Time>,
     pace: Pace,
@@ -40,7 +41,7 @@ pub struct Hand {
 
 /// The outcome of a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum ClaimOutcome {
     /// The claim succeeded, and its units were added to the lease.
     Took,
     /// The budget did not have enough units.
@@ -118,7 +119,7 @@ impl Pace {
     }
 }
 
-impl Hand {
+impl Lease {
     /// Creates an empty lease on `budget`.
     pub fn new(budget: Budget) -> Self {
         Self {
@@ -166,7 +167,7 @@ impl Hand {
     }
 
     /// Returns the number of finished claims, and the outcome of the last one.
-    pub fn ended(&self) -> (u64, Option<Ended>) {
+    pub fn ended(&self) -> (u64, Option<ClaimOutcome>) {
         self.ended
     }
 
@@ -271,7 +272,7 @@ impl Hand {
                     let mut units = claim.wanted;
                     if claim.tries > 0 {
                         if rest < i128::from(claim.needed) {
-                            return self.give_up(replica, now, wall, Ended::Short);
+                            return self.give_up(replica, now, wall, ClaimOutcome::Short);
                         }
                         units = units.min(u64::try_from(rest).unwrap_or(MAX_UNITS));
                     }
@@ -283,7 +284,7 @@ impl Hand {
                     }
                     (claim.units, claim.began) = (units, now);
                     let Ok(confirm) = replica.begin_confirm_at(Consistency::majority()) else {
-                        return self.give_up(replica, now, wall, Ended::CutOff);
+                        return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
                     };
                     claim.stage = Stage::Confirm(confirm);
                 }
@@ -291,7 +292,7 @@ impl Hand {
                 Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
                     replica.end_confirm(confirm);
                     let Ok(refresh) = replica.begin_refresh() else {
-                        return self.give_up(replica, now, wall, Ended::CutOff);
+                        return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
                     };
                     claim.stage = Stage::Refresh(refresh, Tries::First);
                 }
@@ -311,23 +312,23 @@ impl Hand {
                     self.units += fits;
                     self.pace.last = Some(now);
                     if self.units >= claim.needed {
-                        return self.keep_part(replica, now, wall, period, Ended::Took);
+                        return self.keep_part(replica, now, wall, period, ClaimOutcome::Took);
                     } else if tries == Tries::First {
                         claim.stage = Stage::Short(now + SHORT);
                     } else if claim.tries < TRIES {
                         return self.begin_again(replica, now, wall, period);
                     } else {
-                        return self.give_up(replica, now, wall, Ended::Short);
+                        return self.give_up(replica, now, wall, ClaimOutcome::Short);
                     }
                 }
                 Stage::Short(again) if now >= again => {
                     let Ok(refresh) = replica.begin_refresh() else {
-                        return self.give_up(replica, now, wall, Ended::Short);
+                        return self.give_up(replica, now, wall, ClaimOutcome::Short);
                     };
                     claim.stage = Stage::Refresh(refresh, Tries::Last);
                 }
                 _ if now >= claim.began + GIVE_UP => {
-                    return self.give_up(replica, now, wall, Ended::CutOff);
+                    return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
                 }
                 _ => return Ok(()),
             }
@@ -361,7 +362,7 @@ impl Hand {
         wall: u64,
     ) -> Result<(), UpdateError> {
         if self.claim.is_some() {
-            return self.give_up(replica, now, wall, Ended::Void);
+            return self.give_up(replica, now, wall, ClaimOutcome::Void);
         }
         let Some((_, period)) = self.of.filter(|_| self.is_valid(replica, now)) else {
             return Ok(());
@@ -384,7 +385,7 @@ impl Hand {
         now: Time,
         wall: u64,
         period: Period,
-        ended: Ended,
+        ended: ClaimOutcome,
     ) -> Result<(), UpdateError> {
         let rest = self.claim.as_ref().map_or(0, |claim| claim.units);
         self.end(ended);
@@ -428,11 +429,11 @@ impl Hand {
         replica: &mut Replica,
         now: Time,
         wall: u64,
-        ended: Ended,
+        ended: ClaimOutcome,
     ) -> Result<(), UpdateError> {
         if let Some(claim) = &self.claim {
             end_stage(replica, claim.stage);
-            if let (Ended::CutOff, Some((_, period))) = (ended, self.of) {
+            if let (ClaimOutcome::CutOff, Some((_, period))) = (ended, self.of) {
                 // Units that are already leased can still be spent without a majority.
                 return self.keep_part(replica, now, wall, period, ended);
             }
@@ -441,11 +442,11 @@ impl Hand {
             }
         }
         self.end(ended);
-        self.short = (ended == Ended::Short).then_some(now);
+        self.short = (ended == ClaimOutcome::Short).then_some(now);
         self.give_back(replica, now, wall)
     }
 
-    fn end(&mut self, ended: Ended) {
+    fn end(&mut self, ended: ClaimOutcome) {
         self.claim = None;
         self.ended = (self.ended.0 + 1, Some(ended));
     }
@@ -465,7 +466,7 @@ impl Hand {
         (self.of, self.units) = (None, 0);
         if let Some(claim) = self.claim.take() {
             end_stage(replica, claim.stage);
-            self.end(Ended::Void);
+            self.end(ClaimOutcome::Void);
         }
     }
 }

@@ -5,7 +5,7 @@
 //! 1. It subtracts them from the counter.
 //! 2. It waits until a majority has that write.
 //! 3. It fetches everything that a majority has, and reads the counter again.
-//! 4. It adds the units that the counter covers to its lease, a [`Hand`]. Callers spend from the
+//! 4. It adds the units that the counter covers to its [`Lease`]. Callers spend from the
 //!    lease without contacting other nodes.
 //!
 //! Among concurrent claims, the last one to reach a majority sees all the others. The limit
@@ -23,7 +23,7 @@ use std::time::Duration;
 use crdt_core::{Crdt, MaxRegister, PnCounter, ReplicaId, Shape, holds};
 
 pub use count::{Count, CountError};
-pub use lease::{Ended, Hand};
+pub use lease::{ClaimOutcome, Lease};
 
 use crate::replica::{Replica, UpdateError};
 use crate::time::Time;
@@ -33,6 +33,7 @@ pub const MAX_UNITS: u64 = 1 << 62;
 
 /// How a budget gets its units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(alias("quota", "rate limit"))]
 pub enum Supply {
     /// An inventory in which each unit is spent once. It must be [counted](Count) before first use.
     Stock,
@@ -51,6 +52,7 @@ pub enum Supply {
 
 /// Identifies a budget and describes its supply.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(alias("quota", "rate limit", "bounded counter", "escrow"))]
 pub struct Budget {
     /// The budget's key, at which a stock records its current period. Each period's counter is
     /// stored at this key followed by `#` and the period.

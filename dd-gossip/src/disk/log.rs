@@ -7,10 +7,10 @@ use std::time::Duration;
 use crdt_core::{Context, holds};
 
 use crate::disk::error::{DiskError, OpenError};
-use crate::disk::reader::{DiskFile, Restored, Unread, read};
+use crate::disk::reader::{DiskFile, ReadError, Restored, read};
 use crate::disk::record::{FORMAT, MAX_RECORD, Mark, Record};
-use crate::disk::snapshot::{DiskSnapshot, Kept};
-use crate::disk::storage::Files;
+use crate::disk::snapshot::{DiskSnapshot, PersistedState};
+use crate::disk::storage::Storage;
 use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 
@@ -26,6 +26,7 @@ const MIN_COMMITS: u64 = 16 * 1024 * 1024;
 
 /// A store's data files. All I/O is blocking.
 #[derive(Debug)]
+#[doc(alias("write-ahead log", "WAL"))]
 pub struct DiskLog<F> {
     files: F,
     cluster: ClusterId,
@@ -52,7 +53,7 @@ struct Current {
     length: u64,
     /// The file length above which we compact.
     compact_at: u64,
-    kept: Kept,
+    kept: PersistedState,
     /// The offset of the vote record after the last commit, if any.
     vote: Option<u64>,
     /// Forces the next commit to write a new file. Set when an append or fsync failed, or other
@@ -85,7 +86,8 @@ fn has_all(context: &Context, former: &Context) -> bool {
 ///
 /// The hook is called periodically with a function that commits a snapshot. That function returns
 /// `None` if the snapshot can't be committed.
-pub type Between<'b> = &'b mut dyn FnMut(&mut dyn FnMut(&DiskSnapshot) -> Option<Kept>);
+pub type CompactionHook<'b> =
+    &'b mut dyn FnMut(&mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>);
 
 /// A non-fatal problem with the data files that deserves attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,7 +125,7 @@ pub struct Opened<F> {
     pub notices: Vec<DiskNotice>,
 }
 
-impl<F: Files> DiskLog<F> {
+impl<F: Storage> DiskLog<F> {
     /// Opens and reads the data files of `node`. `seed` must be a fresh random number.
     ///
     /// # Errors
@@ -209,12 +211,12 @@ impl<F: Files> DiskLog<F> {
                 let has_all = has_all(context, found.restored.keys.store().context());
                 Ok(has_all && !found.is_damaged)
             }
-            Err(Unread::Io(error)) => Err(DiskError::of("reading a file")(error)),
+            Err(ReadError::Io(error)) => Err(DiskError::of("reading a file")(error)),
             Err(_) => Ok(false),
         }
     }
 
-    fn read_own(&mut self, name: &str, length: u64) -> Result<DiskFile, Unread> {
+    fn read_own(&mut self, name: &str, length: u64) -> Result<DiskFile, ReadError> {
         let files = &mut self.files;
         let whose = Some((&self.cluster, &self.node));
         read(&mut |at, into| files.read(name, at, into), length, whose)
@@ -241,15 +243,15 @@ impl<F: Files> DiskLog<F> {
         }
         let found = match self.read_own(name, length) {
             Ok(found) => found,
-            Err(Unread::Damaged(reason)) => {
+            Err(ReadError::Damaged(reason)) => {
                 notices.push(self.set_aside(name, reason));
                 return Ok(None);
             }
-            Err(Unread::Format { found }) => {
+            Err(ReadError::Format { found }) => {
                 let (file, known) = (file(), FORMAT);
                 return Err(OpenError::Format { file, found, known });
             }
-            Err(Unread::Other {
+            Err(ReadError::Other {
                 cluster,
                 node: found,
             }) => {
@@ -260,7 +262,7 @@ impl<F: Files> DiskLog<F> {
                     cluster,
                 });
             }
-            Err(Unread::Io(error)) => return Err(DiskError::of("reading a file")(error).into()),
+            Err(ReadError::Io(error)) => return Err(DiskError::of("reading a file")(error).into()),
         };
         if found.is_damaged {
             // Recover the state before the damage. The next commit writes a new file.
@@ -284,7 +286,7 @@ impl<F: Files> DiskLog<F> {
             mark: found.mark,
             length: found.end,
             compact_at: self.compact_at(found.base),
-            kept: Kept {
+            kept: PersistedState {
                 context: found.restored.keys.context().clone(),
                 floor: found.restored.keys.store().floor().clone(),
                 leaps: None,
@@ -312,7 +314,7 @@ impl<F: Files> DiskLog<F> {
     }
 
     /// Returns the persisted state, which is empty if there is no file.
-    pub fn kept(&self) -> Kept {
+    pub fn kept(&self) -> PersistedState {
         let kept = self.current.as_ref().map(|current| current.kept.clone());
         kept.unwrap_or_default()
     }
@@ -402,12 +404,12 @@ impl<F: Files> DiskLog<F> {
         self.current.as_ref().map_or(0, |current| current.length)
     }
 
-    /// Calls [`Files::note_current`].
+    /// Calls [`Storage::note_current`].
     pub fn note_current(&mut self, interval: Duration) {
         self.files.note_current(interval);
     }
 
-    /// Calls [`Files::note_stale`].
+    /// Calls [`Storage::note_stale`].
     pub fn note_stale(&mut self) {
         self.files.note_stale();
     }
@@ -418,12 +420,12 @@ impl<F: Files> DiskLog<F> {
     ///
     /// Returns [`DiskError`] if writing fails. The disk keeps its previous state, and the next call
     /// retries, including any newer changes.
-    pub fn commit(&mut self, snapshot: &DiskSnapshot) -> Result<Kept, DiskError> {
+    pub fn commit(&mut self, snapshot: &DiskSnapshot) -> Result<PersistedState, DiskError> {
         self.commit_with(snapshot, &mut |_| {})
     }
 
-    /// Like [`commit`](Self::commit), but allows commits [between](Between) the parts of a new base
-    /// snapshot.
+    /// Like [`commit`](Self::commit), but allows commits [between](CompactionHook) the parts of a
+    /// new base snapshot.
     ///
     /// Those commits are durable, but only pass the result of this function to
     /// [`Replica::handle_kept`](crate::Replica::handle_kept).
@@ -434,8 +436,8 @@ impl<F: Files> DiskLog<F> {
     pub fn commit_with(
         &mut self,
         snapshot: &DiskSnapshot,
-        between: Between<'_>,
-    ) -> Result<Kept, DiskError> {
+        between: CompactionHook<'_>,
+    ) -> Result<PersistedState, DiskError> {
         let current = self.current.as_ref();
         if !current.is_some_and(|current| current.is_followed_by(snapshot)) {
             return self.write_base(snapshot, between);
@@ -470,15 +472,15 @@ impl<F: Files> DiskLog<F> {
     fn write_base(
         &mut self,
         snapshot: &DiskSnapshot,
-        between: Between<'_>,
-    ) -> Result<Kept, DiskError> {
+        between: CompactionHook<'_>,
+    ) -> Result<PersistedState, DiskError> {
         let number = format!("{:08}", self.next);
         let (partial, name) = (format!("{number}{PARTIAL}"), format!("{number}{WHOLE}"));
         let mark = (self.rng.next() as u32).to_le_bytes();
         let header = Record::header(&self.cluster, &self.node);
         let mut newest = None;
         let (files, current, max) = (&mut self.files, &mut self.current, self.max_record);
-        let mut step = |files: &mut dyn Files| {
+        let mut step = |files: &mut dyn Storage| {
             between(&mut |newer| {
                 let follows = newer.leaps == snapshot.leaps;
                 let current = current.as_mut().filter(|_| follows);
@@ -590,11 +592,11 @@ impl<F: Files> DiskLog<F> {
 
 /// Appends the changes that the file is missing, and fsyncs it.
 fn append(
-    files: &mut dyn Files,
+    files: &mut dyn Storage,
     current: &mut Current,
     snapshot: &DiskSnapshot,
     max_record: usize,
-) -> Result<Kept, DiskError> {
+) -> Result<PersistedState, DiskError> {
     let before = current.length;
     let (mut at, mut vote) = (before, None);
     let mut written = snapshot.since(&current.kept.context, &mut |record| {
@@ -628,11 +630,11 @@ fn append(
 /// Writes and fsyncs a new file with a base snapshot, calling `step` after each part. Returns the
 /// file's length and the offset of its vote record, if any.
 fn write_file(
-    files: &mut dyn Files,
+    files: &mut dyn Storage,
     name: &str,
     (mark, header, max_record): (Mark, &Record<'_>, usize),
     snapshot: &DiskSnapshot,
-    step: &mut dyn FnMut(&mut dyn Files),
+    step: &mut dyn FnMut(&mut dyn Storage),
 ) -> Result<(u64, Option<u64>), DiskError> {
     let (mut at, mut synced, mut vote) = (0, 0, None);
     let created = files.create(name);

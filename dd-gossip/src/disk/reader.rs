@@ -105,16 +105,16 @@ pub struct DiskFile {
 impl DiskFile {
     /// Reads any node's data file without modifying it.
     ///
-    /// `read` fills a buffer from an offset, like [`Files::read`](crate::Files::read). Only the
+    /// `read` fills a buffer from an offset, like [`Storage::read`](crate::Files::read). Only the
     /// first `length` bytes are used, so the file may grow in the meantime.
     ///
     /// # Errors
     ///
-    /// Returns [`Unread`] if no part of the file is usable.
+    /// Returns [`ReadError`] if no part of the file is usable.
     pub fn read(
         mut read: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
         length: u64,
-    ) -> Result<Self, Unread> {
+    ) -> Result<Self, ReadError> {
         self::read(&mut read, length, None)
     }
 
@@ -125,13 +125,13 @@ impl DiskFile {
     ///
     /// # Errors
     ///
-    /// Returns [`Unread`] if the rest of the file is unusable.
+    /// Returns [`ReadError`] if the rest of the file is unusable.
     pub fn each_event(
         mut read: impl FnMut(u64, &mut [u8]) -> io::Result<usize>,
         length: u64,
         visit: &mut dyn FnMut(&[Name], Dot),
-    ) -> Result<(), Unread> {
-        let damaged = |error: DecodeError| Unread::Damaged(error.to_string());
+    ) -> Result<(), ReadError> {
+        let damaged = |error: DecodeError| ReadError::Damaged(error.to_string());
         let mut records = Records {
             read: &mut read,
             length,
@@ -142,7 +142,7 @@ impl DiskFile {
         while let Some(bytes) = records.next()? {
             match Record::read(&bytes).map_err(damaged)? {
                 Record::Header { format: found, .. } if found > FORMAT => {
-                    return Err(Unread::Format { found });
+                    return Err(ReadError::Format { found });
                 }
                 Record::Begin { context, floor } => parts = Some(StoreParts::new(context, floor)),
                 Record::Part(part) => {
@@ -181,7 +181,7 @@ fn read_unit(bytes: &[u8]) -> Result<Unit, DecodeError> {
 /// The reason why a file could not be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum Unread {
+pub enum ReadError {
     /// The base snapshot is incomplete, or the content is invalid.
     #[error("{0}")]
     Damaged(String),
@@ -293,8 +293,8 @@ pub(crate) fn read(
     read: ReadAt<'_>,
     length: u64,
     whose: Option<(&ClusterId, &NodeId)>,
-) -> Result<DiskFile, Unread> {
-    let damaged = |what: &dyn std::fmt::Display| Unread::Damaged(what.to_string());
+) -> Result<DiskFile, ReadError> {
+    let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
     let mut records = Records {
         read,
         length,
@@ -305,7 +305,7 @@ pub(crate) fn read(
     let first = first.ok_or_else(|| damaged(&"it has no header"))?;
     let (format, cluster, node) = match Record::read(&first).map_err(|error| damaged(&error))? {
         Record::Header { format: found, .. } if found > FORMAT => {
-            return Err(Unread::Format { found });
+            return Err(ReadError::Format { found });
         }
         Record::Header {
             format,
@@ -318,7 +318,7 @@ pub(crate) fn read(
         return Err(damaged(&"its header names no node"));
     };
     if whose.is_some_and(|own| own != (&cluster, &node)) {
-        return Err(Unread::Other { cluster, node });
+        return Err(ReadError::Other { cluster, node });
     }
     let begin = records.at;
     // Find the last commit first, so that replay can skip tombstones that were collected by then.
@@ -388,8 +388,8 @@ pub(crate) fn read(
     })
 }
 
-fn replay(records: &mut Records<'_>, end: &End) -> Result<DotStore, Unread> {
-    let damaged = |what: &dyn std::fmt::Display| Unread::Damaged(what.to_string());
+fn replay(records: &mut Records<'_>, end: &End) -> Result<DotStore, ReadError> {
+    let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
     let (mut parts, mut store): (Option<StoreParts>, Option<DotStore>) = (None, None);
     let mut commit = Unit::default();
     while records.at < end.at {

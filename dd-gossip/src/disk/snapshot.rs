@@ -36,7 +36,7 @@ pub(crate) struct Leaps {
 
 /// Describes the state that is persisted in a file.
 #[derive(Clone, Debug, Default)]
-pub struct Kept {
+pub struct PersistedState {
     /// The persisted events.
     pub(crate) context: Context,
     /// Marks which tombstones have been collected.
@@ -45,7 +45,10 @@ pub struct Kept {
     pub(crate) leaps: Option<Leaps>,
 }
 
-impl Kept {
+/// The name under which `replica` refers to [`PersistedState`].
+pub(crate) type Kept = PersistedState;
+
+impl PersistedState {
     /// Returns the events that are on disk.
     pub fn context(&self) -> &Context {
         &self.context
@@ -68,8 +71,8 @@ impl DiskSnapshot {
         }
     }
 
-    pub(crate) fn kept(&self) -> Kept {
-        Kept {
+    pub(crate) fn kept(&self) -> PersistedState {
+        PersistedState {
             context: self.context().clone(),
             floor: self.snapshot.store.floor().clone(),
             leaps: Some(self.leaps),
@@ -77,7 +80,7 @@ impl DiskSnapshot {
     }
 
     /// Returns whether appending a commit can bring the file described by `kept` up to date.
-    pub(crate) fn follows(&self, kept: &Kept) -> bool {
+    pub(crate) fn follows(&self, kept: &PersistedState) -> bool {
         kept.leaps == Some(self.leaps)
     }
 

@@ -1,4 +1,4 @@
-//! The [`Files`] trait, a store's interface to the file system.
+//! The [`Storage`] trait, a store's interface to the file system.
 
 use std::io;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use crdt_core::{Name, ReplicaId};
 ///
 /// `dd-extension` implements this for real directories. Tests can use an implementation that
 /// injects failures.
-pub trait Files: Send + 'static {
+#[doc(alias("data directory"))]
+pub trait Storage: Send + 'static {
     /// Returns the name and length in bytes of every file.
     ///
     /// # Errors
@@ -117,7 +118,7 @@ pub trait Files: Send + 'static {
 
 // A provided method that is not forwarded would silently do nothing.
 #[warn(clippy::missing_trait_methods)]
-impl Files for Box<dyn Files> {
+impl Storage for Box<dyn Storage> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         (**self).list()
     }

@@ -33,6 +33,7 @@ const MAX_KNOWN: usize = 64;
 /// contact with a member for 5 s. If the source is in another region, it switches to one in its own
 /// region when it finds one.
 #[derive(Debug)]
+#[doc(alias("read replica"))]
 pub struct ReaderMembership {
     own: NodeId,
     address: String,

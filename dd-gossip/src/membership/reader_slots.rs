@@ -47,6 +47,7 @@ const MAX_NAMED: usize = 8;
 /// A read replica and the node that it replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
+#[doc(alias("read replica"))]
 pub struct FedReader {
     /// The read replica's name.
     pub node: NodeId,

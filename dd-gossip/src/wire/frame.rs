@@ -646,6 +646,7 @@ pub enum FrameError {
     Decode(#[from] DecodeError),
     /// The frame is well-formed but violates the protocol.
     #[error("a frame that can't be true: {0}")]
+    #[doc(alias("protocol violation"))]
     Untrue(&'static str),
     /// A protocol limit was exceeded.
     #[error("beyond a limit of the protocol: {0}")]

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dd_gossip::{Budget, Count, CountError, Ended, Hand, Member, MemberState, Replica, Supply};
+use dd_gossip::{
+    Budget, ClaimOutcome, Count, CountError, Lease, Member, MemberState, Replica, Supply,
+};
 
 use crate::support::net::Net;
 use crate::support::{WALL, incarnation, node, restarted};
@@ -21,7 +23,7 @@ fn tickets() -> Budget {
 /// A cluster whose nodes sell units from a shared budget.
 struct Shop {
     net: Net,
-    hands: BTreeMap<&'static str, Hand>,
+    hands: BTreeMap<&'static str, Lease>,
 }
 
 impl Shop {
@@ -32,7 +34,7 @@ impl Shop {
             net[name].set_wall(now, WALL);
         }
         net.run(Duration::from_secs(20));
-        let hands = NAMES.map(|name| (name, Hand::new(budget.clone())));
+        let hands = NAMES.map(|name| (name, Lease::new(budget.clone())));
         Self {
             net,
             hands: hands.into(),
@@ -86,7 +88,10 @@ impl Shop {
             while ended(self).0 == before {
                 self.run(STEP);
             }
-            if matches!(ended(self).1, Some(Ended::Short | Ended::CutOff)) {
+            if matches!(
+                ended(self).1,
+                Some(ClaimOutcome::Short | ClaimOutcome::CutOff)
+            ) {
                 return false;
             }
         }
@@ -277,7 +282,7 @@ fn a_node_that_is_cut_off_keeps_its_hand_when_a_claim_fails() {
     assert_eq!(claimed, Ok(true));
     shop.run(Duration::from_secs(4));
     let (hand, now) = (&shop.hands["a"], shop.net.now);
-    assert_eq!(hand.ended().1, Some(Ended::CutOff));
+    assert_eq!(hand.ended().1, Some(ClaimOutcome::CutOff));
     assert!(before > 0);
     assert_eq!(hand.units(&shop.net["a"], now), before);
 }

@@ -1,7 +1,7 @@
 //! Disks that lose writes, run out of space or fail to persist a file name.
 
 use crdt_core::{LwwMap, LwwRegister, PnCounter};
-use dd_gossip::{DiskError, Files};
+use dd_gossip::{DiskError, Storage};
 use dd_testkit::{FaultyDisk, Rng};
 
 use crate::disk::{assert_same, on_disk, open};

@@ -1,5 +1,5 @@
 //! Deprecated names still work.
-#![expect(deprecated, reason = "that is what is tested")]
+#![expect(deprecated, reason = "these tests cover the deprecated names")]
 
 use std::ops::Bound;
 
@@ -26,6 +26,18 @@ fn former_names_are_the_same_things() {
     assert_eq!(dd_gossip::MAX_RECORDS, dd_gossip::MAX_TOMBSTONES);
     assert_eq!(dd_gossip::MAX_FLUSH_EVENTS, dd_gossip::MAX_PUSH_EVENTS);
     assert_eq!(crdt_core::MAX_RECORDS, crdt_core::MAX_TOMBSTONES);
+}
+
+#[test]
+fn deprecated_lease_and_storage_names_are_aliases() {
+    fn is_storage<T: dd_gossip::Storage>() {}
+    is_storage::<Box<dyn dd_gossip::Files>>();
+    let _: fn(dd_gossip::Budget) -> dd_gossip::Lease = dd_gossip::Hand::new;
+    let _: dd_gossip::PersistedState = dd_gossip::Kept::default();
+    let _: dd_gossip::ReadError = dd_gossip::Unread::Format { found: 2 };
+    let hook: dd_gossip::Between<'_> = &mut |_| {};
+    let _: dd_gossip::CompactionHook<'_> = hook;
+    assert_eq!(dd_gossip::Ended::Took, dd_gossip::ClaimOutcome::Took);
 }
 
 #[test]

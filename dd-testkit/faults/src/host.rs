@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use dd_gossip::Files;
+use dd_gossip::Storage;
 use dd_store::host::Host;
 use dd_testkit::{FaultyDisk, Rng};
 use parking_lot::Mutex;
@@ -71,7 +71,7 @@ impl Host for SimHost {
         self.state.lock().rng.next_u64()
     }
 
-    fn files(&self) -> Box<dyn Files> {
+    fn files(&self) -> Box<dyn Storage> {
         Box::new(self.disk.clone())
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use benches::spread;
 use crdt_core::kernel::DotStore;
 use crdt_core::{Context, ReplicaId, VersionVector};
-use dd_gossip::{DiskLog, Files, Replica, Time};
+use dd_gossip::{DiskLog, Replica, Storage, Time};
 
 use crate::counted;
 use crate::store::{BATCH, add, config, replica, set, some};
@@ -178,7 +178,7 @@ impl Pair {
 /// Storage that discards all writes, so that only the work before the I/O is counted.
 struct Nowhere;
 
-impl Files for Nowhere {
+impl Storage for Nowhere {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         Ok(Vec::new())
     }

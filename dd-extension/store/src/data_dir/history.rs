@@ -465,7 +465,7 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::thread::sleep;
 
-    use dd_gossip::Files;
+    use dd_gossip::Storage;
 
     use super::*;
     use crate::data_dir::{DataFolder, FolderFiles};

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crdt_core::{Name, ReplicaId};
-use dd_gossip::{Files, Member, MemberState};
+use dd_gossip::{Member, MemberState, Storage};
 use parking_lot::Mutex;
 
 use crate::data_dir::file_system::{
@@ -402,7 +402,7 @@ impl FolderFiles {
     }
 }
 
-impl Files for FolderFiles {
+impl Storage for FolderFiles {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {

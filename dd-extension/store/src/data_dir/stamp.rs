@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use dd_gossip::{DiskError, Files, NodeId, Opened, Restored};
+use dd_gossip::{DiskError, NodeId, Opened, Restored, Storage};
 
 use crate::data_dir::file_system::{explained, open_private, sync_folder};
 
@@ -19,7 +19,7 @@ const STAMP: &str = "stamp";
 pub(crate) fn withhold_vote_of_copy(
     folder: &Path,
     node: &NodeId,
-    opened: &mut Opened<impl Files>,
+    opened: &mut Opened<impl Storage>,
 ) -> Result<(), DiskError> {
     if is_copy(folder).map_err(DiskError::of("reading the stamp"))? {
         log!(warn, %node, "the data directory is a copy; this node votes again after catching up");

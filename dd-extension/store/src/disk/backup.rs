@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-use dd_gossip::Files;
+use dd_gossip::Storage;
 
 use crate::data_dir::file_system::explain;
 use crate::data_dir::{DataFolder, FolderFiles, STORE};
@@ -17,7 +17,7 @@ const PARTIAL: &str = "new";
 #[derive(Debug)]
 pub(crate) struct Stream<W>(pub(crate) W);
 
-impl<W: Write + Send + 'static> Files for Stream<W> {
+impl<W: Write + Send + 'static> Storage for Stream<W> {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         Ok(Vec::new())
     }

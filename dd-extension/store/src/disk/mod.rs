@@ -14,7 +14,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use dd_gossip::{DiskLog, Files};
+use dd_gossip::{DiskLog, Storage};
 use tokio::sync::oneshot;
 
 use crate::api::Store;
@@ -120,7 +120,7 @@ fn write_folder(store: &Inner, folder: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn write_files(store: &Inner, files: impl Files) -> Result<(), Box<dyn Error>> {
+fn write_files(store: &Inner, files: impl Storage) -> Result<(), Box<dyn Error>> {
     let (snapshot, cluster) = {
         let replica = store.replica.read();
         (replica.disk_snapshot(), replica.cluster().clone())

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crdt_core::{Dot, Name};
-use dd_gossip::{ClusterId, DiskFile, Member, NodeId, Restored, Unread};
+use dd_gossip::{ClusterId, DiskFile, Member, NodeId, ReadError, Restored};
 
 use crate::data_dir::file_system::{drop_cached, explain};
 use crate::data_dir::{read_at, read_members, store_files};
@@ -174,11 +174,11 @@ pub(crate) fn each_event(
     DiskFile::each_event(read, length, visit).map_err(|unread| not_read(path, unread))
 }
 
-fn not_read(path: &Path, unread: Unread) -> VerifyError {
+fn not_read(path: &Path, unread: ReadError) -> VerifyError {
     let (file, reason) = (path.display().to_string(), unread.to_string());
     match unread {
-        Unread::Io(source) => io_error(path, source),
-        Unread::Format { .. } => VerifyError::Format { file, reason },
+        ReadError::Io(source) => io_error(path, source),
+        ReadError::Format { .. } => VerifyError::Format { file, reason },
         _ => VerifyError::Damaged(FileDamage::Unreadable { file, reason }),
     }
 }

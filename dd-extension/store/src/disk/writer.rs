@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant, SystemTime};
 
-use dd_gossip::{DiskError, DiskLog, DiskSnapshot, Files, Kept, Replica};
+use dd_gossip::{DiskError, DiskLog, DiskSnapshot, PersistedState, Replica, Storage};
 use tokio::sync::oneshot;
 
 use crate::config::Durability;
@@ -31,7 +31,7 @@ pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
     pub(crate) disk: Arc<Disk>,
     pub(crate) folder: Arc<DataFolder>,
-    pub(crate) log: DiskLog<Box<dyn Files>>,
+    pub(crate) log: DiskLog<Box<dyn Storage>>,
     pub(crate) durability: Durability,
 }
 
@@ -215,7 +215,7 @@ impl DiskWriter {
         // The first interim commit is due immediately, so that callers waiting for this attempt
         // don't have to wait for the new snapshot file.
         let (mut last, mut is_possible) = (None::<Instant>, true);
-        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<Kept>| {
+        let mut between = |commit: &mut dyn FnMut(&DiskSnapshot) -> Option<PersistedState>| {
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
             let between = is_possible.then(|| disk.poll(is_due));
             let Some(between) = between.flatten() else {

@@ -1,5 +1,5 @@
 //! Budget leases: units that this node can spend without coordination, and the task that maintains
-//! them. A lease is called a `Hand` in the code.
+//! them.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crdt_core::Name;
-use dd_gossip::{Budget, Changed, Consistency, Ended, Hand, Replica, Supply, Time, UpdateError};
+use dd_gossip::{
+    Budget, Changed, ClaimOutcome, Consistency, Lease, Replica, Supply, Time, UpdateError,
+};
 use parking_lot::Mutex;
 use tokio::time::sleep_until;
 
@@ -23,7 +25,7 @@ pub(crate) const LOOK: Duration = Duration::from_secs(1);
 /// seconds during a partition. A dropped connection recovers in less time than this.
 const CUT_OFF: Duration = Duration::from_secs(1);
 
-type Shared = Arc<Mutex<Hand>>;
+type Shared = Arc<Mutex<Lease>>;
 
 /// This node's leases, by budget.
 #[derive(Debug, Default)]
@@ -91,7 +93,7 @@ impl Inner {
         if let Some(hand) = all.get(budget) {
             return Arc::clone(hand);
         }
-        let hand = Arc::new(Mutex::new(Hand::new(budget.clone())));
+        let hand = Arc::new(Mutex::new(Lease::new(budget.clone())));
         all.insert(budget.clone(), Arc::clone(&hand));
         let due = &self.hands.due;
         self.subscribers
@@ -133,7 +135,7 @@ impl Inner {
 
     /// Takes `units` from the lease if it has enough. Schedules a refill when it runs low, so that
     /// callers needn't wait for one.
-    fn take(&self, hand: &mut Hand, units: u64) -> bool {
+    fn take(&self, hand: &mut Lease, units: u64) -> bool {
         let now = self.now();
         let has = hand.spend(&self.replica.read(), now, units);
         if has && hand.runs_low(now) {
@@ -153,7 +155,7 @@ impl Inner {
     /// made for this call.
     pub(crate) fn spend_or_claim(
         &self,
-        hand: &Mutex<Hand>,
+        hand: &Mutex<Lease>,
         units: u64,
         claim: &mut Option<u64>,
     ) -> Result<Next, SpendError> {
@@ -179,8 +181,8 @@ impl Inner {
         let (ended, how) = hand.ended();
         if claim.take_if(|number| ended >= *number).is_some() {
             match how {
-                Some(Ended::Short) => return Err(spent(&replica)),
-                Some(Ended::CutOff) => return Err(SpendError::CutOff),
+                Some(ClaimOutcome::Short) => return Err(spent(&replica)),
+                Some(ClaimOutcome::CutOff) => return Err(SpendError::CutOff),
                 _ => {}
             }
         }
@@ -212,7 +214,7 @@ impl Inner {
         hands.try_for_each(|hand| self.give_back_hand(&hand))
     }
 
-    fn give_back_hand(&self, hand: &Mutex<Hand>) -> Result<(), UpdateError> {
+    fn give_back_hand(&self, hand: &Mutex<Lease>) -> Result<(), UpdateError> {
         let (mut hand, mut replica) = (hand.lock(), self.replica.write());
         hand.give_back(&mut replica, self.now(), wall())
     }
@@ -235,7 +237,7 @@ impl Inner {
     }
 
     /// Runs pending work for a lease. Returns its next timeout if a claim is in progress.
-    fn look_after(&self, hand: &Mutex<Hand>) -> Result<Option<Time>, UpdateError> {
+    fn look_after(&self, hand: &Mutex<Lease>) -> Result<Option<Time>, UpdateError> {
         let mut hand = hand.lock();
         if self.hands.is_closed() {
             return Ok(None);

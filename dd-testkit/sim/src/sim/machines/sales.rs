@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dd_gossip::{Budget, Count, CountError, Ended, Hand, Replica, Supply, Time, UpdateError};
+use dd_gossip::{
+    Budget, ClaimOutcome, Count, CountError, Lease, Replica, Supply, Time, UpdateError,
+};
 use dd_testkit::Rng;
 
 use crate::sim::machines::store::Store;
@@ -36,7 +38,7 @@ pub(super) struct Sales {
 
 /// One process's sales state.
 pub(super) struct Counter {
-    hand: Hand,
+    hand: Lease,
     count: Option<Count>,
     buyers: u64,
     /// The number of the claim that the buyers are waiting for.
@@ -48,7 +50,7 @@ pub(super) struct Counter {
 impl Counter {
     pub(super) fn new(supply: Supply) -> Self {
         Self {
-            hand: Hand::new(budget(supply)),
+            hand: Lease::new(budget(supply)),
             count: None,
             buyers: 0,
             claim: None,
@@ -179,7 +181,7 @@ impl World {
             if sale.claim.is_some_and(|claim| ended < claim) {
                 break;
             }
-            if sale.claim.is_some() && how != Some(Ended::Void) {
+            if sale.claim.is_some() && how != Some(ClaimOutcome::Void) {
                 // The buyers are turned away: either no tickets are left or no majority responded.
                 (sale.buyers, sale.claim) = (0, None);
                 break;
