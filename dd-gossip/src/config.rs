@@ -42,13 +42,13 @@ pub struct ConfigError {
 }
 
 impl ConfigError {
-    /// Checks a validation rule. `keeps` is whether `setting` satisfies `rule`.
+    /// Checks a validation rule. `is_valid` is whether `setting` satisfies `rule`.
     ///
     /// # Errors
     ///
-    /// Returns an error with `setting` and `rule` if `keeps` is `false`.
-    pub fn unless(keeps: bool, setting: &'static str, rule: &'static str) -> Result<(), Self> {
-        if keeps {
+    /// Returns an error with `setting` and `rule` if `is_valid` is `false`.
+    pub fn unless(is_valid: bool, setting: &'static str, rule: &'static str) -> Result<(), Self> {
+        if is_valid {
             Ok(())
         } else {
             Err(Self { setting, rule })
@@ -62,8 +62,8 @@ pub(crate) fn check_intervals(
 ) -> Result<(), ConfigError> {
     let rule = "must be between 1 ms and 365 days";
     settings.into_iter().try_for_each(|(setting, time)| {
-        let keeps = (MIN_INTERVAL..=MAX_INTERVAL).contains(&time);
-        ConfigError::unless(keeps, setting, rule)
+        let is_valid = (MIN_INTERVAL..=MAX_INTERVAL).contains(&time);
+        ConfigError::unless(is_valid, setting, rule)
     })
 }
 
@@ -199,9 +199,9 @@ impl Timing {
             ("timing.seal", self.seal),
             ("timing.scrub", self.scrub),
         ])?;
-        let keeps = self.exchange_idle >= self.exchange;
+        let is_valid = self.exchange_idle >= self.exchange;
         let rule = "must not be shorter than timing.exchange";
-        ConfigError::unless(keeps, "timing.exchange_idle", rule)?;
+        ConfigError::unless(is_valid, "timing.exchange_idle", rule)?;
         let waits = [
             ("timing.flush", self.flush),
             ("timing.relay", self.relay),
@@ -238,8 +238,8 @@ mod tests {
 
     #[test]
     fn times_that_never_come_or_come_all_the_time_are_refused() {
-        let usual = Timing::default();
-        assert_eq!(usual.validate(), Ok(()));
+        let defaults = Timing::default();
+        assert_eq!(defaults.validate(), Ok(()));
         let fields: [fn(&mut Timing) -> &mut Duration; 10] = [
             |timing| &mut timing.exchange_idle,
             |timing| &mut timing.exchange,
@@ -254,7 +254,7 @@ mod tests {
         ];
         for (n, field) in fields.into_iter().enumerate() {
             let with = |time| {
-                let mut timing = usual;
+                let mut timing = defaults;
                 *field(&mut timing) = time;
                 timing.validate()
             };
@@ -263,7 +263,7 @@ mod tests {
             let is_repeated = n < 5;
             assert_eq!(with(Duration::ZERO).is_err(), is_repeated, "{n}");
         }
-        let mut timing = usual;
+        let mut timing = defaults;
         timing.exchange_idle = timing.exchange - Duration::from_millis(1);
         let error = timing.validate().unwrap_err();
         assert_eq!(

@@ -16,7 +16,7 @@ use crate::tcp::{GOODBYE, Shared};
 /// Maximum length of a disconnect reason, in bytes.
 const MAX_REASON: usize = 1024;
 /// How long to keep a connection open so that the peer can read the disconnect reason.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 /// An established connection. Dropping it closes the connection.
 pub(crate) struct Admitted {
@@ -67,7 +67,7 @@ impl Admitted {
             error = write(&guard, BufWriter::new(writing), outbox, goodbye.clone()) => {
                 format!("the connection is lost: {error}")
             }
-            () = farewell(goodbye) => return,
+            () = grace_period_elapsed(goodbye) => return,
         };
         let Guard { shared, peer, id } = &guard;
         shared.with(|state| state.end(peer, *id, &reason));
@@ -121,7 +121,7 @@ async fn write(
         loop {
             let frame = tokio::select! {
                 biased;
-                Some(reason) = said(&mut goodbye) => {
+                Some(reason) = disconnect_reason(&mut goodbye) => {
                     let reason = &reason.as_bytes()[..reason.len().min(MAX_REASON)];
                     stream.write_u32(GOODBYE).await?;
                     stream.write_u16(reason.len() as u16).await?;
@@ -149,15 +149,15 @@ async fn write(
 
 /// Waits for a local disconnect and returns its reason, or `None` if the sender was dropped without
 /// one.
-async fn said(goodbye: &mut watch::Receiver<Option<String>>) -> Option<String> {
+async fn disconnect_reason(goodbye: &mut watch::Receiver<Option<String>>) -> Option<String> {
     let reason = goodbye.wait_for(Option::is_some).await;
     reason.ok().and_then(|reason| reason.clone())
 }
 
 /// Completes when the grace period after a local disconnect has elapsed.
-async fn farewell(mut goodbye: watch::Receiver<Option<String>>) {
-    match said(&mut goodbye).await {
-        Some(_) => tokio::time::sleep(FAREWELL).await,
+async fn grace_period_elapsed(mut goodbye: watch::Receiver<Option<String>>) {
+    match disconnect_reason(&mut goodbye).await {
+        Some(_) => tokio::time::sleep(CLOSE_GRACE_PERIOD).await,
         None => std::future::pending().await,
     }
 }

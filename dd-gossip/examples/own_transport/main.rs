@@ -102,7 +102,7 @@ impl Node {
     }
 
     /// Handles timeouts, sends frames and processes events: steps 1 to 3 of the driver contract.
-    fn turn(&mut self) {
+    fn tick(&mut self) {
         let now = self.now();
         if self.replica.poll_timeout() <= now {
             self.replica.handle_timeout(now);
@@ -189,8 +189,8 @@ fn wall_millis() -> u64 {
 /// Drives both nodes until they have seen the same events.
 async fn converge(ann: &mut Node, bob: &mut Node) {
     loop {
-        ann.turn();
-        bob.turn();
+        ann.tick();
+        bob.tick();
         let (at_ann, at_bob) = (ann.replica.status(), bob.replica.status());
         if at_ann.context == at_bob.context {
             return;
@@ -243,6 +243,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 #[test]
-fn it_runs() -> Result<(), Box<dyn Error>> {
+fn example_runs() -> Result<(), Box<dyn Error>> {
     main()
 }

@@ -11,9 +11,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 /// Maximum number of queued frames per connection and direction. At the maximum frame size, this is
 /// 4 MiB.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// Maximum number of queued `Refused` events.
-const REFUSALS: usize = 16;
+const MAX_REFUSALS: usize = 16;
 
 pub(crate) type LinkId = u64;
 
@@ -83,7 +83,7 @@ impl State {
         if self.closed || self.events.iter().any(|(event, _)| lost(event)) {
             return None;
         }
-        let (outbox, frames) = mpsc::channel(QUEUE);
+        let (outbox, frames) = mpsc::channel(QUEUE_CAPACITY);
         let (goodbye, reason) = watch::channel(None);
         let id = self.next;
         self.next += 1;
@@ -101,7 +101,7 @@ impl State {
             id,
             outbox: frames,
             goodbye: reason,
-            inbox: Arc::new(Semaphore::new(QUEUE)),
+            inbox: Arc::new(Semaphore::new(QUEUE_CAPACITY)),
         })
     }
 
@@ -128,7 +128,7 @@ impl State {
         let Some(link) = self.links.get_mut(peer).filter(|link| link.id == id) else {
             return;
         };
-        let room = link.outbox.capacity() >= QUEUE / 2;
+        let room = link.outbox.capacity() >= QUEUE_CAPACITY / 2;
         if room && std::mem::take(&mut link.waits) && !link.told {
             link.told = true;
             self.push(TransportEvent::Writable { peer: peer.clone() }, None);
@@ -178,7 +178,7 @@ impl State {
     pub(crate) fn refuse(&mut self, whom: String, reason: String) {
         let refused = |event: &TransportEvent| matches!(event, TransportEvent::Refused { .. });
         let waiting = self.events.iter().filter(|(event, _)| refused(event));
-        if !self.closed && waiting.count() < REFUSALS {
+        if !self.closed && waiting.count() < MAX_REFUSALS {
             self.push(TransportEvent::Refused { whom, reason }, None);
         }
     }

@@ -7,7 +7,7 @@
 //! # Wire format
 //!
 //! 1. Each side sends its name, prefixed with a one-byte length.
-//! 2. The side with the smaller name replies with [`STANDS`], or closes the connection if the two
+//! 2. The side with the smaller name replies with [`ACCEPTED`], or closes the connection if the two
 //!    nodes are already connected. Nodes that dial each other simultaneously therefore agree on one
 //!    connection.
 //! 3. Frames follow, each prefixed with a four-byte big-endian length. The special length
@@ -34,18 +34,18 @@ use crate::link::Admitted;
 use crate::state::State;
 
 /// The handshake byte that accepts a connection.
-pub(crate) const STANDS: u8 = 1;
+pub(crate) const ACCEPTED: u8 = 1;
 /// A reserved frame length that introduces a disconnect reason.
 pub(crate) const GOODBYE: u32 = u32::MAX;
 
-const HANDSHAKE: Duration = Duration::from_secs(2);
-const CLOSE: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// A connection that stays up for this long resets the backoff.
-const STABLE: Duration = Duration::from_secs(1);
+const STABLE_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent inbound handshakes.
-const HANDSHAKES: usize = 64;
+const MAX_HANDSHAKES: usize = 64;
 
 /// The progress of shutdown. Each task runs until a given phase is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -170,7 +170,7 @@ impl Transport for TcpTransport {
         self.shared.with(State::close);
         let shared = Arc::clone(&self.shared);
         self.spawn(Phase::Gone, async move {
-            tokio::time::sleep(CLOSE).await;
+            tokio::time::sleep(CLOSE_TIMEOUT).await;
             shared.phase.send_replace(Phase::Gone);
         });
     }
@@ -200,7 +200,7 @@ impl fmt::Debug for TcpTransport {
 
 /// Accepts inbound connections, limiting the number of concurrent handshakes.
 async fn accept(shared: Arc<Shared>, listener: TcpListener) {
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES));
+    let handshakes = Arc::new(Semaphore::new(MAX_HANDSHAKES));
     loop {
         let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else {
             return;
@@ -229,17 +229,17 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener) {
 /// Keeps `node` connected. Polls for lost connections, which is good enough for an example.
 async fn dial(shared: Arc<Shared>, node: NodeId, mut address: watch::Receiver<SocketAddr>) {
     let mut backoff = BACKOFF_MIN;
-    let mut standing: Option<Instant> = None;
+    let mut connected_since: Option<Instant> = None;
     loop {
         let mut pause = BACKOFF_MIN;
         if shared.with(|state| state.is_connected(&node)) {
             // Reset the backoff only once the connection is stable, so that a flapping peer is not
             // redialled in a tight loop.
-            if standing.get_or_insert_with(Instant::now).elapsed() >= STABLE {
+            if connected_since.get_or_insert_with(Instant::now).elapsed() >= STABLE_AFTER {
                 backoff = BACKOFF_MIN;
             }
         } else {
-            standing = None;
+            connected_since = None;
             let to = *address.borrow_and_update();
             attempt(&shared, &node, to).await;
             pause = backoff;
@@ -277,7 +277,7 @@ async fn connect(
     address: SocketAddr,
 ) -> Result<Option<(Admitted, TcpStream)>, String> {
     let stream = TcpStream::connect(address);
-    let stream = tokio::time::timeout(HANDSHAKE, stream).await;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream).await;
     let stream = stream.map_err(|_| "no answer in time")?;
     let stream = stream.map_err(|error| error.to_string())?;
     greet(shared, stream, Some(node)).await
@@ -303,7 +303,7 @@ async fn greet(
             return Err(io::Error::other(format!("it says that it is {peer}")));
         }
         let decides = shared.node < peer;
-        if !decides && !matches!(stream.read_u8().await, Ok(STANDS)) {
+        if !decides && !matches!(stream.read_u8().await, Ok(ACCEPTED)) {
             return Ok(None);
         }
         let slot = shared.with(|state| match decides {
@@ -313,11 +313,11 @@ async fn greet(
         let Some(slot) = slot else { return Ok(None) };
         let admitted = Admitted::new(Arc::clone(shared), peer, slot);
         if decides {
-            stream.write_u8(STANDS).await?;
+            stream.write_u8(ACCEPTED).await?;
         }
         Ok(Some(admitted))
     };
-    match tokio::time::timeout(HANDSHAKE, greeting).await {
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await {
         Ok(Ok(admitted)) => Ok(admitted.map(|admitted| (admitted, stream))),
         Ok(Err(error)) => Err(io::Error::to_string(&error)),
         Err(_) => Err("no greeting in time".to_owned()),

@@ -25,6 +25,6 @@ impl TransportFactory for OverTcp {
 }
 
 #[tokio::test]
-async fn the_contract_is_kept() {
+async fn tcp_transport_passes_conformance_suite() {
     transport_suite::check_all(&mut OverTcp).await.unwrap();
 }

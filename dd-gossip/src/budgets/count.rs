@@ -6,7 +6,7 @@ use std::convert::Infallible;
 use crdt_core::{MaxRegister, PnCounter, holds};
 
 use crate::Consistency;
-use crate::budgets::{Budget, Counted, Period, signed};
+use crate::budgets::{Budget, Period, StockPeriod, signed};
 use crate::replica::{Confirm, Replica, TooManyBarriers, UpdateError};
 use crate::time::Time;
 
@@ -41,7 +41,7 @@ impl From<Infallible> for CountError {
 #[derive(Clone, Debug)]
 pub struct Count {
     budget: Budget,
-    period: Counted,
+    period: StockPeriod,
     /// Whether this is the stock's first period.
     is_first: bool,
     confirm: Confirm,
@@ -51,7 +51,7 @@ impl Count {
     /// Returns whether a removed node may still be spending from `budget`. A count cannot complete
     /// while this is the case.
     pub fn awaits_removed(replica: &Replica, budget: &Budget) -> bool {
-        budget.counted(replica).is_some() && replica.may_anybody_return()
+        budget.stock_period(replica).is_some() && replica.may_anybody_return()
     }
 
     /// Starts a new period. Each node's lease from the previous period becomes void as soon as that
@@ -67,12 +67,14 @@ impl Count {
         budget: Budget,
     ) -> Result<Self, CountError> {
         replica.follow_gaps(now)?;
-        let before = budget.counted(replica);
-        let number = before.map_or(0, |(_, number, ..)| number).saturating_add(1);
+        let previous = budget.stock_period(replica);
+        let number = previous
+            .map_or(0, |(_, number, ..)| number)
+            .saturating_add(1);
         let gaps = replica.gaps().map_or(0, |(count, _)| count);
-        let by = replica.replica_id().to_bytes();
-        let period = (gaps, number, by, false);
-        replica.update::<MaxRegister<Counted>, _, UpdateError>(
+        let replica_id = replica.replica_id().to_bytes();
+        let period = (gaps, number, replica_id, false);
+        replica.update::<MaxRegister<StockPeriod>, _, UpdateError>(
             now,
             wall,
             &budget.key,
@@ -90,7 +92,7 @@ impl Count {
         Ok(Self {
             budget,
             period,
-            is_first: before.is_none(),
+            is_first: previous.is_none(),
             confirm,
         })
     }
@@ -122,22 +124,22 @@ impl Count {
         units: u64,
     ) -> Result<(), CountError> {
         replica.end_confirm(self.confirm);
-        let (gaps, number, by, _) = self.period;
-        if by != replica.replica_id().to_bytes() {
+        let (gaps, number, replica_id, _) = self.period;
+        if replica_id != replica.replica_id().to_bytes() {
             return Err(CountError::Repaired);
         }
         let key = &self.budget.key;
-        if self.budget.counted(replica) != Some(self.period) {
+        if self.budget.stock_period(replica) != Some(self.period) {
             return Err(CountError::Overtaken);
         }
-        let open = (gaps, number, by, true);
-        let counter = self.budget.counter(Period::Counted(open));
+        let open = (gaps, number, replica_id, true);
+        let counter = self.budget.counter(Period::Stock(open));
         replica.transaction(now, wall, |tx| {
             tx.edit::<PnCounter>(&counter).add(signed(units));
-            tx.edit::<MaxRegister<Counted>>(key).raise(&open);
+            tx.edit::<MaxRegister<StockPeriod>>(key).raise(&open);
             Ok::<(), UpdateError>(())
         })?;
-        self.delete_former(replica, now, &counter)
+        self.delete_old_counters(replica, now, &counter)
     }
 
     /// Abandons the count. The stock cannot be spent until it is counted again.
@@ -145,16 +147,16 @@ impl Count {
         replica.end_confirm(self.confirm);
     }
 
-    /// Deletes the counters of earlier periods, keeping the one at the key `present`.
-    fn delete_former(
+    /// Deletes the counters of earlier periods, keeping the one at the key `current`.
+    fn delete_old_counters(
         &self,
         replica: &mut Replica,
         now: Time,
-        present: &[u8],
+        current: &[u8],
     ) -> Result<(), CountError> {
         let all = [&self.budget.key, &b"#"[..]].concat();
-        let former = replica.keys(&all, None, FORMER);
-        for key in former.iter().filter(|key| ***key != *present) {
+        let old_keys = replica.keys(&all, None, MAX_DELETED_COUNTERS);
+        for key in old_keys.iter().filter(|key| ***key != *current) {
             replica.delete(now, key)?;
         }
         Ok(())
@@ -162,4 +164,4 @@ impl Count {
 }
 
 /// Maximum number of old period counters that one count deletes.
-const FORMER: usize = 64;
+const MAX_DELETED_COUNTERS: usize = 64;

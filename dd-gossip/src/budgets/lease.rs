@@ -12,16 +12,16 @@ use crate::time::Time;
 
 /// How long a claim that came up short waits before rechecking, so that other nodes can return
 /// their units.
-const SHORT: Duration = Duration::from_millis(50);
+const RECHECK_DELAY: Duration = Duration::from_millis(50);
 /// The base of the randomised backoff between claim attempts. The first delay is up to twice this
 /// long, and the bound doubles with each retry.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of retries per claim.
-const TRIES: u32 = 5;
+const MAX_RETRIES: u32 = 5;
 /// A lease that is unused for this long is returned to the budget.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A claim attempt is withdrawn if a majority has not responded within this time.
-const GIVE_UP: Duration = Duration::from_secs(3);
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A lease: the units of one budget that this process may spend without contacting other nodes.
 #[derive(Clone, Debug)]
@@ -29,14 +29,14 @@ const GIVE_UP: Duration = Duration::from_secs(3);
 pub struct Lease {
     budget: Budget,
     /// The replica ID and the period under which the units were claimed.
-    of: Option<(ReplicaId, Period)>,
+    claimed_under: Option<(ReplicaId, Period)>,
     units: u64,
     claim: Option<Claim>,
     /// The number of finished claims, and the outcome of the last one.
-    ended: (u64, Option<ClaimOutcome>),
+    finished: (u64, Option<ClaimOutcome>),
     /// When the last claim ended for lack of units.
-    short: Option<Time>,
-    pace: Pace,
+    last_shortage: Option<Time>,
+    rate: SpendRate,
 }
 
 /// The outcome of a claim.
@@ -60,8 +60,8 @@ struct Claim {
     /// The minimum lease size that is useful to the caller.
     needed: u64,
     /// The number of retries so far.
-    tries: u32,
-    began: Time,
+    retries: u32,
+    started_at: Time,
     stage: Stage,
 }
 
@@ -70,35 +70,35 @@ enum Stage {
     /// Waiting for a majority to acknowledge the subtraction.
     Confirm(Confirm),
     /// Waiting to receive everything that a majority has, including competing claims.
-    Refresh(Refresh, Tries),
+    Refresh(Refresh, Check),
     /// Too few units were left. Refresh and recheck at this time.
-    Short(Time),
+    Recheck(Time),
     /// Waiting to start an attempt at this time. A claim returns here, with all its units given
     /// back, if competing claims left it short. It retries only if enough units are left by then.
-    Pause(Time),
+    Backoff(Time),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Tries {
+enum Check {
     First,
     Last,
 }
 
 /// Tracks the spending rate in units per second.
 #[derive(Clone, Copy, Debug, Default)]
-struct Pace {
+struct SpendRate {
     second: u64,
     spent: u64,
-    before: u64,
+    spent_previous_second: u64,
     /// When units were last claimed or spent.
-    last: Option<Time>,
+    last_used: Option<Time>,
 }
 
-impl Pace {
-    fn note(&mut self, now: Time, units: u64) {
+impl SpendRate {
+    fn record(&mut self, now: Time, units: u64) {
         let second = now.since_start().as_secs();
         if second != self.second {
-            self.before = if second == self.second + 1 {
+            self.spent_previous_second = if second == self.second + 1 {
                 self.spent
             } else {
                 0
@@ -106,13 +106,13 @@ impl Pace {
             (self.second, self.spent) = (second, 0);
         }
         self.spent = self.spent.saturating_add(units);
-        self.last = Some(now);
+        self.last_used = Some(now);
     }
 
     /// Returns the units spent in the current or the previous second, whichever is greater.
     fn units(&self, now: Time) -> u64 {
         match now.since_start().as_secs().saturating_sub(self.second) {
-            0 => self.before.max(self.spent),
+            0 => self.spent_previous_second.max(self.spent),
             1 => self.spent,
             _ => 0,
         }
@@ -124,12 +124,12 @@ impl Lease {
     pub fn new(budget: Budget) -> Self {
         Self {
             budget,
-            of: None,
+            claimed_under: None,
             units: 0,
             claim: None,
-            ended: (0, None),
-            short: None,
-            pace: Pace::default(),
+            finished: (0, None),
+            last_shortage: None,
+            rate: SpendRate::default(),
         }
     }
 
@@ -152,23 +152,23 @@ impl Lease {
     /// Borrowing `replica` ensures that it cannot learn of a new period between the check and the
     /// spend.
     pub fn spend(&mut self, replica: &Replica, now: Time, units: u64) -> bool {
-        let has = units <= self.units && self.is_valid(replica, now);
-        if has {
+        let is_enough = units <= self.units && self.is_valid(replica, now);
+        if is_enough {
             self.units -= units;
-            self.pace.note(now, units);
+            self.rate.record(now, units);
         }
-        has
+        is_enough
     }
 
     /// Returns whether the lease should be topped up now, so that callers won't have to wait later.
     /// [`poll`](Self::poll) starts that claim.
     pub fn runs_low(&self, now: Time) -> bool {
-        self.claim.is_none() && self.units < self.pace.units(now) / 2
+        self.claim.is_none() && self.units < self.rate.units(now) / 2
     }
 
     /// Returns the number of finished claims, and the outcome of the last one.
     pub fn ended(&self) -> (u64, Option<ClaimOutcome>) {
-        self.ended
+        self.finished
     }
 
     /// Returns whether a claim is in progress.
@@ -185,11 +185,14 @@ impl Lease {
     pub fn poll_timeout(&self) -> Option<Time> {
         match &self.claim {
             Some(Claim {
-                stage: Stage::Short(again) | Stage::Pause(again),
+                stage: Stage::Recheck(due) | Stage::Backoff(due),
                 ..
-            }) => Some(*again),
-            Some(claim) => Some(claim.began + GIVE_UP),
-            None if self.units > 0 => self.pace.last.map(|last| last + IDLE),
+            }) => Some(*due),
+            Some(claim) => Some(claim.started_at + CLAIM_TIMEOUT),
+            None if self.units > 0 => self
+                .rate
+                .last_used
+                .map(|last_used| last_used + IDLE_TIMEOUT),
             None => None,
         }
     }
@@ -217,23 +220,27 @@ impl Lease {
         let Some(period) = self.budget.period(replica, now) else {
             return Ok(false);
         };
-        let rest = self.budget.rest(replica, period);
-        if rest <= 0 && self.short.is_some_and(|short| now < short + PAUSE) {
+        let remaining = self.budget.remaining(replica, period);
+        if remaining <= 0
+            && self
+                .last_shortage
+                .is_some_and(|last_shortage| now < last_shortage + RETRY_BACKOFF)
+        {
             return Ok(false);
         }
         replica.follow_gaps(now)?;
-        self.of = Some((replica.replica_id(), period));
-        let part = self.part(replica, period);
-        let units = self.pace.units(now).min(part).max(needed);
+        self.claimed_under = Some((replica.replica_id(), period));
+        let fair_share = self.fair_share(replica, period);
+        let units = self.rate.units(now).min(fair_share).max(needed);
         self.begin(now, units.clamp(1, MAX_UNITS), needed.max(1));
         self.poll(replica, now, wall)?;
         Ok(true)
     }
 
     /// Returns this node's fair share: half of the remaining units, divided by the number of nodes.
-    fn part(&self, replica: &Replica, period: Period) -> u64 {
-        let rest = self.budget.rest(replica, period).max(0) as u128;
-        u64::try_from(rest / (2 * replica.nodes().max(1) as u128)).unwrap_or(MAX_UNITS)
+    fn fair_share(&self, replica: &Replica, period: Period) -> u64 {
+        let remaining = self.budget.remaining(replica, period).max(0) as u128;
+        u64::try_from(remaining / (2 * replica.nodes().max(1) as u128)).unwrap_or(MAX_UNITS)
     }
 
     fn begin(&mut self, now: Time, wanted: u64, needed: u64) {
@@ -241,9 +248,9 @@ impl Lease {
             units: 0,
             wanted,
             needed,
-            tries: 0,
-            began: now,
-            stage: Stage::Pause(now),
+            retries: 0,
+            started_at: now,
+            stage: Stage::Backoff(now),
         });
     }
 
@@ -260,21 +267,21 @@ impl Lease {
         if self.is_empty() && !self.runs_low(now) {
             return Ok(());
         }
-        let Some((_, period)) = self.of.filter(|_| self.is_valid(replica, now)) else {
-            self.forget(replica);
+        let Some((_, period)) = self.claimed_under.filter(|_| self.is_valid(replica, now)) else {
+            self.invalidate(replica);
             return Ok(());
         };
         while let Some(claim) = self.claim.as_mut() {
             let majority = majority(replica);
             match claim.stage {
-                Stage::Pause(again) if now >= again => {
-                    let rest = self.budget.rest(replica, period);
+                Stage::Backoff(due) if now >= due => {
+                    let remaining = self.budget.remaining(replica, period);
                     let mut units = claim.wanted;
-                    if claim.tries > 0 {
-                        if rest < i128::from(claim.needed) {
-                            return self.give_up(replica, now, wall, ClaimOutcome::Short);
+                    if claim.retries > 0 {
+                        if remaining < i128::from(claim.needed) {
+                            return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
                         }
-                        units = units.min(u64::try_from(rest).unwrap_or(MAX_UNITS));
+                        units = units.min(u64::try_from(remaining).unwrap_or(MAX_UNITS));
                     }
                     // Subtract before reading the total. If two nodes claim the last unit, at least
                     // one of them then sees the other's claim.
@@ -282,68 +289,73 @@ impl Lease {
                         self.budget
                             .add(replica, now, wall, period, -signed(units))?;
                     }
-                    (claim.units, claim.began) = (units, now);
+                    (claim.units, claim.started_at) = (units, now);
                     let Ok(confirm) = replica.begin_confirm_at(Consistency::majority()) else {
-                        return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
+                        return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
                     };
                     claim.stage = Stage::Confirm(confirm);
                 }
-                Stage::Pause(_) => return Ok(()),
+                Stage::Backoff(_) => return Ok(()),
                 Stage::Confirm(confirm) if replica.confirmed_by(confirm).len() >= majority => {
                     replica.end_confirm(confirm);
                     let Ok(refresh) = replica.begin_refresh() else {
-                        return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
+                        return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
                     };
-                    claim.stage = Stage::Refresh(refresh, Tries::First);
+                    claim.stage = Stage::Refresh(refresh, Check::First);
                 }
-                Stage::Refresh(refresh, tries)
+                Stage::Refresh(refresh, check)
                     if replica.refreshed_by(refresh).len() >= majority
                         || !holds!("claim-sums-majority-state") =>
                 {
                     replica.end_refresh(refresh);
-                    let rest = self.budget.rest(replica, period) + i128::from(claim.units);
-                    let fits = rest.clamp(0, i128::from(claim.units)) as u64;
-                    let fits = if holds!("lease-takes-only-what-fits") {
-                        fits
+                    let remaining =
+                        self.budget.remaining(replica, period) + i128::from(claim.units);
+                    let granted = remaining.clamp(0, i128::from(claim.units)) as u64;
+                    let granted = if holds!("lease-takes-only-what-fits") {
+                        granted
                     } else {
                         claim.units
                     };
-                    claim.units -= fits;
-                    self.units += fits;
-                    self.pace.last = Some(now);
+                    claim.units -= granted;
+                    self.units += granted;
+                    self.rate.last_used = Some(now);
                     if self.units >= claim.needed {
-                        return self.keep_part(replica, now, wall, period, ClaimOutcome::Took);
-                    } else if tries == Tries::First {
-                        claim.stage = Stage::Short(now + SHORT);
-                    } else if claim.tries < TRIES {
-                        return self.begin_again(replica, now, wall, period);
+                        return self.finish_claim(replica, now, wall, period, ClaimOutcome::Took);
+                    } else if check == Check::First {
+                        claim.stage = Stage::Recheck(now + RECHECK_DELAY);
+                    } else if claim.retries < MAX_RETRIES {
+                        return self.retry_later(replica, now, wall, period);
                     } else {
-                        return self.give_up(replica, now, wall, ClaimOutcome::Short);
+                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
                     }
                 }
-                Stage::Short(again) if now >= again => {
+                Stage::Recheck(due) if now >= due => {
                     let Ok(refresh) = replica.begin_refresh() else {
-                        return self.give_up(replica, now, wall, ClaimOutcome::Short);
+                        return self.abort_claim(replica, now, wall, ClaimOutcome::Short);
                     };
-                    claim.stage = Stage::Refresh(refresh, Tries::Last);
+                    claim.stage = Stage::Refresh(refresh, Check::Last);
                 }
-                _ if now >= claim.began + GIVE_UP => {
-                    return self.give_up(replica, now, wall, ClaimOutcome::CutOff);
+                _ if now >= claim.started_at + CLAIM_TIMEOUT => {
+                    return self.abort_claim(replica, now, wall, ClaimOutcome::CutOff);
                 }
                 _ => return Ok(()),
             }
         }
-        let is_idle = self.pace.last.is_none_or(|last| now >= last + IDLE);
-        let is_wanted =
-            || self.budget.rest(replica, period) < 0 && holds!("lease-is-returned-on-shortage");
+        let is_idle = self
+            .rate
+            .last_used
+            .is_none_or(|last_used| now >= last_used + IDLE_TIMEOUT);
+        let is_wanted = || {
+            self.budget.remaining(replica, period) < 0 && holds!("lease-is-returned-on-shortage")
+        };
         if self.units > 0 && (is_idle || is_wanted()) {
             return self.give_back(replica, now, wall);
         }
         // Leave the last units for callers that are waiting. Otherwise, nodes that are only topping
         // up would keep taking them from each other.
-        let part = self.part(replica, period);
-        if part > 0 && self.runs_low(now) {
-            self.begin(now, self.pace.units(now).min(part), 1);
+        let fair_share = self.fair_share(replica, period);
+        if fair_share > 0 && self.runs_low(now) {
+            self.begin(now, self.rate.units(now).min(fair_share), 1);
             return self.poll(replica, now, wall);
         }
         Ok(())
@@ -362,15 +374,15 @@ impl Lease {
         wall: u64,
     ) -> Result<(), UpdateError> {
         if self.claim.is_some() {
-            return self.give_up(replica, now, wall, ClaimOutcome::Void);
+            return self.abort_claim(replica, now, wall, ClaimOutcome::Void);
         }
-        let Some((_, period)) = self.of.filter(|_| self.is_valid(replica, now)) else {
+        let Some((_, period)) = self.claimed_under.filter(|_| self.is_valid(replica, now)) else {
             return Ok(());
         };
         // Empty the lease first, so that we can't spend units that other nodes can already claim.
         let units = std::mem::take(&mut self.units);
         // Reset the rate, so that the next claim is sized for its caller and not for past demand.
-        self.pace = Pace::default();
+        self.rate = SpendRate::default();
         if units > 0 {
             self.budget.add(replica, now, wall, period, signed(units))?;
         }
@@ -379,25 +391,26 @@ impl Lease {
 
     /// Ends the claim, keeping the lease and returning the claimed units that were not granted.
     /// Those units either don't exist or are contested by other nodes.
-    fn keep_part(
+    fn finish_claim(
         &mut self,
         replica: &mut Replica,
         now: Time,
         wall: u64,
         period: Period,
-        ended: ClaimOutcome,
+        outcome: ClaimOutcome,
     ) -> Result<(), UpdateError> {
-        let rest = self.claim.as_ref().map_or(0, |claim| claim.units);
-        self.end(ended);
-        if rest > 0 && holds!("claim-returns-remainder") {
-            self.budget.add(replica, now, wall, period, signed(rest))?;
+        let remaining = self.claim.as_ref().map_or(0, |claim| claim.units);
+        self.end(outcome);
+        if remaining > 0 && holds!("claim-returns-remainder") {
+            self.budget
+                .add(replica, now, wall, period, signed(remaining))?;
         }
         Ok(())
     }
 
     /// Returns all units and schedules a retry after a random delay, so that one of several
     /// competing claims can get enough.
-    fn begin_again(
+    fn retry_later(
         &mut self,
         replica: &mut Replica,
         now: Time,
@@ -407,63 +420,63 @@ impl Lease {
         let Some(claim) = &mut self.claim else {
             return Ok(());
         };
-        claim.tries += 1;
-        let longest = PAUSE * (1 << claim.tries.min(TRIES));
+        claim.retries += 1;
+        let max_delay = RETRY_BACKOFF * (1 << claim.retries.min(MAX_RETRIES));
         let random = mix(now.since_start().as_nanos() as u64 ^ replica.replica_id().node());
-        let pause = longest.mul_f64((random >> 11) as f64 / (1u64 << 53) as f64);
-        claim.stage = Stage::Pause(now + pause);
-        let rest = if holds!("claim-returns-remainder") {
+        let delay = max_delay.mul_f64((random >> 11) as f64 / (1u64 << 53) as f64);
+        claim.stage = Stage::Backoff(now + delay);
+        let remaining = if holds!("claim-returns-remainder") {
             claim.units
         } else {
             0
         };
         claim.units = 0;
-        let units = std::mem::take(&mut self.units) + rest;
+        let units = std::mem::take(&mut self.units) + remaining;
         self.budget.add(replica, now, wall, period, signed(units))
     }
 
     /// Ends the claim and returns its units. Also returns the lease, unless the outcome is
     /// `CutOff`.
-    fn give_up(
+    fn abort_claim(
         &mut self,
         replica: &mut Replica,
         now: Time,
         wall: u64,
-        ended: ClaimOutcome,
+        outcome: ClaimOutcome,
     ) -> Result<(), UpdateError> {
         if let Some(claim) = &self.claim {
             end_stage(replica, claim.stage);
-            if let (ClaimOutcome::CutOff, Some((_, period))) = (ended, self.of) {
+            if let (ClaimOutcome::CutOff, Some((_, period))) = (outcome, self.claimed_under) {
                 // Units that are already leased can still be spent without a majority.
-                return self.keep_part(replica, now, wall, period, ended);
+                return self.finish_claim(replica, now, wall, period, outcome);
             }
             if holds!("claim-returns-remainder") {
                 self.units += claim.units;
             }
         }
-        self.end(ended);
-        self.short = (ended == ClaimOutcome::Short).then_some(now);
+        self.end(outcome);
+        self.last_shortage = (outcome == ClaimOutcome::Short).then_some(now);
         self.give_back(replica, now, wall)
     }
 
-    fn end(&mut self, ended: ClaimOutcome) {
+    fn end(&mut self, outcome: ClaimOutcome) {
         self.claim = None;
-        self.ended = (self.ended.0 + 1, Some(ended));
+        self.finished = (self.finished.0 + 1, Some(outcome));
     }
 
     /// Returns whether the lease is still valid: its period is current, and the replica has not
     /// been reset, which could have lost the record of the claim.
     fn is_valid(&self, replica: &Replica, now: Time) -> bool {
-        let Some((by, period)) = self.of else {
+        let Some((replica_id, period)) = self.claimed_under else {
             return false;
         };
-        let is_same = by == replica.replica_id() || !holds!("reset-drops-leases");
-        let present = || self.budget.period(replica, now) == Some(period);
-        is_same && (present() || !holds!("lease-ends-with-period"))
+        let is_same = replica_id == replica.replica_id() || !holds!("reset-drops-leases");
+        let is_current = || self.budget.period(replica, now) == Some(period);
+        is_same && (is_current() || !holds!("lease-ends-with-period"))
     }
 
-    fn forget(&mut self, replica: &mut Replica) {
-        (self.of, self.units) = (None, 0);
+    fn invalidate(&mut self, replica: &mut Replica) {
+        (self.claimed_under, self.units) = (None, 0);
         if let Some(claim) = self.claim.take() {
             end_stage(replica, claim.stage);
             self.end(ClaimOutcome::Void);
@@ -479,6 +492,6 @@ fn end_stage(replica: &mut Replica, stage: Stage) {
     match stage {
         Stage::Confirm(confirm) => replica.end_confirm(confirm),
         Stage::Refresh(refresh, _) => replica.end_refresh(refresh),
-        Stage::Short(_) | Stage::Pause(_) => {}
+        Stage::Recheck(_) | Stage::Backoff(_) => {}
     }
 }

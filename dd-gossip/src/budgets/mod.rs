@@ -67,12 +67,12 @@ pub struct Budget {
 /// 2. The sequence number of the count.
 /// 3. The replica that performed the count.
 /// 4. Whether that replica has filled in the units.
-pub(crate) type Counted = (u64, u64, [u8; ReplicaId::LEN], bool);
+pub(crate) type StockPeriod = (u64, u64, [u8; ReplicaId::LEN], bool);
 
 /// The span in which units are valid. A lease from any other period is void.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Period {
-    Counted(Counted),
+    Stock(StockPeriod),
     Window(u64),
 }
 
@@ -83,7 +83,7 @@ impl Budget {
     /// forgotten how much of a rate limit was spent in the current window.
     pub fn left(&self, replica: &Replica, now: Time) -> Option<u64> {
         let period = self.period(replica, now)?;
-        Some(u64::try_from(self.rest(replica, period)).unwrap_or(0))
+        Some(u64::try_from(self.remaining(replica, period)).unwrap_or(0))
     }
 
     /// Returns the time until the current window ends and the units are replenished, or `None` for
@@ -92,8 +92,8 @@ impl Budget {
         let Supply::Every { millis, .. } = self.supply else {
             return None;
         };
-        let present = replica.members_wall(now)?;
-        Some(Duration::from_millis(millis - present % millis.max(1)))
+        let current = replica.members_wall(now)?;
+        Some(Duration::from_millis(millis - current % millis.max(1)))
     }
 
     /// Adds `units` to a stock. Returns `false` and adds nothing if it must be counted first.
@@ -118,41 +118,41 @@ impl Budget {
     fn period(&self, replica: &Replica, now: Time) -> Option<Period> {
         match self.supply {
             Supply::Stock => {
-                let counted = self.counted(replica)?;
-                let (known, .., is_open) = counted;
+                let stock_period = self.stock_period(replica)?;
+                let (known, .., is_open) = stock_period;
                 let gaps = replica.gaps().map_or(0, |(count, _)| count);
                 let is_void = known < gaps && holds!("memory-gap-closes-period");
-                (is_open && !is_void).then_some(Period::Counted(counted))
+                (is_open && !is_void).then_some(Period::Stock(stock_period))
             }
             Supply::Every {
                 millis, forgives, ..
             } => {
                 let window = |at: u64| at / millis.max(1);
-                let present = window(replica.members_wall(now)?);
+                let current = window(replica.members_wall(now)?);
                 // Clocks differ, so some nodes may already have been in the next window at the time
                 // of the gap.
-                let is_void = |at| present <= window(at).saturating_add(1);
+                let is_void = |at| current <= window(at).saturating_add(1);
                 let has_gap = || {
                     let gaps = replica.gaps();
                     gaps.is_some_and(|(count, at)| count > 0 && is_void(at))
                 };
-                (forgives || !has_gap()).then_some(Period::Window(present))
+                (forgives || !has_gap()).then_some(Period::Window(current))
             }
         }
     }
 
     /// Returns the stock's most recently started period.
-    fn counted(&self, replica: &Replica) -> Option<Counted> {
+    fn stock_period(&self, replica: &Replica) -> Option<StockPeriod> {
         // Cached because every spend needs it.
-        static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<MaxRegister<Counted>>);
+        static SHAPE: LazyLock<Shape> = LazyLock::new(Shape::of::<MaxRegister<StockPeriod>>);
         MaxRegister::view(replica.value(&self.key, &SHAPE)).get()
     }
 
     /// Returns the key of the counter for `period`.
     fn counter(&self, period: Period) -> Vec<u8> {
         let name = match period {
-            Period::Counted((gaps, count, by, _)) => {
-                format!("#{gaps}.{count}.{:x}", u128::from_be_bytes(by))
+            Period::Stock((gaps, count, replica_id, _)) => {
+                format!("#{gaps}.{count}.{:x}", u128::from_be_bytes(replica_id))
             }
             Period::Window(number) => format!("#{number}"),
         };
@@ -160,7 +160,7 @@ impl Budget {
     }
 
     /// Returns the number of unclaimed units, which is negative if the budget is oversubscribed.
-    fn rest(&self, replica: &Replica, period: Period) -> i128 {
+    fn remaining(&self, replica: &Replica, period: Period) -> i128 {
         let taken = replica.view::<PnCounter>(&self.counter(period)).value();
         match self.supply {
             Supply::Stock => taken,
@@ -185,12 +185,12 @@ impl Budget {
         };
         // Expire the counter two windows after this one ends, when no member's clock is still in
         // it.
-        let ends = millis.saturating_mul(number.saturating_add(3));
-        let present = replica.members_wall(now).unwrap_or(wall);
-        let ends = wall.saturating_add(ends.saturating_sub(present));
+        let expires_at = millis.saturating_mul(number.saturating_add(3));
+        let current = replica.members_wall(now).unwrap_or(wall);
+        let expires_at = wall.saturating_add(expires_at.saturating_sub(current));
         replica.transaction(now, wall, |tx| {
             tx.edit::<PnCounter>(&key).add(units);
-            tx.expire_at(&key, Some(ends));
+            tx.expire_at(&key, Some(expires_at));
             Ok(())
         })
     }

@@ -8,21 +8,21 @@ use crdt_core::{Context, holds};
 
 use crate::disk::error::{DiskError, OpenError};
 use crate::disk::reader::{DiskFile, ReadError, Restored, read};
-use crate::disk::record::{FORMAT, MAX_RECORD, Mark, Record};
+use crate::disk::record::{FORMAT, FileMarker, MAX_RECORD, Record};
 use crate::disk::snapshot::{DiskSnapshot, PersistedState};
 use crate::disk::storage::Storage;
 use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 
 /// File name suffixes for a complete file and for one that is still being written.
-const WHOLE: &str = ".dd";
-const PARTIAL: &str = ".new";
+const COMPLETE_SUFFIX: &str = ".dd";
+const PARTIAL_SUFFIX: &str = ".new";
 /// Name prefix for files that are unusable or may hold the only copy of some events.
-const ASIDE: &str = "aside-";
+const ASIDE_PREFIX: &str = "aside-";
 /// Bytes written between fsyncs of a base snapshot, to keep the final fsync short.
-const SYNC_EVERY: u64 = 8 * 1024 * 1024;
+const SYNC_INTERVAL_BYTES: u64 = 8 * 1024 * 1024;
 /// Compaction starts once the log exceeds both this many bytes and half the base snapshot's size.
-const MIN_COMMITS: u64 = 16 * 1024 * 1024;
+const MIN_LOG_SIZE: u64 = 16 * 1024 * 1024;
 
 /// A store's data files. All I/O is blocking.
 #[derive(Debug)]
@@ -34,12 +34,12 @@ pub struct DiskLog<F> {
     rng: Rng,
     /// The number of the next file.
     next: u64,
-    min_commits: u64,
+    min_log_size: u64,
     max_record: usize,
-    current: Option<Current>,
+    current: Option<ActiveFile>,
     /// A complete file whose rename reported an error but may have taken effect. It is retired when
     /// the next file is written, so that retries don't each leave a copy behind.
-    half_named: Option<Current>,
+    maybe_renamed: Option<ActiveFile>,
     /// Files that are wholly or partly unusable, or may hold the only copy of some events. They are
     /// renamed once a new file holds the state.
     to_set_aside: Vec<String>,
@@ -47,9 +47,9 @@ pub struct DiskLog<F> {
 
 /// The active data file.
 #[derive(Debug)]
-struct Current {
+struct ActiveFile {
     name: String,
-    mark: Mark,
+    mark: FileMarker,
     length: u64,
     /// The file length above which we compact.
     compact_at: u64,
@@ -58,10 +58,10 @@ struct Current {
     vote: Option<u64>,
     /// Forces the next commit to write a new file. Set when an append or fsync failed, or other
     /// files need to be set aside.
-    is_suspect: bool,
+    needs_rewrite: bool,
 }
 
-impl Current {
+impl ActiveFile {
     /// Returns true if `snapshot` has all events in the file, either because it is a later snapshot
     /// of the same replica or because its context includes them.
     fn is_contained_in(&self, snapshot: &DiskSnapshot) -> bool {
@@ -70,16 +70,16 @@ impl Current {
     }
 
     /// Returns true if a commit can bring the file up to date.
-    fn is_followed_by(&self, snapshot: &DiskSnapshot) -> bool {
-        !self.is_suspect && snapshot.follows(&self.kept)
+    fn can_append(&self, snapshot: &DiskSnapshot) -> bool {
+        !self.needs_rewrite && snapshot.follows(&self.kept)
     }
 }
 
-/// Returns true if `context` has all events of `former`. A seal marks more events as seen than it
+/// Returns true if `context` has all events of `previous`. A seal marks more events as seen than it
 /// actually sealed, so the two must also agree on the sealed events.
-fn has_all(context: &Context, former: &Context) -> bool {
-    former.is_subset(context)
-        && (!former.contradicts(context) || !holds!("unsealed-events-are-set-aside"))
+fn has_all(context: &Context, previous: &Context) -> bool {
+    previous.is_subset(context)
+        && (!previous.contradicts(context) || !holds!("unsealed-events-are-set-aside"))
 }
 
 /// A hook that lets the caller keep committing to the old file during a slow compaction.
@@ -143,12 +143,15 @@ impl<F: Storage> DiskLog<F> {
         let mut next = 1;
         for (name, length) in list {
             let number = |name: &str, end| name.strip_suffix(end)?.parse::<u64>().ok();
-            if let Some(number) = number(name.strip_prefix(ASIDE).unwrap_or(&name), WHOLE) {
+            if let Some(number) = number(
+                name.strip_prefix(ASIDE_PREFIX).unwrap_or(&name),
+                COMPLETE_SUFFIX,
+            ) {
                 next = next.max(number.saturating_add(1));
             }
-            if let Some(number) = number(&name, WHOLE) {
+            if let Some(number) = number(&name, COMPLETE_SUFFIX) {
                 found.push((number, name, length));
-            } else if number(&name, PARTIAL).is_some() {
+            } else if number(&name, PARTIAL_SUFFIX).is_some() {
                 partial.push(name);
             }
         }
@@ -160,10 +163,10 @@ impl<F: Storage> DiskLog<F> {
             node: node.clone(),
             rng: Rng::new(seed),
             next,
-            min_commits: MIN_COMMITS,
+            min_log_size: MIN_LOG_SIZE,
             max_record: MAX_RECORD,
             current: None,
-            half_named: None,
+            maybe_renamed: None,
             to_set_aside: Vec::new(),
         };
         let mut restored: Option<Restored> = None;
@@ -186,7 +189,7 @@ impl<F: Storage> DiskLog<F> {
             restored = restored.map(Restored::without_vote);
         }
         if let Some(current) = &mut log.current {
-            current.is_suspect = !log.to_set_aside.is_empty();
+            current.needs_rewrite = !log.to_set_aside.is_empty();
         }
         for name in partial {
             let removed = log.files.remove(&name);
@@ -206,7 +209,7 @@ impl<F: Storage> DiskLog<F> {
         length: u64,
         context: &Context,
     ) -> Result<bool, DiskError> {
-        match self.read_own(name, length) {
+        match self.read_local(name, length) {
             Ok(found) => {
                 let has_all = has_all(context, found.restored.keys.store().context());
                 Ok(has_all && !found.is_damaged)
@@ -216,10 +219,10 @@ impl<F: Storage> DiskLog<F> {
         }
     }
 
-    fn read_own(&mut self, name: &str, length: u64) -> Result<DiskFile, ReadError> {
+    fn read_local(&mut self, name: &str, length: u64) -> Result<DiskFile, ReadError> {
         let files = &mut self.files;
-        let whose = Some((&self.cluster, &self.node));
-        read(&mut |at, into| files.read(name, at, into), length, whose)
+        let owner = Some((&self.cluster, &self.node));
+        read(&mut |at, into| files.read(name, at, into), length, owner)
     }
 
     fn read(
@@ -241,7 +244,7 @@ impl<F: Storage> DiskLog<F> {
             let dropped = self.files.drop_cached(name);
             dropped.map_err(DiskError::of("reading a file anew"))?;
         }
-        let found = match self.read_own(name, length) {
+        let found = match self.read_local(name, length) {
             Ok(found) => found,
             Err(ReadError::Damaged(reason)) => {
                 notices.push(self.set_aside(name, reason));
@@ -276,12 +279,12 @@ impl<F: Storage> DiskLog<F> {
                 true => DiskNotice::DamagedTail { bytes },
                 false => DiskNotice::TornTail { bytes },
             });
-            let cut = self.files.truncate(name, found.end);
-            cut.map_err(DiskError::of("cutting a file"))?;
+            let truncated = self.files.truncate(name, found.end);
+            truncated.map_err(DiskError::of("cutting a file"))?;
             let synced = self.files.sync(name);
             synced.map_err(DiskError::of("syncing a file"))?;
         }
-        self.current = Some(Current {
+        self.current = Some(ActiveFile {
             name: name.to_owned(),
             mark: found.mark,
             length: found.end,
@@ -292,7 +295,7 @@ impl<F: Storage> DiskLog<F> {
                 leaps: None,
             },
             vote: found.vote,
-            is_suspect: false,
+            needs_rewrite: false,
         });
         Ok(Some(found.restored))
     }
@@ -326,7 +329,7 @@ impl<F: Storage> DiskLog<F> {
             let is_same = current.kept.context == *store.context();
             let votes = current.vote.is_some() || !snapshot.votes;
             let is_same = is_same && votes && current.kept.floor == *store.floor();
-            is_same && current.is_followed_by(snapshot)
+            is_same && current.can_append(snapshot)
         })
     }
 
@@ -344,8 +347,8 @@ impl<F: Storage> DiskLog<F> {
         let Some(at) = current.vote else {
             return Ok(());
         };
-        let cut = self.files.truncate(&current.name, at);
-        cut.map_err(DiskError::of("cutting a file"))?;
+        let truncated = self.files.truncate(&current.name, at);
+        truncated.map_err(DiskError::of("cutting a file"))?;
         let synced = self.files.sync(&current.name);
         synced.map_err(DiskError::of("syncing a file"))?;
         (current.length, current.vote) = (at, None);
@@ -360,7 +363,7 @@ impl<F: Storage> DiskLog<F> {
     /// Returns [`DiskError`] if the file's length can't be determined.
     pub fn check_file(&mut self) -> Result<bool, DiskError> {
         // The next commit writes a new file in place of a suspect one.
-        let Some(current) = self.current.take_if(|current| !current.is_suspect) else {
+        let Some(current) = self.current.take_if(|current| !current.needs_rewrite) else {
             return Ok(true);
         };
         let length = match self.files.length(&current.name) {
@@ -370,13 +373,13 @@ impl<F: Storage> DiskLog<F> {
                 return Err(DiskError::of("looking for a file")(error));
             }
         };
-        let is_whole = length == Some(current.length);
-        if is_whole {
+        let is_unchanged = length == Some(current.length);
+        if is_unchanged {
             self.current = Some(current);
         } else if length.is_some() {
             self.to_set_aside.push(current.name);
         }
-        Ok(is_whole)
+        Ok(is_unchanged)
     }
 
     /// Returns true if `snapshot` has all events that are on disk.
@@ -387,7 +390,7 @@ impl<F: Storage> DiskLog<F> {
 
     /// Sets the minimum log size in bytes for compaction. The default is 16 MiB.
     pub fn compact_from(&mut self, bytes: u64) {
-        self.min_commits = bytes;
+        self.min_log_size = bytes;
     }
 
     /// Sets the maximum size in bytes of one key in a file. The default and upper limit is 4 GiB.
@@ -396,7 +399,7 @@ impl<F: Storage> DiskLog<F> {
     }
 
     fn compact_at(&self, base: u64) -> u64 {
-        base + self.min_commits.max(base / 2)
+        base + self.min_log_size.max(base / 2)
     }
 
     /// Returns the size of the active file in bytes.
@@ -436,19 +439,24 @@ impl<F: Storage> DiskLog<F> {
     pub fn commit_with(
         &mut self,
         snapshot: &DiskSnapshot,
-        between: CompactionHook<'_>,
+        hook: CompactionHook<'_>,
     ) -> Result<PersistedState, DiskError> {
         let current = self.current.as_ref();
-        if !current.is_some_and(|current| current.is_followed_by(snapshot)) {
-            return self.write_base(snapshot, between);
+        if !current.is_some_and(|current| current.can_append(snapshot)) {
+            return self.write_snapshot_file(snapshot, hook);
         }
         if self.has(snapshot) {
             return Ok(self.kept());
         }
         let length = self.size();
         if current.is_some_and(|current| current.length > current.compact_at) {
-            match self.write_base(snapshot, between) {
-                Err(error) if self.current.as_ref().is_some_and(|file| !file.is_suspect) => {
+            match self.write_snapshot_file(snapshot, hook) {
+                Err(error)
+                    if self
+                        .current
+                        .as_ref()
+                        .is_some_and(|file| !file.needs_rewrite) =>
+                {
                     tracing::warn!(node = %self.node, %error, "the file is not compacted");
                     let later = self.compact_at(self.size());
                     if let Some(current) = &mut self.current {
@@ -464,27 +472,30 @@ impl<F: Storage> DiskLog<F> {
         }
         match &mut self.current {
             Some(current) => append(&mut self.files, current, snapshot, self.max_record),
-            None => self.write_base(snapshot, &mut |_| {}),
+            None => self.write_snapshot_file(snapshot, &mut |_| {}),
         }
     }
 
     /// Writes a new file, and removes the old one if the new one has all its events.
-    fn write_base(
+    fn write_snapshot_file(
         &mut self,
         snapshot: &DiskSnapshot,
-        between: CompactionHook<'_>,
+        hook: CompactionHook<'_>,
     ) -> Result<PersistedState, DiskError> {
         let number = format!("{:08}", self.next);
-        let (partial, name) = (format!("{number}{PARTIAL}"), format!("{number}{WHOLE}"));
+        let (partial, name) = (
+            format!("{number}{PARTIAL_SUFFIX}"),
+            format!("{number}{COMPLETE_SUFFIX}"),
+        );
         let mark = (self.rng.next() as u32).to_le_bytes();
         let header = Record::header(&self.cluster, &self.node);
         let mut newest = None;
         let (files, current, max) = (&mut self.files, &mut self.current, self.max_record);
         let mut step = |files: &mut dyn Storage| {
-            between(&mut |newer| {
+            hook(&mut |newer| {
                 let follows = newer.leaps == snapshot.leaps;
                 let current = current.as_mut().filter(|_| follows);
-                let current = current.filter(|current| current.is_followed_by(newer))?;
+                let current = current.filter(|current| current.can_append(newer))?;
                 let kept = append(files, current, newer, max).ok()?;
                 newest = Some(newer.clone());
                 Some(kept)
@@ -494,14 +505,14 @@ impl<F: Storage> DiskLog<F> {
         let mut written = write_file(files, &partial, begin, snapshot, &mut step);
         // Append the commits made in the meantime to the new file as a single commit.
         if let (Ok((length, vote)), Some(newest)) = (&mut written, &newest) {
-            let mut file = Current {
+            let mut file = ActiveFile {
                 name: partial.clone(),
                 mark,
                 length: *length,
                 compact_at: u64::MAX,
                 kept: snapshot.kept(),
                 vote: *vote,
-                is_suspect: false,
+                needs_rewrite: false,
             };
             match append(&mut self.files, &mut file, newest, max) {
                 Ok(_) => (*length, *vote) = (file.length, file.vote),
@@ -511,16 +522,16 @@ impl<F: Storage> DiskLog<F> {
         let snapshot = newest.as_ref().unwrap_or(snapshot);
         self.files.note_replaced(&snapshot.replaced);
         let named = written.and_then(|(length, vote)| {
-            let file = Current {
+            let file = ActiveFile {
                 name,
                 mark,
                 length,
                 compact_at: self.compact_at(length),
                 kept: snapshot.kept(),
                 vote,
-                is_suspect: false,
+                needs_rewrite: false,
             };
-            self.take_into_use(&partial, file, snapshot)
+            self.activate(&partial, file, snapshot)
         });
         // Skip this number even on failure: a failed rename may still have taken the name.
         self.next += 1;
@@ -530,55 +541,55 @@ impl<F: Storage> DiskLog<F> {
             }
             return Err(error);
         }
-        self.keep_aside();
+        self.rename_set_aside();
         Ok(snapshot.kept())
     }
 
     /// Renames a new file to its final name and retires the older files.
-    fn take_into_use(
+    fn activate(
         &mut self,
         partial: &str,
-        file: Current,
+        file: ActiveFile,
         snapshot: &DiskSnapshot,
     ) -> Result<(), DiskError> {
-        let former = match self.files.rename(partial, &file.name) {
-            Ok(()) => [self.current.replace(file), self.half_named.take()],
+        let previous = match self.files.rename(partial, &file.name) {
+            Ok(()) => [self.current.replace(file), self.maybe_renamed.take()],
             Err(error) => {
                 // The rename may have taken effect anyway. Recovery would then prefer the new file
                 // and miss any later commits to the old one.
                 if let Some(current) = &mut self.current {
-                    current.is_suspect = true;
+                    current.needs_rewrite = true;
                 }
-                if let Some(earlier) = self.half_named.replace(file) {
+                if let Some(earlier) = self.maybe_renamed.replace(file) {
                     self.retire(earlier, snapshot);
                 }
                 return Err(DiskError::of("renaming a file")(error));
             }
         };
-        for former in former.into_iter().flatten() {
-            self.retire(former, snapshot);
+        for previous in previous.into_iter().flatten() {
+            self.retire(previous, snapshot);
         }
         Ok(())
     }
 
     /// Removes the old file, or sets it aside if it has events that `snapshot` is missing.
-    fn retire(&mut self, former: Current, snapshot: &DiskSnapshot) {
+    fn retire(&mut self, previous: ActiveFile, snapshot: &DiskSnapshot) {
         // The file may hold the only copy of some writes.
-        if holds!("file-is-removed-only-if-superseded") && !former.is_contained_in(snapshot) {
-            self.to_set_aside.push(former.name);
-        } else if let Err(error) = self.files.remove(&former.name)
+        if holds!("file-is-removed-only-if-superseded") && !previous.is_contained_in(snapshot) {
+            self.to_set_aside.push(previous.name);
+        } else if let Err(error) = self.files.remove(&previous.name)
             && error.kind() != ErrorKind::NotFound
         {
             // The next start removes it.
-            tracing::warn!(node = %self.node, file = former.name, %error, "a former file stays");
+            tracing::warn!(node = %self.node, file = previous.name, %error, "a former file stays");
         }
     }
 
     /// Renames the files that may hold the only copy of some events.
-    fn keep_aside(&mut self) {
+    fn rename_set_aside(&mut self) {
         let (files, node) = (&mut self.files, &self.node);
         self.to_set_aside.retain(|name| {
-            let file = format!("{ASIDE}{name}");
+            let file = format!("{ASIDE_PREFIX}{name}");
             let renamed = files.rename(name, &file);
             match &renamed {
                 Ok(()) => tracing::warn!(%node, file, "a file that may have events found nowhere else is kept"),
@@ -593,7 +604,7 @@ impl<F: Storage> DiskLog<F> {
 /// Appends the changes that the file is missing, and fsyncs it.
 fn append(
     files: &mut dyn Storage,
-    current: &mut Current,
+    current: &mut ActiveFile,
     snapshot: &DiskSnapshot,
     max_record: usize,
 ) -> Result<PersistedState, DiskError> {
@@ -616,10 +627,10 @@ fn append(
         // After a failed fsync the data stays in the page cache and the next fsync succeeds, so a
         // restarted process would consider it durable. Truncate it away. If that fails too, the
         // next process finds out through `drop_cached`.
-        let is_sound = matches!(error, DiskError::Full | DiskError::TooLarge { .. });
-        let may_cut = holds!("failed-fsync-is-truncated") || is_sound;
-        let is_cut = may_cut && files.truncate(&current.name, before).is_ok();
-        current.is_suspect = !is_cut || !is_sound;
+        let is_intact = matches!(error, DiskError::Full | DiskError::TooLarge { .. });
+        let may_truncate = holds!("failed-fsync-is-truncated") || is_intact;
+        let is_truncated = may_truncate && files.truncate(&current.name, before).is_ok();
+        current.needs_rewrite = !is_truncated || !is_intact;
         return Err(error);
     }
     (current.length, current.vote) = (at, vote);
@@ -632,7 +643,7 @@ fn append(
 fn write_file(
     files: &mut dyn Storage,
     name: &str,
-    (mark, header, max_record): (Mark, &Record<'_>, usize),
+    (mark, header, max_record): (FileMarker, &Record<'_>, usize),
     snapshot: &DiskSnapshot,
     step: &mut dyn FnMut(&mut dyn Storage),
 ) -> Result<(u64, Option<u64>), DiskError> {
@@ -646,7 +657,7 @@ fn write_file(
         files
             .append(name, &bytes)
             .map_err(DiskError::of("writing a file"))?;
-        if at - synced > SYNC_EVERY {
+        if at - synced > SYNC_INTERVAL_BYTES {
             synced = at;
             files.sync(name).map_err(DiskError::of("syncing a file"))?;
         }

@@ -6,7 +6,7 @@ use crdt_core::codec::{DecodeError, Reader};
 use crdt_core::kernel::{DotStore, StoreParts, Unit};
 use crdt_core::{Context, Dot, Limits, Name, VersionVector};
 
-use crate::disk::record::{FORMAT, HEAD, Mark, Record, check, head};
+use crate::disk::record::{FORMAT, FileMarker, HEAD_LEN, Record, checksum_of, head};
 use crate::disk::snapshot::{DiskSnapshot, Leaps};
 use crate::disk::tail::Tail;
 use crate::keyspace::fingerprint::Hashes;
@@ -21,7 +21,7 @@ const LIMITS: Limits = Limits {
     depth: 1024,
 };
 /// Read size in bytes when scanning for valid records after an invalid one.
-const WINDOW: usize = 1024 * 1024;
+const SCAN_WINDOW: usize = 1024 * 1024;
 
 /// State recovered from disk, for [`Replica::resume`](crate::Replica::resume).
 #[derive(Debug)]
@@ -95,7 +95,7 @@ pub struct DiskFile {
     pub is_damaged: bool,
     /// The state at the last complete commit.
     pub restored: Restored,
-    pub(crate) mark: Mark,
+    pub(crate) mark: FileMarker,
     /// The end offset of the base snapshot.
     pub(crate) base: u64,
     /// The offset of the vote record after the last commit, if any.
@@ -213,27 +213,27 @@ struct Records<'f> {
     read: ReadAt<'f>,
     length: u64,
     at: u64,
-    mark: Option<Mark>,
+    mark: Option<FileMarker>,
 }
 
 impl Records<'_> {
     /// Returns the next record's kind and body, or `None` at the end or at an invalid record.
     fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
-        let mut bytes = [0; HEAD];
-        if (self.read)(self.at, &mut bytes)? < HEAD {
+        let mut bytes = [0; HEAD_LEN];
+        if (self.read)(self.at, &mut bytes)? < HEAD_LEN {
             return Ok(None);
         }
-        let Some((mark, length, sum)) = head(&bytes, self.mark) else {
+        let Some((mark, length, checksum)) = head(&bytes, self.mark) else {
             return Ok(None);
         };
-        let from = self.at + HEAD as u64;
+        let from = self.at + HEAD_LEN as u64;
         // Check before allocating, in case the length is corrupt.
         if length as u64 > self.length.saturating_sub(from) {
             return Ok(None);
         }
         let mut body = vec![0; length];
-        let whole = (self.read)(from, &mut body)? == length;
-        if !whole || check(mark, self.at, &body) != sum {
+        let is_complete = (self.read)(from, &mut body)? == length;
+        if !is_complete || checksum_of(mark, self.at, &body) != checksum {
             return Ok(None);
         }
         self.mark = Some(mark);
@@ -245,13 +245,13 @@ impl Records<'_> {
     ///
     /// Each commit is fsynced before the next starts, so this indicates damage. A single commit
     /// proves nothing, because a power loss can leave any part of it on disk.
-    fn has_more_behind(&mut self) -> io::Result<bool> {
+    fn has_later_commit(&mut self) -> io::Result<bool> {
         let Some(mark) = self.mark else {
             return Ok(false);
         };
-        let (wrong, mut at) = (self.at, self.at + 1);
+        let (invalid_at, mut at) = (self.at, self.at + 1);
         let (mut read_to, mut has_commit) = (at, false);
-        let mut window = vec![0; WINDOW];
+        let mut window = vec![0; SCAN_WINDOW];
         while at < self.length {
             let read = (self.read)(at, &mut window)?;
             for (offset, found) in window[..read].windows(mark.len()).enumerate() {
@@ -264,7 +264,7 @@ impl Records<'_> {
                     let record = Record::read(&body);
                     // A vote is written with its commit.
                     if has_commit && !matches!(record, Ok(Record::Vote)) {
-                        self.at = wrong;
+                        self.at = invalid_at;
                         return Ok(true);
                     }
                     has_commit |= matches!(record, Ok(Record::Commit { .. }));
@@ -274,13 +274,13 @@ impl Records<'_> {
             // Overlap the windows, because a mark may span two of them.
             at += read.saturating_sub(mark.len() - 1).max(1) as u64;
         }
-        self.at = wrong;
+        self.at = invalid_at;
         Ok(false)
     }
 }
 
 /// The end of a file's content.
-struct End {
+struct LastCommit {
     at: u64,
     context: Context,
     floor: VersionVector,
@@ -288,11 +288,11 @@ struct End {
     vote: Option<u64>,
 }
 
-/// Reads a file up to its last complete commit. `whose` is the expected cluster and node, if any.
+/// Reads a file up to its last complete commit. `owner` is the expected cluster and node, if any.
 pub(crate) fn read(
     read: ReadAt<'_>,
     length: u64,
-    whose: Option<(&ClusterId, &NodeId)>,
+    owner: Option<(&ClusterId, &NodeId)>,
 ) -> Result<DiskFile, ReadError> {
     let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
     let mut records = Records {
@@ -317,12 +317,12 @@ pub(crate) fn read(
     let (Ok(cluster), Ok(node)) = (cluster, node) else {
         return Err(damaged(&"its header names no node"));
     };
-    if whose.is_some_and(|own| own != (&cluster, &node)) {
+    if owner.is_some_and(|own| own != (&cluster, &node)) {
         return Err(ReadError::Other { cluster, node });
     }
     let begin = records.at;
     // Find the last commit first, so that replay can skip tombstones that were collected by then.
-    let (mut end, mut base): (Option<End>, _) = (None, 0);
+    let (mut end, mut base): (Option<LastCommit>, _) = (None, 0);
     let mut before = begin;
     while let Some(bytes) = records.next()? {
         let at = records.at;
@@ -333,7 +333,7 @@ pub(crate) fn read(
                 fingerprint,
             } => {
                 base = if base == 0 { at } else { base };
-                end = Some(End {
+                end = Some(LastCommit {
                     at,
                     context,
                     floor,
@@ -350,7 +350,7 @@ pub(crate) fn read(
         }
         before = at;
     }
-    let is_damaged = records.has_more_behind()?;
+    let is_damaged = records.has_later_commit()?;
     let mut end = end.ok_or_else(|| damaged(&"its base is not whole"))?;
     let mut tail = Tail {
         read: &mut *records.read,
@@ -388,7 +388,7 @@ pub(crate) fn read(
     })
 }
 
-fn replay(records: &mut Records<'_>, end: &End) -> Result<DotStore, ReadError> {
+fn replay(records: &mut Records<'_>, end: &LastCommit) -> Result<DotStore, ReadError> {
     let damaged = |what: &dyn std::fmt::Display| ReadError::Damaged(what.to_string());
     let (mut parts, mut store): (Option<StoreParts>, Option<DotStore>) = (None, None);
     let mut commit = Unit::default();

@@ -33,7 +33,7 @@ pub(crate) const MAX_RECORD: usize = u32::MAX as usize;
 /// The format that this version writes, and the newest that it can read.
 pub(crate) const FORMAT: u64 = 1;
 /// Size in bytes of a record's head: mark, length and checksum.
-pub(crate) const HEAD: usize = 16;
+pub(crate) const HEAD_LEN: usize = 16;
 
 const HEADER: u8 = 1;
 const BEGIN: u8 = 2;
@@ -43,7 +43,7 @@ const COMMIT: u8 = 5;
 const VOTE: u8 = 6;
 
 /// Random bytes repeated in every record of a file, to distinguish records from other files.
-pub(crate) type Mark = [u8; 4];
+pub(crate) type FileMarker = [u8; 4];
 
 /// The content of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,14 +83,19 @@ impl Record<'_> {
     ///
     /// Fails if it exceeds `max`, which is [`MAX_RECORD`] except in tests. Otherwise an unreadable
     /// file would replace an intact one.
-    pub(crate) fn to_bytes(&self, mark: Mark, at: u64, max: usize) -> Result<Vec<u8>, DiskError> {
+    pub(crate) fn to_bytes(
+        &self,
+        mark: FileMarker,
+        at: u64,
+        max: usize,
+    ) -> Result<Vec<u8>, DiskError> {
         /// Typical size in bytes of a commit record in a small cluster.
-        const USUAL: usize = 256;
+        const TYPICAL_SIZE: usize = 256;
         let mut w = Writer::with_room(match self {
-            Self::Part(bytes) | Self::Unit(bytes) => HEAD + 1 + bytes.len(),
-            _ => USUAL,
+            Self::Part(bytes) | Self::Unit(bytes) => HEAD_LEN + 1 + bytes.len(),
+            _ => TYPICAL_SIZE,
         });
-        w.raw(&[0; HEAD]);
+        w.raw(&[0; HEAD_LEN]);
         match self {
             Self::Header {
                 format,
@@ -125,17 +130,17 @@ impl Record<'_> {
             Self::Vote => w.byte(VOTE),
         }
         let mut out = w.finish();
-        let (head, body) = out.split_at_mut(HEAD);
+        let (head, body) = out.split_at_mut(HEAD_LEN);
         let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= max);
         let Some(length) = length else {
             let bytes = body.len();
             return Err(DiskError::TooLarge { bytes, max });
         };
-        let (own, rest) = head.split_at_mut(mark.len());
-        own.copy_from_slice(&mark);
-        let (own, rest) = rest.split_at_mut(size_of_val(&length));
-        own.copy_from_slice(&length.to_le_bytes());
-        rest.copy_from_slice(&check(mark, at, body).to_le_bytes());
+        let (field, rest) = head.split_at_mut(mark.len());
+        field.copy_from_slice(&mark);
+        let (field, rest) = rest.split_at_mut(size_of_val(&length));
+        field.copy_from_slice(&length.to_le_bytes());
+        rest.copy_from_slice(&checksum_of(mark, at, body).to_le_bytes());
         Ok(out)
     }
 
@@ -187,15 +192,18 @@ impl Record<'_> {
 
 /// Parses a record's head into mark, length and checksum. Returns `None` if the mark differs from
 /// `mark` or the length is zero.
-pub(crate) fn head(bytes: &[u8; HEAD], mark: Option<Mark>) -> Option<(Mark, usize, u64)> {
-    let [a, b, c, d, l0, l1, l2, l3, check @ ..] = *bytes;
+pub(crate) fn head(
+    bytes: &[u8; HEAD_LEN],
+    mark: Option<FileMarker>,
+) -> Option<(FileMarker, usize, u64)> {
+    let [a, b, c, d, l0, l1, l2, l3, checksum @ ..] = *bytes;
     let found = [a, b, c, d];
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
     let fits = mark.is_none_or(|mark| mark == found) && length > 0;
-    fits.then_some((found, length, u64::from_le_bytes(check)))
+    fits.then_some((found, length, u64::from_le_bytes(checksum)))
 }
 
 /// Computes the checksum of the kind and body of the record at offset `at`.
-pub(crate) fn check(mark: Mark, at: u64, body: &[u8]) -> u64 {
+pub(crate) fn checksum_of(mark: FileMarker, at: u64, body: &[u8]) -> u64 {
     xxh3_64_with_seed(body, (u64::from(u32::from_le_bytes(mark)) << 32) ^ at)
 }

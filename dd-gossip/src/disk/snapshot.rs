@@ -11,9 +11,9 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::sync::missing_events::MissingEvents;
 
 /// Approximate size in bytes of one part of a snapshot file.
-const PART: usize = 1024 * 1024;
+const PART_SIZE: usize = 1024 * 1024;
 /// Approximate size in bytes of one unit of a commit.
-const UNIT: usize = 48 * 1024;
+const UNIT_SIZE: usize = 48 * 1024;
 
 /// A replica's complete state at one point in time. Taking one is O(1).
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ impl DiskSnapshot {
         let mut next = Some(NextPart::default());
         while let Some(part) = next {
             let mut w = Writer::new();
-            next = store.encode_part(&part, PART, &mut w);
+            next = store.encode_part(&part, PART_SIZE, &mut w);
             write(&Record::Part(&w.finish()))?;
         }
         self.end(write)
@@ -111,8 +111,8 @@ impl DiskSnapshot {
     ) -> Result<(), E> {
         let atomic_groups = self.snapshot.store.atomic_groups_lacked_by(kept);
         let atomic_groups: VecDeque<_> = atomic_groups.cloned().collect();
-        let mut walk = MissingEvents::of_newest(atomic_groups, &self.snapshot.store, kept);
-        while let Some(unit) = walk.pieces(&self.snapshot, kept, UNIT) {
+        let mut walk = MissingEvents::for_newest(atomic_groups, &self.snapshot.store, kept);
+        while let Some(unit) = walk.pieces(&self.snapshot, kept, UNIT_SIZE) {
             if !unit.is_empty() {
                 let mut w = Writer::with_room(unit.weight());
                 unit.encode(&mut w);

@@ -8,17 +8,17 @@
 use std::io;
 
 use crate::disk::reader::ReadAt;
-use crate::disk::record::{HEAD, Mark, check, head};
+use crate::disk::record::{FileMarker, HEAD_LEN, checksum_of, head};
 
 /// The smallest unit that a disk writes, in bytes.
 const SECTOR: u64 = 512;
 /// Length of a vote record in bytes. It is the only record without a body.
-const VOTE_LENGTH: usize = HEAD + 1;
+const VOTE_LENGTH: usize = HEAD_LEN + 1;
 
 /// The part of a data file from its first unreadable record to its end.
 pub(super) struct Tail<'f> {
     pub(super) read: ReadAt<'f>,
-    pub(super) mark: Mark,
+    pub(super) mark: FileMarker,
     pub(super) start: u64,
     pub(super) end: u64,
 }
@@ -38,11 +38,11 @@ impl Tail<'_> {
     fn stops_early(&mut self) -> io::Result<bool> {
         let mut at = self.start;
         while at + VOTE_LENGTH as u64 <= self.end {
-            let mut bytes = [0; HEAD];
+            let mut bytes = [0; HEAD_LEN];
             (self.read)(at, &mut bytes)?;
             match head(&bytes, Some(self.mark)) {
-                Some((_, length, _)) if HEAD + length > VOTE_LENGTH => {
-                    at += HEAD as u64 + length as u64;
+                Some((_, length, _)) if HEAD_LEN + length > VOTE_LENGTH => {
+                    at += HEAD_LEN as u64 + length as u64;
                 }
                 _ => return Ok(false),
             }
@@ -55,7 +55,7 @@ impl Tail<'_> {
         let mut bytes = [0; VOTE_LENGTH];
         (self.read)(at, &mut bytes)?;
         let [header @ .., kind] = bytes;
-        let is_valid = |(mark, _, sum)| check(mark, at, &[kind]) == sum;
+        let is_valid = |(mark, _, sum)| checksum_of(mark, at, &[kind]) == sum;
         Ok(at >= self.start && head(&header, Some(self.mark)).is_some_and(is_valid))
     }
 

@@ -9,7 +9,7 @@ use crdt_core::Name;
 const MAX_CHANGED: usize = 65_536;
 
 /// Buffer capacity, in entries, that is retained after the changes are taken.
-const ROOM: usize = 64;
+const RETAINED_CAPACITY: usize = 64;
 
 /// A set of changed keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(crate) struct Changes {
 
 impl Changes {
     /// Records one change to `key`.
-    pub(crate) fn note(&mut self, key: Name) {
+    pub(crate) fn record(&mut self, key: Name) {
         if self.all {
             return;
         }
@@ -40,7 +40,7 @@ impl Changes {
             _ => self.keys.push((key, 1)),
         }
         if self.keys.len() > MAX_CHANGED {
-            self.put_together();
+            self.compact();
         }
     }
 
@@ -48,25 +48,25 @@ impl Changes {
         !self.all && self.keys.is_empty()
     }
 
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.all = false;
         self.keys.clear();
-        self.keys.shrink_to(ROOM);
+        self.keys.shrink_to(RETAINED_CAPACITY);
     }
 
     pub(crate) fn take(&mut self) -> Changed {
         if std::mem::take(&mut self.all) {
             return Changed::All;
         }
-        self.add_up();
-        // `add_up` sorted the keys, which makes building the map faster.
+        self.merge_duplicates();
+        // `merge_duplicates` sorted the keys, which makes building the map faster.
         let keys = self.keys.drain(..).collect();
-        self.keys.shrink_to(ROOM);
+        self.keys.shrink_to(RETAINED_CAPACITY);
         Changed::Keys(keys)
     }
 
     /// Sorts the entries and merges those with the same key, summing their counts.
-    fn add_up(&mut self) {
+    fn merge_duplicates(&mut self) {
         self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         self.keys.dedup_by(|(key, count), (before, sum)| {
             let same = key == before;
@@ -76,8 +76,8 @@ impl Changes {
     }
 
     /// Compacts the buffer. If that frees less than half of it, marks all keys as changed.
-    fn put_together(&mut self) {
-        self.add_up();
+    fn compact(&mut self) {
+        self.merge_duplicates();
         if self.keys.len() > MAX_CHANGED / 2 {
             self.all = true;
             self.keys = Vec::new();
@@ -99,11 +99,11 @@ mod tests {
         assert!(changes.is_empty());
         // Far more changes than the buffer holds, but only a few distinct keys.
         for n in 0..4 * MAX_CHANGED {
-            changes.note(key(n % 3));
+            changes.record(key(n % 3));
             assert!(changes.keys.len() <= MAX_CHANGED);
         }
-        changes.note(key(9));
-        changes.note(key(9));
+        changes.record(key(9));
+        changes.record(key(9));
         let Changed::Keys(keys) = changes.take() else {
             panic!("there are four");
         };
@@ -116,12 +116,12 @@ mod tests {
     #[test]
     fn of_too_many_all_are_said_to_have_changed_until_that_was_asked() {
         let mut changes = Changes::default();
-        (0..=MAX_CHANGED).for_each(|n| changes.note(key(n)));
-        changes.note(key(0));
+        (0..=MAX_CHANGED).for_each(|n| changes.record(key(n)));
+        changes.record(key(0));
         assert!(!changes.is_empty() && changes.keys.capacity() == 0);
         assert_eq!(changes.take(), Changed::All);
         assert!(changes.is_empty());
-        (0..MAX_CHANGED).for_each(|n| changes.note(key(n)));
+        (0..MAX_CHANGED).for_each(|n| changes.record(key(n)));
         assert!(matches!(changes.take(), Changed::Keys(keys) if keys.len() == MAX_CHANGED));
         assert!(changes.keys.capacity() <= 64);
     }

@@ -12,7 +12,7 @@ use std::ops::Bound;
 use crdt_core::{Context, Dot, Group, Measure, ReplicaId, Seqs};
 
 use crate::keyspace::event_sums::{EventSums, Sums};
-use crate::keyspace::live_events::{LiveEvents, Numbers};
+use crate::keyspace::live_events::{LiveEvents, LiveSeqs};
 use crate::rng::{mix, unmix};
 
 pub(crate) use codec::{decode, encode};
@@ -21,14 +21,14 @@ pub(crate) use codec::{decode, encode};
 pub(crate) const MAX_COMPARED: usize = 4096;
 
 /// Maximum number of origins to test for being the source of a single differing event in a range.
-const MAX_TRIED: usize = 64;
+const MAX_CANDIDATE_ORIGINS: usize = 64;
 
 /// Maximum number of live events per request to search for a pair of differing events.
-pub(crate) const MAX_PAIRED: u64 = 1 << 18;
+pub(crate) const MAX_PAIR_SEARCH: u64 = 1 << 18;
 
 /// Threshold for summing events individually instead of by range: we do so if the seen sequence
-/// numbers have more than one gap per `MANY_GAPS` live events.
-const MANY_GAPS: u64 = 16;
+/// numbers have more than one gap per `EVENTS_PER_GAP` live events.
+const EVENTS_PER_GAP: u64 = 16;
 
 /// The half-open range of events `first..end`, ordered by origin and then by sequence number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,11 +39,11 @@ pub(crate) struct Range {
 
 /// The fingerprint of a range: a sum over the hashes of its live events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Print(Sums);
+pub(crate) struct RangeFingerprint(Sums);
 
 /// The result of comparing a peer's range fingerprint with our live events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum RangeDiff {
     /// The peer has the same live events.
     Same,
     /// The peer has the same live events except for these one or two, given in ascending order.
@@ -69,7 +69,7 @@ impl Range {
     }
 
     /// Returns the half-open range of sequence numbers that this range covers for `origin`.
-    fn of(&self, origin: ReplicaId) -> (u64, u64) {
+    fn bounds_for(&self, origin: ReplicaId) -> (u64, u64) {
         let from = if origin == self.first.replica {
             self.first.seq
         } else {
@@ -88,108 +88,111 @@ impl Range {
     fn live<'a>(
         &self,
         index: &'a LiveEvents,
-    ) -> impl Iterator<Item = (ReplicaId, &'a Numbers, (u64, u64))> {
+    ) -> impl Iterator<Item = (ReplicaId, &'a LiveSeqs, (u64, u64))> {
         let range = *self;
         let origins = index.from(self.first.replica);
         let origins = origins.take_while(move |(origin, _)| *origin <= range.end.replica);
-        origins.map(move |(origin, places)| (origin, places, range.of(origin)))
+        origins.map(move |(origin, live_seqs)| (origin, live_seqs, range.bounds_for(origin)))
     }
 
     /// Computes the fingerprint of the live events in this range that `seen` contains.
     ///
     /// Two fingerprints are equal exactly if the live events and their cuts are equal, apart from a
     /// collision probability of 2^-64.
-    pub(crate) fn print(&self, index: &LiveEvents, seen: &Context) -> Print {
-        let mut print = Print::default();
-        for (origin, places, numbers) in self.live(index) {
+    pub(crate) fn fingerprint(&self, index: &LiveEvents, seen: &Context) -> RangeFingerprint {
+        let mut fingerprint = RangeFingerprint::default();
+        for (origin, live_seqs, bounds) in self.live(index) {
             let seqs = seen.get(origin);
             let gaps = seqs.map_or(0, Seqs::gaps) as u64;
-            let census = if gaps * MANY_GAPS > of_numbers(places, numbers).count {
-                one_by_one(index, (origin, places), seqs, numbers)
+            let total = if gaps * EVENTS_PER_GAP > sum_between(live_seqs, bounds).count {
+                sum_by_event(index, (origin, live_seqs), seqs, bounds)
             } else {
-                by_sums(index, (origin, places), seqs, numbers)
+                sum_by_range(index, (origin, live_seqs), seqs, bounds)
             };
-            print.0 = print.0.plus(Key::of(origin).times(census.sums));
+            fingerprint.0 = fingerprint
+                .0
+                .plus(Multiplier::for_origin(origin).times(total.sums));
         }
-        print
+        fingerprint
     }
 
-    /// Compares the peer's fingerprint `print` of this range with ours. `seen` is the peer's
+    /// Compares the peer's fingerprint `fingerprint` of this range with ours. `seen` is the peer's
     /// context and `here` is the local one.
     ///
     /// A verdict that names one differing event is wrong with probability 2^-96 per candidate. The
     /// candidates are the locally live events and, for unsealed origins, the dead ones. A verdict
     /// that names two events has the same error probability per pair of live events.
     ///
-    /// Only origins with live events are considered. The search for pairs examines at most `looks`
-    /// live events, and subtracts the number that it examined from `looks`.
-    pub(crate) fn judge(
+    /// Only origins with live events are considered. The search for pairs examines at most `budget`
+    /// live events, and subtracts the number that it examined from `budget`.
+    pub(crate) fn diff(
         &self,
         index: &LiveEvents,
         here: &Context,
         seen: &Context,
-        print: Print,
-        looks: &mut u64,
-    ) -> Verdict {
-        let own = self.print(index, seen);
-        if own == print {
-            return Verdict::Same;
+        fingerprint: RangeFingerprint,
+        budget: &mut u64,
+    ) -> RangeDiff {
+        let local = self.fingerprint(index, seen);
+        if local == fingerprint {
+            return RangeDiff::Same;
         }
-        let differs = own.0.minus(print.0);
-        for (origin, places, numbers) in self.live(index).take(MAX_TRIED) {
-            let undone = Key::of(origin).inverse();
+        let differs = local.0.minus(fingerprint.0);
+        for (origin, live_seqs, bounds) in self.live(index).take(MAX_CANDIDATE_ORIGINS) {
+            let inverse = Multiplier::for_origin(origin).inverse();
             let known = |more: Sums| {
-                let sums = undone.times(more);
+                let sums = inverse.times(more);
                 let dot = Dot::new(origin, unmix(sums.hashes));
                 let is_one = sums == Sums::of(sums.hashes);
                 (is_one && self.contains(dot) && here.contains(dot)).then_some(dot)
             };
             let is_live = |dot: &Dot| index.contains(*dot);
             if let Some(dot) = known(differs).filter(is_live) {
-                return Verdict::Without(dot, None);
+                return RangeDiff::Without(dot, None);
             }
             // Skip sealed origins: all their sequence numbers count as seen, so there would be too
             // many candidates.
-            let one_more = known(print.0.minus(own.0)).filter(|_| !here.is_sealed(origin));
+            let one_more = known(fingerprint.0.minus(local.0)).filter(|_| !here.is_sealed(origin));
             if one_more.is_some_and(|dot| !is_live(&dot)) {
-                return Verdict::OneMore;
+                return RangeDiff::OneMore;
             }
-            let count = of_numbers(places, numbers).count;
-            if let Some(left) = looks.checked_sub(count) {
-                *looks = left;
-                if let Some((one, two)) = two_of(undone.times(differs), places, numbers) {
-                    return Verdict::Without(Dot::new(origin, one), Some(Dot::new(origin, two)));
+            let count = sum_between(live_seqs, bounds).count;
+            if let Some(left) = budget.checked_sub(count) {
+                *budget = left;
+                if let Some((one, two)) = find_pair(inverse.times(differs), live_seqs, bounds) {
+                    return RangeDiff::Without(Dot::new(origin, one), Some(Dot::new(origin, two)));
                 }
             }
         }
-        Verdict::Differs
+        RangeDiff::Differs
     }
 
     /// Returns the parts of this range before and after `dot`, which must lie within it.
     fn around(&self, dot: Dot) -> [Self; 2] {
-        let behind = Dot::new(dot.replica, dot.seq + 1);
+        let after = Dot::new(dot.replica, dot.seq + 1);
         [
             Self { end: dot, ..*self },
             Self {
-                first: behind,
+                first: after,
                 ..*self
             },
         ]
     }
 
-    /// Like [`keep`](Self::keep), but skips the events in `gone`, which must be in ascending order.
+    /// Like [`keep`](Self::keep), but skips the events in `removed`, which must be in ascending
+    /// order.
     pub(crate) fn keep_without(
         &self,
-        gone: impl IntoIterator<Item = Dot>,
+        removed: impl IntoIterator<Item = Dot>,
         index: &LiveEvents,
         seen: &Context,
         kept: &mut Context,
     ) {
         let mut rest = *self;
-        for dot in gone {
-            let [before, behind] = rest.around(dot);
+        for dot in removed {
+            let [before, after] = rest.around(dot);
             before.keep(index, seen, kept);
-            rest = behind;
+            rest = after;
         }
         rest.keep(index, seen, kept);
     }
@@ -197,12 +200,12 @@ impl Range {
     /// Estimates the cost of listing the live events in this range, as the number of runs of
     /// consecutive sequence numbers. Only origins that appear in `seen` count.
     pub(crate) fn weight(&self, index: &LiveEvents, seen: &Context) -> u64 {
-        let runs = |(origin, places, numbers): (_, &Numbers, _)| {
+        let runs = |(origin, live_seqs, bounds): (_, &LiveSeqs, _)| {
             seen.get(origin)?;
-            let count = of_numbers(places, numbers).count;
-            let before = places.sum_below(numbers.0).count;
-            let first = places.nth(before)?;
-            let last = places.nth((before + count).checked_sub(1)?)?;
+            let count = sum_between(live_seqs, bounds).count;
+            let before = live_seqs.sum_below(bounds.0).count;
+            let first = live_seqs.nth(before)?;
+            let last = live_seqs.nth((before + count).checked_sub(1)?)?;
             // If most events are live, use the dead ones as the bound: each ends at most one run.
             (count > 0).then(|| count.min(last - first + 2 - count))
         };
@@ -213,17 +216,17 @@ impl Range {
     pub(crate) fn split(&self, index: &LiveEvents, parts: u64) -> Vec<Self> {
         let count: u64 = self
             .live(index)
-            .map(|(_, places, numbers)| of_numbers(places, numbers).count)
+            .map(|(_, live_seqs, bounds)| sum_between(live_seqs, bounds).count)
             .sum();
         let step = count.div_ceil(parts.max(1)).max(1);
         let (mut out, mut first) = (Vec::new(), self.first);
         let (mut before, mut next) = (0, step);
-        for (origin, places, numbers) in self.live(index) {
-            let here = of_numbers(places, numbers).count;
-            let skipped = places.sum_below(numbers.0).count;
+        for (origin, live_seqs, bounds) in self.live(index) {
+            let here = sum_between(live_seqs, bounds).count;
+            let skipped = live_seqs.sum_below(bounds.0).count;
             while next < count && next < before + here {
                 let nth = skipped + (next - before);
-                let Some(seq) = places.nth(nth) else {
+                let Some(seq) = live_seqs.nth(nth) else {
                     break;
                 };
                 let end = Dot::new(origin, seq);
@@ -243,9 +246,9 @@ impl Range {
             first: from.max(self.first),
             ..*self
         };
-        rest.live(index).find_map(|(origin, places, numbers)| {
-            clipped(seen.get(origin), numbers).find_map(|(from, to)| {
-                let seq = places.from(from).next()?;
+        rest.live(index).find_map(|(origin, live_seqs, bounds)| {
+            clipped(seen.get(origin), bounds).find_map(|(from, to)| {
+                let seq = live_seqs.from(from).next()?;
                 (seq < to).then(|| Dot::new(origin, seq))
             })
         })
@@ -253,8 +256,8 @@ impl Range {
 
     /// Adds to `kept` the events of `seen` in this range, for all origins that have live events.
     pub(crate) fn keep(&self, index: &LiveEvents, seen: &Context, kept: &mut Context) {
-        for (origin, _, numbers) in self.live(index) {
-            for (from, to) in clipped(seen.get(origin), numbers) {
+        for (origin, _, bounds) in self.live(index) {
+            for (from, to) in clipped(seen.get(origin), bounds) {
                 kept.insert_range(origin, from, to - 1);
             }
         }
@@ -263,10 +266,10 @@ impl Range {
 
 /// A per-origin multiplier for the sums in a fingerprint. It is odd, so that the multiplication can
 /// be inverted.
-struct Key(u64);
+struct Multiplier(u64);
 
-impl Key {
-    fn of(origin: ReplicaId) -> Self {
+impl Multiplier {
+    fn for_origin(origin: ReplicaId) -> Self {
         let id = u128::from_be_bytes(origin.to_bytes());
         Self(mix(mix((id >> 64) as u64) ^ id as u64) | 1)
     }
@@ -288,37 +291,37 @@ impl Key {
     }
 }
 
-/// Sums the live events of `origin` that are in both `numbers` and `seqs`, including their cuts.
+/// Sums the live events of `origin` that are in both `bounds` and `seqs`, including their cuts.
 /// Takes O(log n) per range of `seqs`.
-fn by_sums(
+fn sum_by_range(
     index: &LiveEvents,
-    (origin, places): (ReplicaId, &Numbers),
+    (origin, live_seqs): (ReplicaId, &LiveSeqs),
     seqs: Option<&Seqs>,
-    numbers: (u64, u64),
+    bounds: (u64, u64),
 ) -> EventSums {
     let at = |seq| (Dot::new(origin, seq), 0);
-    let (mut census, cuts) = (EventSums::default(), index.cuts());
-    for (from, to) in clipped(seqs, numbers) {
+    let (mut total, cuts) = (EventSums::default(), index.cuts());
+    for (from, to) in clipped(seqs, bounds) {
         let cut = cuts.sum_below(&at(to)).minus(cuts.sum_below(&at(from)));
-        census = census.plus(of_numbers(places, (from, to)));
-        census.sums = census.sums.plus(cut.sums);
+        total = total.plus(sum_between(live_seqs, (from, to)));
+        total.sums = total.sums.plus(cut.sums);
     }
-    census
+    total
 }
 
-/// Computes the same result as [`by_sums`], with one cheap step per event and per range.
-fn one_by_one(
+/// Computes the same result as [`sum_by_range`], with one cheap step per event and per range.
+fn sum_by_event(
     index: &LiveEvents,
-    (origin, places): (ReplicaId, &Numbers),
+    (origin, live_seqs): (ReplicaId, &LiveSeqs),
     seqs: Option<&Seqs>,
     (first, end): (u64, u64),
 ) -> EventSums {
     let mut ranges = clipped(seqs, (first, end)).peekable();
-    let mut census = EventSums::default();
-    for seq in places.from(first).take_while(|seq| *seq < end) {
+    let mut total = EventSums::default();
+    for seq in live_seqs.from(first).take_while(|seq| *seq < end) {
         while ranges.next_if(|(_, to)| *to <= seq).is_some() {}
         if ranges.peek().is_some_and(|(from, _)| *from <= seq) {
-            census = census.plus(EventSums::of_event(seq));
+            total = total.plus(EventSums::of_event(seq));
         }
     }
     let from = (Dot::new(origin, first), 0);
@@ -326,30 +329,30 @@ fn one_by_one(
     let here = cuts.take_while(|((dot, _), _)| dot.replica == origin && dot.seq < end);
     let seen = here.filter(|((dot, _), _)| seqs.is_some_and(|seqs| seqs.contains(dot.seq)));
     let sums = seen.map(|(cut, _)| <EventSums as Measure<(Dot, u64), ()>>::of(cut, &()).sums);
-    census.sums = sums.fold(census.sums, Sums::plus);
-    census
+    total.sums = sums.fold(total.sums, Sums::plus);
+    total
 }
 
 /// Finds two live events that add up to `sums` and returns their sequence numbers in ascending
 /// order. One pass is enough, because each candidate determines its partner.
-fn two_of(sums: Sums, places: &Numbers, (from, to): (u64, u64)) -> Option<(u64, u64)> {
+fn find_pair(sums: Sums, live_seqs: &LiveSeqs, (from, to): (u64, u64)) -> Option<(u64, u64)> {
     let other = |one: u64| unmix(sums.hashes.wrapping_sub(mix(one)));
     let are_two = |one: u64, two: u64| {
         let both = Sums::of(mix(one)).plus(Sums::of(mix(two)));
-        both == sums && places.contains(two)
+        both == sums && live_seqs.contains(two)
     };
-    let one = places.find((from, to), |one| {
+    let one = live_seqs.find((from, to), |one| {
         let two = other(one);
         one < two && two < to && are_two(one, two)
     })?;
     Some((one, other(one)))
 }
 
-fn of_numbers(places: &Numbers, (from, to): (u64, u64)) -> EventSums {
+fn sum_between(live_seqs: &LiveSeqs, (from, to): (u64, u64)) -> EventSums {
     if from >= to {
         return EventSums::default();
     }
-    places.sum_below(to).minus(places.sum_below(from))
+    live_seqs.sum_below(to).minus(live_seqs.sum_below(from))
 }
 
 /// Returns the ranges of `seqs` clipped to `from..to`, as half-open ranges.
@@ -365,12 +368,12 @@ fn clipped(seqs: Option<&Seqs>, (from, to): (u64, u64)) -> impl Iterator<Item = 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::live_events::tests::{Events, live as gathered};
+    use crate::keyspace::live_events::tests::{Events, live as build_index};
     use crate::rng::Rng;
     use crdt_core::codec::{Reader, Writer};
 
     /// Makes about `share` percent of the first 200 events of three origins live.
-    fn some(rng: &mut Rng, share: usize) -> Events {
+    fn random_events(rng: &mut Rng, share: usize) -> Events {
         let mut events = Events::new();
         for origin in 1..=3 {
             for seq in 1..=200 {
@@ -407,14 +410,14 @@ mod tests {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let share = [3, 50, 97][rng.below(3)];
-            let (events, seen) = (some(&mut rng, share), seen(&mut rng));
+            let (events, seen) = (random_events(&mut rng, share), seen(&mut rng));
             let mut other = events.clone();
-            let gone = Dot::new(
+            let removed = Dot::new(
                 ReplicaId::new(1 + rng.below(3) as u64, 7),
                 1 + rng.below(200) as u64,
             );
-            other.remove(&gone);
-            let [index, other] = [events, other].map(|events| gathered(&events));
+            other.remove(&removed);
+            let [index, other] = [events, other].map(|events| build_index(&events));
             let parts = Range::ALL.split(&index, 16);
             assert!(parts.len() <= 16, "{}", parts.len());
             assert_eq!(
@@ -434,8 +437,11 @@ mod tests {
             assert!(all.iter().all(|dot| seen.contains(*dot)));
             for part in parts {
                 let same = live(part, &index, &seen) == live(part, &other, &seen);
-                let prints = (part.print(&index, &seen), part.print(&other, &seen));
-                assert_eq!(same, prints.0 == prints.1, "seed {seed}");
+                let fingerprints = (
+                    part.fingerprint(&index, &seen),
+                    part.fingerprint(&other, &seen),
+                );
+                assert_eq!(same, fingerprints.0 == fingerprints.1, "seed {seed}");
                 let mut kept = Context::new();
                 part.keep(&index, &seen, &mut kept);
                 assert!(kept.is_subset(&seen));
@@ -459,8 +465,12 @@ mod tests {
         for seed in 0..2_000 {
             let mut rng = Rng::new(seed);
             let share = [3, 50, 97][rng.below(3)];
-            let (events, here, seen) = (some(&mut rng, share), seen(&mut rng), seen(&mut rng));
-            let index = gathered(&events);
+            let (events, here, seen) = (
+                random_events(&mut rng, share),
+                seen(&mut rng),
+                seen(&mut rng),
+            );
+            let index = build_index(&events);
             let range = if rng.below(2) == 0 {
                 Range::ALL
             } else {
@@ -482,51 +492,54 @@ mod tests {
             }
             // The peer's fingerprint omits events that only we have seen, and ours omits events
             // that we have not seen.
-            let print = range.print(&gathered(&other), &both);
+            let fingerprint = range.fingerprint(&build_index(&other), &both);
             let mut mine = events.clone();
             for dot in live(Range::ALL, &index, &seen) {
                 if !here.contains(dot) {
                     mine.remove(&dot);
                 }
             }
-            let mine = gathered(&mine);
+            let mine = build_index(&mine);
             let differ: Vec<Dot> = differ.into_iter().collect();
             let is_live = |dot: &Dot| index.contains(*dot);
             let expected = match *differ {
-                [] => Verdict::Same,
-                [dot] if is_live(&dot) => Verdict::Without(dot, None),
+                [] => RangeDiff::Same,
+                [dot] if is_live(&dot) => RangeDiff::Without(dot, None),
                 // Origins without live events are not searched.
-                [dot] if has_live(&mine, dot.replica) => Verdict::OneMore,
+                [dot] if has_live(&mine, dot.replica) => RangeDiff::OneMore,
                 [a, b] if a.replica == b.replica && differ.iter().all(is_live) => {
-                    Verdict::Without(a, Some(b))
+                    RangeDiff::Without(a, Some(b))
                 }
-                _ => Verdict::Differs,
+                _ => RangeDiff::Differs,
             };
-            let judge = |looks: u64| {
-                let mut left = looks;
-                let verdict = range.judge(&mine, &here, &seen, print, &mut left);
-                (verdict, looks - left)
+            let diff = |budget: u64| {
+                let mut left = budget;
+                let result = range.diff(&mine, &here, &seen, fingerprint, &mut left);
+                (result, budget - left)
             };
-            let (verdict, looked) = judge(MAX_PAIRED);
-            assert_eq!(verdict, expected, "seed {seed}");
+            let (result, examined) = diff(MAX_PAIR_SEARCH);
+            assert_eq!(result, expected, "seed {seed}");
             one += usize::from(matches!(
                 expected,
-                Verdict::Without(_, None) | Verdict::OneMore
+                RangeDiff::Without(_, None) | RangeDiff::OneMore
             ));
-            if matches!(expected, Verdict::Without(_, Some(_))) {
+            if matches!(expected, RangeDiff::Without(_, Some(_))) {
                 two += 1;
-                assert_eq!(judge(looked), (expected, looked));
-                let (verdict, less) = judge(looked - 1);
-                assert!(verdict == Verdict::Differs && less < looked, "{verdict:?}");
+                assert_eq!(diff(examined), (expected, examined));
+                let (result, less) = diff(examined - 1);
+                assert!(
+                    result == RangeDiff::Differs && less < examined,
+                    "{result:?}"
+                );
             }
-            more += usize::from(expected == Verdict::Differs);
-            if let Verdict::Without(dot, second) = expected {
+            more += usize::from(expected == RangeDiff::Differs);
+            if let RangeDiff::Without(dot, second) = expected {
                 let (mut whole, mut kept) = (Context::new(), Context::new());
                 range.keep(&mine, &here, &mut whole);
-                let gone = || [dot].into_iter().chain(second);
-                range.keep_without(gone(), &mine, &here, &mut kept);
-                assert!(gone().all(|dot| !kept.contains(dot)));
-                gone().for_each(|dot| kept.insert(dot));
+                let removed = || [dot].into_iter().chain(second);
+                range.keep_without(removed(), &mine, &here, &mut kept);
+                assert!(removed().all(|dot| !kept.contains(dot)));
+                removed().for_each(|dot| kept.insert(dot));
                 assert_eq!(kept, whole);
             }
         }
@@ -553,10 +566,11 @@ mod tests {
                 if sealed {
                     seen.seal(replica, 9);
                 }
-                let [here, there] = [0, cut].map(|cut| gathered(&Events::from([(dot, cut)])));
-                let print = Range::ALL.print(&there, &seen);
-                let verdict = Range::ALL.judge(&here, &seen, &seen, print, &mut { MAX_PAIRED });
-                assert_eq!(verdict, Verdict::Differs, "{seq} {cut} {sealed}");
+                let [here, there] = [0, cut].map(|cut| build_index(&Events::from([(dot, cut)])));
+                let fingerprint = Range::ALL.fingerprint(&there, &seen);
+                let result =
+                    Range::ALL.diff(&here, &seen, &seen, fingerprint, &mut { MAX_PAIR_SEARCH });
+                assert_eq!(result, RangeDiff::Differs, "{seq} {cut} {sealed}");
             }
         }
     }
@@ -569,7 +583,7 @@ mod tests {
             .chain([u64::MAX])
         {
             assert_eq!(unmix(mix(n)), n);
-            let key = Key::of(ReplicaId::new(n, 3));
+            let key = Multiplier::for_origin(ReplicaId::new(n, 3));
             let sums = Sums::of(mix(n));
             assert_eq!(key.inverse().times(key.times(sums)), sums);
         }
@@ -590,14 +604,14 @@ mod tests {
                     seqs.insert(seq);
                 }
             }
-            let index = gathered(&events);
-            let (_, places) = index.from(replica).next().expect("there are some");
+            let index = build_index(&events);
+            let (_, live_seqs) = index.from(replica).next().expect("there are some");
             let from = rng.below(300) as u64;
-            for numbers in [(0, u64::MAX), (from, from + rng.below(100) as u64)] {
+            for bounds in [(0, u64::MAX), (from, from + rng.below(100) as u64)] {
                 for seqs in [None, Some(&seqs)] {
                     assert_eq!(
-                        one_by_one(&index, (replica, places), seqs, numbers),
-                        by_sums(&index, (replica, places), seqs, numbers)
+                        sum_by_event(&index, (replica, live_seqs), seqs, bounds),
+                        sum_by_range(&index, (replica, live_seqs), seqs, bounds)
                     );
                 }
             }
@@ -609,18 +623,18 @@ mod tests {
         let dot = Dot::new(ReplicaId::new(1, 7), 9);
         let mut seen = Context::new();
         seen.insert_range(dot.replica, 1, 9);
-        let prints = [0, 3, 4].map(|cut| {
-            let index = gathered(&Events::from([(dot, cut)]));
-            Range::ALL.print(&index, &seen)
+        let fingerprints = [0, 3, 4].map(|cut| {
+            let index = build_index(&Events::from([(dot, cut)]));
+            Range::ALL.fingerprint(&index, &seen)
         });
-        assert!(prints[0] != prints[1] && prints[1] != prints[2]);
+        assert!(fingerprints[0] != fingerprints[1] && fingerprints[1] != fingerprints[2]);
     }
 
     #[test]
     fn the_weight_is_that_of_what_is_rarer_and_of_nothing_for_who_has_nothing() {
         let dots = (1..=1000).filter(|seq| seq % 100 != 0);
         let dots = dots.map(|seq| (Dot::new(ReplicaId::new(1, 7), seq), 0));
-        let index = gathered(&dots.collect());
+        let index = build_index(&dots.collect());
         let mut seen = Context::new();
         assert_eq!(Range::ALL.weight(&index, &seen), 0);
         seen.insert_range(ReplicaId::new(1, 7), 1, 1000);
@@ -631,11 +645,11 @@ mod tests {
     fn ranges_are_read_back_and_nothing_else_is() {
         for seed in 0..50 {
             let mut rng = Rng::new(seed);
-            let (index, seen) = (gathered(&some(&mut rng, 50)), seen(&mut rng));
+            let (index, seen) = (build_index(&random_events(&mut rng, 50)), seen(&mut rng));
             let mut ranges: Vec<_> = Range::ALL
                 .split(&index, 40)
                 .into_iter()
-                .map(|range| (range, range.print(&index, &seen)))
+                .map(|range| (range, range.fingerprint(&index, &seen)))
                 .collect();
             ranges.retain(|_| rng.below(3) > 0);
             let mut w = Writer::new();

@@ -2,8 +2,8 @@
 //!
 //! Changing a hash function changes both the wire protocol and the file format. A replica considers
 //! itself corrupt if its fingerprint differs from those of two peers with the same context
-//! (`replica/maintenance/scrub.rs`). Reading a file also treats a fingerprint mismatch as corruption
-//! (`disk/reader.rs`).
+//! (`replica/maintenance/scrub.rs`). Reading a file also treats a fingerprint mismatch as
+//! corruption (`disk/reader.rs`).
 
 use std::hash::Hasher;
 
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use crate::ClusterId;
 
 /// Initial buffer size in bytes, enough for the encoded context of a small cluster.
-const ROOM: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 
 /// Hash functions keyed by the cluster name. Their results are the same on every node, and
 /// meaningless in other clusters.
@@ -35,7 +35,7 @@ impl Hashes {
 
     /// Hashes `context`. Equal contexts have equal hashes.
     pub(crate) fn context(&self, context: &Context) -> u128 {
-        let mut w = Writer::with_room(ROOM);
+        let mut w = Writer::with_room(INITIAL_CAPACITY);
         context.encode(&mut w);
         hash(self.key, &w.finish())
     }
@@ -45,7 +45,7 @@ impl Hashes {
     ///
     /// Without seals, this equals the low 64 bits of [`context`](Self::context).
     pub(crate) fn context_by_sum(&self, context: &Context) -> u64 {
-        let mut w = Writer::with_room(ROOM);
+        let mut w = Writer::with_room(INITIAL_CAPACITY);
         context.unsealed().encode(&mut w);
         if !context.seals().is_empty() {
             w.raw(&context.seals().sum().to_be_bytes());
@@ -56,14 +56,14 @@ impl Hashes {
     /// Returns the contribution of one live dot to the fingerprint, using `w` as scratch space. The
     /// fingerprint is the sum of these contributions, so it can be updated incrementally.
     pub(crate) fn entry(&self, path: &[Name], entry: EntryRef<'_>, w: &mut Writer) -> u128 {
-        write_place(path, w);
-        self.entry_behind(entry, w)
+        write_path(path, w);
+        self.entry_after_path(entry, w)
     }
 
-    /// Like [`entry`](Self::entry), but `w` must already hold the path from [`write_place`]. On
+    /// Like [`entry`](Self::entry), but `w` must already hold the path from [`write_path`]. On
     /// return, `w` again holds only that path.
-    pub(crate) fn entry_behind(&self, entry: EntryRef<'_>, w: &mut Writer) -> u128 {
-        let place = w.written().len();
+    pub(crate) fn entry_after_path(&self, entry: EntryRef<'_>, w: &mut Writer) -> u128 {
+        let path_len = w.written().len();
         w.raw(&entry.dot.replica.to_bytes());
         w.varint(entry.dot.seq);
         match entry.value {
@@ -85,7 +85,7 @@ impl Hashes {
             }
         }
         let sum = self.sum(w.written());
-        w.truncate(place);
+        w.truncate(path_len);
         sum
     }
 
@@ -106,7 +106,7 @@ impl Hashes {
 }
 
 /// Clears `w` and writes `path`, the hash input prefix that all dots at this path share.
-pub(crate) fn write_place(path: &[Name], w: &mut Writer) {
+pub(crate) fn write_path(path: &[Name], w: &mut Writer) {
     w.clear();
     w.count(path.len());
     for name in path {

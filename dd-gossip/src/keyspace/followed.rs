@@ -6,11 +6,11 @@ use crdt_core::codec::Writer;
 use crdt_core::kernel::{EntryRef, Follow};
 use crdt_core::{Context, Dot, Name, ReplicaId};
 
-use crate::keyspace::fingerprint::{Hashes, write_place};
+use crate::keyspace::fingerprint::{Hashes, write_path};
 use crate::keyspace::key_names::DEADLINE;
 
 /// Capacity, in keys, that the key buffer retains.
-const ROOM: usize = 64;
+const RETAINED_CAPACITY: usize = 64;
 
 /// Maximum number of replaced writes to track between two disk commits. Further ones are not
 /// recorded.
@@ -18,28 +18,28 @@ const MAX_REPLACED: usize = 65_536;
 
 /// The change observer of a dot store.
 #[derive(Clone, Debug)]
-pub(crate) struct Followed {
+pub(crate) struct KeyObserver {
     pub(crate) hashes: Hashes,
     /// Scratch buffer for hash input.
-    room: Writer,
+    scratch: Writer,
     /// The keys of the changes that have not been taken yet. Changes to one key are usually
     /// consecutive. The flag is set if an entry was added without replacing another, in which case
     /// the key may have gained a shape.
     pub(crate) keys: Vec<(Name, bool)>,
     /// The changed keys whose expiry record changed.
-    pub(crate) ends: BTreeSet<Name>,
+    pub(crate) expiry_changes: BTreeSet<Name>,
     /// Writes that were removed, or overwritten by another replica. Maps the key and the writer to
     /// the writer's last affected sequence number. `None` if tracking is disabled.
     replaced: Option<BTreeMap<(Name, ReplicaId), u64>>,
 }
 
-impl Followed {
+impl KeyObserver {
     pub(crate) fn new(hashes: Hashes) -> Self {
         Self {
             hashes,
-            room: Writer::new(),
+            scratch: Writer::new(),
             keys: Vec::new(),
-            ends: BTreeSet::new(),
+            expiry_changes: BTreeSet::new(),
             replaced: None,
         }
     }
@@ -68,7 +68,7 @@ impl Followed {
     }
 
     /// Deduplicates `keys` and releases excess capacity.
-    pub(crate) fn keep_each_key_once(&mut self) {
+    pub(crate) fn dedup_keys(&mut self) {
         if self.keys.len() > 1 {
             self.keys.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
             self.keys.dedup_by(|(key, is_new), (before, was_new)| {
@@ -76,43 +76,44 @@ impl Followed {
                 *was_new |= is_same && *is_new;
                 is_same
             });
-            self.keys.shrink_to(ROOM);
+            self.keys.shrink_to(RETAINED_CAPACITY);
         }
     }
 
     /// Discards the changes of a transaction that was rolled back. `events` is the context after
     /// the rollback.
-    pub(crate) fn forget(&mut self, events: &Context) {
+    pub(crate) fn roll_back(&mut self, events: &Context) {
         self.keys.clear();
-        self.ends.clear();
+        self.expiry_changes.clear();
         if let Some(replaced) = &mut self.replaced {
             replaced.retain(|(_, by), seq| events.contains(Dot::new(*by, *seq)));
         }
     }
 }
 
-impl Follow for Followed {
+impl Follow for KeyObserver {
     fn follow(
         &mut self,
         path: &[Name],
-        gone: Option<EntryRef<'_>>,
+        removed: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128 {
-        write_place(path, &mut self.room);
-        let mut share = |entry| self.hashes.entry_behind(entry, &mut self.room);
-        let sum = new.map_or(0, &mut share);
-        let sum = sum.wrapping_sub(gone.map_or(0, share));
-        if let (Some(key), Some(gone), Some(replaced)) = (path.first(), gone, &mut self.replaced)
-            && new.is_none_or(|new| new.dot.replica != gone.dot.replica)
+        write_path(path, &mut self.scratch);
+        let mut contribution = |entry| self.hashes.entry_after_path(entry, &mut self.scratch);
+        let sum = new.map_or(0, &mut contribution);
+        let sum = sum.wrapping_sub(removed.map_or(0, contribution));
+        if let (Some(key), Some(removed), Some(replaced)) =
+            (path.first(), removed, &mut self.replaced)
+            && new.is_none_or(|new| new.dot.replica != removed.dot.replica)
         {
-            let write = (key.clone(), gone.dot.replica);
+            let write = (key.clone(), removed.dot.replica);
             if replaced.len() < MAX_REPLACED || replaced.contains_key(&write) {
                 let last = replaced.entry(write).or_default();
-                *last = gone.dot.seq.max(*last);
+                *last = removed.dot.seq.max(*last);
             }
         }
         if let Some(key) = path.first() {
-            let is_new = gone.is_none() && new.is_some();
+            let is_new = removed.is_none() && new.is_some();
             match self.keys.last_mut() {
                 Some((last, was_new)) if last == key => *was_new |= is_new,
                 _ => self.keys.push((key.clone(), is_new)),
@@ -121,7 +122,7 @@ impl Follow for Followed {
                 .get(1)
                 .is_some_and(|shape| shape.as_bytes() == DEADLINE)
             {
-                self.ends.insert(key.clone());
+                self.expiry_changes.insert(key.clone());
             }
         }
         sum

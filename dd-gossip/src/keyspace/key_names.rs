@@ -23,7 +23,7 @@ pub(crate) const PROFILES: &[u8] = b"\0profiles";
 /// The last key merged from each [set-aside file](crate::Salvage).
 pub(crate) const SALVAGED: &[u8] = b"\0salvaged";
 /// A bound that sorts after all internal keys and before all user keys.
-pub(crate) const FIRST: &[u8] = &[0, 0xff];
+pub(crate) const USER_KEYS_START: &[u8] = &[0, 0xff];
 
 /// Returns whether `key` is reserved for internal use and therefore not available to users.
 pub fn is_reserved(key: &[u8]) -> bool {

@@ -14,11 +14,11 @@ use crdt_core::{Context, Dot, Limits, Name, Path, ReplicaId, Shape, Timestamp, V
 
 use crate::keyspace::changed_keys::{Changed, Changes};
 use crate::keyspace::fingerprint::Hashes;
-use crate::keyspace::followed::Followed;
+use crate::keyspace::followed::KeyObserver;
 use crate::keyspace::key_names::{DEADLINE, keys_of};
 use crate::keyspace::paths::Paths;
 use crate::keyspace::snapshot::Snapshot;
-use crate::keyspace::stale_view::{LONG, Shown, StaleViews, is_large};
+use crate::keyspace::stale_view::{LONG_STEP_EVENTS, StaleViewGuard, StaleViews, is_large};
 use crate::keyspace::values::{Moment, Values};
 
 /// Maximum number of keys with conflicting shapes to remember until they are taken.
@@ -27,7 +27,7 @@ const MAX_CONFLICTS: usize = 1024;
 #[derive(Clone, Debug)]
 pub(crate) struct KeySpace {
     store: DotStore,
-    followed: Followed,
+    followed: KeyObserver,
     context_hash: Option<u128>,
     changes: Changes,
     /// Keys that have gained values of several shapes since the last `take_conflicts`.
@@ -48,9 +48,9 @@ pub(crate) struct KeySpace {
 impl KeySpace {
     /// Builds a key space from a saved `store` and computes its fingerprint.
     pub(crate) fn restore(mut store: DotStore, hashes: Hashes) -> Self {
-        let mut followed = Followed::new(hashes);
+        let mut followed = KeyObserver::new(hashes);
         store.sum_up(&mut followed);
-        followed.forget(store.context());
+        followed.roll_back(store.context());
         Self {
             store,
             followed,
@@ -70,11 +70,11 @@ impl KeySpace {
         self.followed.hashes
     }
 
-    pub(crate) fn followed(&self) -> &Followed {
+    pub(crate) fn followed(&self) -> &KeyObserver {
         &self.followed
     }
 
-    pub(crate) fn followed_mut(&mut self) -> &mut Followed {
+    pub(crate) fn followed_mut(&mut self) -> &mut KeyObserver {
         &mut self.followed
     }
 
@@ -103,19 +103,19 @@ impl KeySpace {
 
     /// Publishes the current state as the stale view until the returned guard is dropped. Call this
     /// before a long step.
-    pub(crate) fn show(&self) -> Shown {
+    pub(crate) fn show(&self) -> StaleViewGuard {
         self.stale_views.show(self.store(), self.moment)
     }
 
     /// Like `show`, but only if the value at `path` is large.
-    pub(crate) fn show_if_large(&self, path: &[Name]) -> Option<Shown> {
+    pub(crate) fn show_if_large(&self, path: &[Name]) -> Option<StaleViewGuard> {
         let large = is_large(self.store().root().get(path));
         large.then(|| self.show())
     }
 
     /// Like `show`, but only if [readers need a view](StaleViews::is_wanted) while a message of
     /// size `bytes` is applied.
-    pub(crate) fn show_for(&self, bytes: usize) -> Option<Shown> {
+    pub(crate) fn show_for(&self, bytes: usize) -> Option<StaleViewGuard> {
         self.stale_views.is_wanted(bytes).then(|| self.show())
     }
 
@@ -149,7 +149,7 @@ impl KeySpace {
     /// Recomputes the fingerprint from all live events, to verify the stored one.
     pub(crate) fn recompute_fingerprint(&self) -> u128 {
         let mut store = self.store.clone();
-        store.sum_up(&mut Followed::new(self.followed.hashes));
+        store.sum_up(&mut KeyObserver::new(self.followed.hashes));
         store.sum()
     }
 
@@ -166,7 +166,7 @@ impl KeySpace {
     }
 
     pub(crate) fn forget_changes(&mut self) {
-        self.changes.forget();
+        self.changes.clear();
     }
 
     /// Returns the keys that have gained values of several shapes since the last `take_conflicts`.
@@ -207,9 +207,9 @@ impl KeySpace {
         let (store, followed) = (&mut self.store, &mut self.followed);
         let done = store.transact_in_place(replica, clock, limits, update, followed);
         if done.is_err() {
-            self.followed.forget(self.store.context());
+            self.followed.roll_back(self.store.context());
         }
-        self.note_changed();
+        self.record_changes();
         done
     }
 
@@ -218,11 +218,11 @@ impl KeySpace {
         let root = self.store().root();
         // Data types write at leaves, so only a removal without a value can delete a large subtree.
         // For push-sized units, the byte count decides instead (see `show_for`).
-        let kills_many = |(path, _): (&Path, _)| is_large(root.get(path));
-        let long = events.len() > 4 * LONG || unit.removals().any(kills_many);
-        let _shown = long.then(|| self.show());
+        let removes_many = |(path, _): (&Path, _)| is_large(root.get(path));
+        let long = events.len() > 4 * LONG_STEP_EVENTS || unit.removals().any(removes_many);
+        let _view_guard = long.then(|| self.show());
         self.store.apply_events(unit, events, &mut self.followed);
-        self.note_changed();
+        self.record_changes();
     }
 
     pub(crate) fn take_over(&mut self, context: &Context, floor: &VersionVector) {
@@ -239,8 +239,8 @@ impl KeySpace {
     /// Returns whether every seal that only `other` has covers exactly the events that we have
     /// seen.
     pub(crate) fn may_take_over_seals(&self, other: &Context) -> bool {
-        let own = self.context();
-        let same = |(last, digest)| own.is_sealed(last) || own.digest_up_to(last) == digest;
+        let local = self.context();
+        let same = |(last, digest)| local.is_sealed(last) || local.digest_up_to(last) == digest;
         other.seals().iter().all(same)
     }
 
@@ -252,7 +252,7 @@ impl KeySpace {
     }
 
     /// Returns our live events that the sender has `seen` but did not list as live in `comparison`.
-    fn unnamed(&self, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
+    fn unlisted(&self, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
         let kept = comparison.kept();
         self.store
             .live_where(|dot| seen.contains(dot) && !kept.contains(dot))
@@ -265,12 +265,12 @@ impl KeySpace {
         floor: &VersionVector,
     ) {
         self.rewrites += 1;
-        let _shown = self.show();
-        let unnamed = self.unnamed(comparison, context);
+        let _view_guard = self.show();
+        let unlisted = self.unlisted(comparison, context);
         let followed = &mut self.followed;
         self.store
-            .commit(comparison, context, floor, unnamed, followed);
-        self.note_changed();
+            .commit(comparison, context, floor, unlisted, followed);
+        self.record_changes();
     }
 
     /// Garbage-collects a batch of tombstones; see [`DotStore::forget_some`].
@@ -297,10 +297,10 @@ impl KeySpace {
     pub(crate) fn forget_atomic_groups(
         &mut self,
         from: Option<Dot>,
-        most: usize,
+        max: usize,
         stable: impl FnMut(&AtomicGroup) -> bool,
     ) -> (usize, Option<Dot>) {
-        self.store.forget_some_atomic_groups(from, most, stable)
+        self.store.forget_some_atomic_groups(from, max, stable)
     }
 
     /// Returns the value of `shape` under `key`.
@@ -317,7 +317,7 @@ impl KeySpace {
         let node = self.store().root().children().get(key);
         let names = node
             .into_iter()
-            .flat_map(|place| place.children())
+            .flat_map(|node| node.children())
             .map(|(name, _)| name);
         let values = names.filter(|name| *name != DEADLINE);
         values.filter_map(Shape::parse).collect()
@@ -325,7 +325,7 @@ impl KeySpace {
 
     pub(crate) fn has_several_shapes(&self, key: &[u8]) -> bool {
         let node = self.store().root().children().get(key);
-        node.is_some_and(|place| place.children().len() > 1) && self.shapes(key).len() > 1
+        node.is_some_and(|node| node.children().len() > 1) && self.shapes(key).len() > 1
     }
 
     /// Returns the keys that have an entry for `shape`. Scans all keys.
@@ -341,38 +341,41 @@ impl KeySpace {
     }
 
     /// Drains the keys that the observer collected and records one change for each.
-    fn note_changed(&mut self) {
+    fn record_changes(&mut self) {
         self.context_hash = None;
-        if !self.followed.ends.is_empty() {
-            self.watched_changes.append(&mut self.followed.ends);
+        if !self.followed.expiry_changes.is_empty() {
+            self.watched_changes
+                .append(&mut self.followed.expiry_changes);
         }
-        self.followed.keep_each_key_once();
+        self.followed.dedup_keys();
         let keys = self.store.root().children();
         while let Some((key, is_new)) = self.followed.keys.pop() {
-            let is_marked = |mark: &Name| key.first() == mark.first() && key.starts_with(mark);
-            let ends = || {
-                let place = keys.get(&key);
-                place.is_some_and(|place| place.children().contains(DEADLINE))
+            let has_prefix =
+                |prefix: &Name| key.first() == prefix.first() && key.starts_with(prefix);
+            let has_expiry = || {
+                let node = keys.get(&key);
+                node.is_some_and(|node| node.children().contains(DEADLINE))
             };
-            if self.watched_prefixes.iter().any(is_marked) || self.moment.wall > 0 && ends() {
+            if self.watched_prefixes.iter().any(has_prefix) || self.moment.wall > 0 && has_expiry()
+            {
                 self.watched_changes.insert(key.clone());
             }
             if is_new && self.conflicts.len() < MAX_CONFLICTS && self.has_several_shapes(&key) {
                 self.conflicts.insert(key.clone());
             }
-            self.changes.note(key);
+            self.changes.record(key);
         }
     }
 
     /// Reports `key` as changed when its visible value changed without a write.
     pub(crate) fn note_change(&mut self, key: Name) {
-        self.changes.note(key);
+        self.changes.record(key);
     }
 
     #[cfg(test)]
     pub(crate) fn plant_wrong_sum(&mut self) {
         let wrong = Hashes::new(&"another".parse().expect("a name"));
-        self.store.sum_up(&mut Followed::new(wrong));
+        self.store.sum_up(&mut KeyObserver::new(wrong));
     }
 
     /// Injects corruption by removing the live event `dot` from the context.
@@ -407,7 +410,7 @@ mod tests {
         let [key, shape] = [Name::from("set"), Name::from("or_set<u64>")];
         let element = |n: usize| [key.clone(), shape.clone(), Name::new(&n.to_be_bytes())];
         write(&mut keys, |tx| {
-            (1..LONG).for_each(|n| tx.at(&element(n)).add(Value::Unit));
+            (1..LONG_STEP_EVENTS).for_each(|n| tx.at(&element(n)).add(Value::Unit));
         });
         assert!(keys.show_if_large(std::slice::from_ref(&key)).is_none());
         write(&mut keys, |tx| tx.at(&element(0)).add(Value::Unit));
@@ -419,7 +422,7 @@ mod tests {
         assert!(keys.value(&key, &shape).is_none());
         let view = keys.stale_views().view().unwrap();
         let set = view.value(&key, &shape, 0).unwrap();
-        assert_eq!(set.children().len(), LONG);
+        assert_eq!(set.children().len(), LONG_STEP_EVENTS);
         assert_eq!(view.keys(b"", None, 9), [key]);
         drop(shown);
         assert!(keys.stale_views().view().is_none());
@@ -451,7 +454,7 @@ mod tests {
     #[test]
     fn a_removal_that_comes_in_is_long_if_what_it_removes_is_large() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
-        for (elements, shown) in [(LONG - 1, 0), (LONG, 1)] {
+        for (elements, shown) in [(LONG_STEP_EVENTS - 1, 0), (LONG_STEP_EVENTS, 1)] {
             let mut keys = KeySpace::restore(DotStore::new(), hashes);
             let set = [Name::from("set"), Name::from("or_set<u64>")];
             write(&mut keys, |tx| {

@@ -1,6 +1,6 @@
 //! Key expiry: how a deadline is stored next to a key's values, and the clock that it refers to.
 //!
-//! A key has at most one *expiry record* (`word` in identifiers), which is either a deadline or
+//! A key has at most one *expiry record*, which is either a deadline or
 //! [`NEVER`]. The record is stored under the key as a value with a dedicated shape. The newest
 //! record wins and applies to the whole key. It has no effect while the key has no value.
 
@@ -19,27 +19,27 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// would write the key again.
 pub(crate) const TAKEN: u64 = 0;
 
-/// Returns the newest expiry record among a key's children `places`.
-pub(crate) fn word_of(places: ChildrenRef<'_>) -> Option<u64> {
-    let place = places.get(DEADLINE)?;
-    LwwRegister::<u64>::view(Some(place)).get().ok()?
+/// Returns the newest expiry record among a key's children `children`.
+pub(crate) fn word_of(children: ChildrenRef<'_>) -> Option<u64> {
+    let node = children.get(DEADLINE)?;
+    LwwRegister::<u64>::view(Some(node)).get().ok()?
 }
 
-/// Returns the deadline among a key's children `places`, or `None` if the key does not expire.
-pub(crate) fn deadline_of(places: ChildrenRef<'_>) -> Option<u64> {
-    word_of(places).filter(|at| *at < NEVER)
+/// Returns the deadline among a key's children `children`, or `None` if the key does not expire.
+pub(crate) fn deadline_of(children: ChildrenRef<'_>) -> Option<u64> {
+    word_of(children).filter(|at| *at < NEVER)
 }
 
-/// Returns whether a key's children `places` include a value, and not just an expiry record.
-pub(crate) fn has_value(places: ChildrenRef<'_>) -> bool {
-    places.iter().any(|(shape, _)| shape != DEADLINE)
+/// Returns whether a key's children `children` include a value, and not just an expiry record.
+pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
+    children.iter().any(|(shape, _)| shape != DEADLINE)
 }
 
-/// Sets the expiry record of `key` to `word`.
-pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], word: u64) {
-    let place = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
-    let mut register: LwwRegisterEdit<'_, u64> = LwwRegister::edit(place);
-    register.set(&word);
+/// Sets the expiry record of `key` to `record`.
+pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], record: u64) {
+    let node = tx.at(&[Name::new(key), Name::new(DEADLINE)]);
+    let mut register: LwwRegisterEdit<'_, u64> = LwwRegister::edit(node);
+    register.set(&record);
 }
 
 /// Rewrites the expiry record of `key` with its original timestamp, so that newer records from
@@ -47,14 +47,14 @@ pub(crate) fn write_word(tx: &mut Transaction<'_>, key: &[u8], word: u64) {
 pub(crate) fn repeat_word(tx: &mut Transaction<'_>, key: &[u8]) {
     let path = [Name::new(key), Name::new(DEADLINE)];
     let entries = tx.node(&path).into_iter().flat_map(NodeRef::entries);
-    let words = entries.filter_map(|entry| match entry.value {
-        ValueRef::Bytes(word) => Some(word),
+    let records = entries.filter_map(|entry| match entry.value {
+        ValueRef::Bytes(record) => Some(record),
         _ => None,
     });
     // Each encoded record starts with its timestamp, so the greatest is the newest.
-    let newest = words.max().map(Arc::from);
-    if let Some(word) = newest {
-        tx.at(&path).write(Value::Bytes(word));
+    let newest = records.max().map(Arc::from);
+    if let Some(record) = newest {
+        tx.at(&path).write(Value::Bytes(record));
     }
 }
 
@@ -64,19 +64,19 @@ pub(crate) fn repeat_word(tx: &mut Transaction<'_>, key: &[u8]) {
 /// because it would override the deadlines of those writes.
 pub(crate) fn remove_values(tx: &mut Transaction<'_>, key: &[u8]) -> bool {
     let key = Name::new(key);
-    let Some(place) = tx.node(std::slice::from_ref(&key)) else {
+    let Some(node) = tx.node(std::slice::from_ref(&key)) else {
         return false;
     };
-    let places = place.children();
-    let stays = if holds!("delete-removes-persist-record") {
-        deadline_of(places)
+    let children = node.children();
+    let retained = if holds!("delete-removes-persist-record") {
+        deadline_of(children)
     } else {
-        word_of(places)
+        word_of(children)
     };
-    if stays.is_none() || !holds!("delete-keeps-deadline") {
-        return has_value(places) && tx.at(&[key]).remove();
+    if retained.is_none() || !holds!("delete-keeps-deadline") {
+        return has_value(children) && tx.at(&[key]).remove();
     }
-    let shapes = places.iter().map(|(shape, _)| Name::new(shape));
+    let shapes = children.iter().map(|(shape, _)| Name::new(shape));
     let values: Vec<Name> = shapes
         .filter(|shape| shape.as_bytes() != DEADLINE)
         .collect();
@@ -95,9 +95,9 @@ pub(crate) struct MembersClock {
 }
 
 impl MembersClock {
-    /// Converts the local time `own` to cluster time.
-    pub(crate) fn to_members(self, own: u64) -> u64 {
-        own.saturating_add_signed(self.ahead).min(NEVER - 1)
+    /// Converts the local time `local` to cluster time.
+    pub(crate) fn to_members(self, local: u64) -> u64 {
+        local.saturating_add_signed(self.ahead).min(NEVER - 1)
     }
 
     /// Converts the cluster time `at` to local time.

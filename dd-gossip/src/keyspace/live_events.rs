@@ -11,27 +11,27 @@ use crdt_core::{Context, CowMap, Dot, Group, Path, ReplicaId};
 use crate::keyspace::event_sums::{EventSums, Sums};
 
 /// Number of events between two stored prefix sums.
-const STEP: usize = 64;
+const PREFIX_SUM_STRIDE: usize = 64;
 
 /// The live events of a store. Cloning this is as expensive as building it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveEvents {
-    origins: BTreeMap<ReplicaId, Numbers>,
+    origins: BTreeMap<ReplicaId, LiveSeqs>,
     /// Counter runs that have a cut. Maps the run's dot and its last cut event to its path.
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 
 /// The sorted sequence numbers of one origin's live events.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Numbers {
+pub(crate) struct LiveSeqs {
     all: Vec<u64>,
-    /// Prefix sums: entry `i` covers the first `i * STEP` events.
+    /// Prefix sums: entry `i` covers the first `i * PREFIX_SUM_STRIDE` events.
     sums: Vec<Sums>,
 }
 
 impl LiveEvents {
     pub(crate) fn of(store: &DotStore) -> Self {
-        let mut live = Gathered::default();
+        let mut live = LiveEventsBuilder::default();
         store.each_live(&mut |to, entry| {
             let cut = match entry.value {
                 ValueRef::Run(run) => run.cut_seq,
@@ -43,7 +43,7 @@ impl LiveEvents {
     }
 
     /// Iterates over `origin` and all greater origins, with their live events.
-    pub(crate) fn from(&self, origin: ReplicaId) -> impl Iterator<Item = (ReplicaId, &Numbers)> {
+    pub(crate) fn from(&self, origin: ReplicaId) -> impl Iterator<Item = (ReplicaId, &LiveSeqs)> {
         let origins = self.origins.range(origin..);
         origins.map(|(origin, numbers)| (*origin, numbers))
     }
@@ -72,18 +72,18 @@ impl LiveEvents {
 
 /// A builder for [`LiveEvents`], optimized for consecutive events from the same origin.
 #[derive(Default)]
-struct Gathered {
+struct LiveEventsBuilder {
     origins: BTreeMap<ReplicaId, Vec<u64>>,
     last: Option<(ReplicaId, Vec<u64>)>,
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 
-impl Gathered {
+impl LiveEventsBuilder {
     fn push(&mut self, dot: Dot, cut: u64, path: impl FnOnce() -> Path) {
         match &mut self.last {
             Some((origin, numbers)) if *origin == dot.replica => numbers.push(dot.seq),
             _ => {
-                self.put_back();
+                self.flush();
                 let mut numbers = self.origins.remove(&dot.replica).unwrap_or_default();
                 numbers.push(dot.seq);
                 self.last = Some((dot.replica, numbers));
@@ -94,25 +94,25 @@ impl Gathered {
         }
     }
 
-    fn put_back(&mut self) {
+    fn flush(&mut self) {
         self.origins.extend(self.last.take());
     }
 
     fn finish(mut self) -> LiveEvents {
-        self.put_back();
+        self.flush();
         let origins = self.origins.into_iter();
         LiveEvents {
-            origins: origins.map(|(id, all)| (id, Numbers::of(all))).collect(),
+            origins: origins.map(|(id, all)| (id, LiveSeqs::of(all))).collect(),
             cuts: self.cuts,
         }
     }
 }
 
-impl Numbers {
+impl LiveSeqs {
     fn of(mut all: Vec<u64>) -> Self {
         all.sort_unstable();
         let mut sums = vec![Sums::default()];
-        for step in all.chunks_exact(STEP) {
+        for step in all.chunks_exact(PREFIX_SUM_STRIDE) {
             let before = sums.last().copied().unwrap_or_default();
             sums.push(before.plus(sum_of(step)));
         }
@@ -125,30 +125,34 @@ impl Numbers {
 
     /// Counts the sequence numbers in `first..=last`.
     fn count(&self, first: u64, last: u64) -> u64 {
-        let before = |end: u64| self.all.partition_point(|own| *own < end);
+        let before = |end: u64| self.all.partition_point(|other| *other < end);
         (before(last.saturating_add(1)) - before(first)) as u64
     }
 
     /// Iterates over the sequence numbers from `seq` upwards.
     pub(crate) fn from(&self, seq: u64) -> impl Iterator<Item = u64> {
-        let first = self.all.partition_point(|own| *own < seq);
+        let first = self.all.partition_point(|other| *other < seq);
         self.all[first..].iter().copied()
     }
 
-    /// Returns the first sequence number in `from..to` that satisfies `is`.
-    pub(crate) fn find(&self, (from, to): (u64, u64), is: impl Fn(u64) -> bool) -> Option<u64> {
+    /// Returns the first sequence number in `from..to` that satisfies `predicate`.
+    pub(crate) fn find(
+        &self,
+        (from, to): (u64, u64),
+        predicate: impl Fn(u64) -> bool,
+    ) -> Option<u64> {
         let mut here = self.from(from).take_while(|seq| *seq < to);
-        here.find(|seq| is(*seq))
+        here.find(|seq| predicate(*seq))
     }
 
     /// Returns the count and sums of the sequence numbers below `seq`.
     pub(crate) fn sum_below(&self, seq: u64) -> EventSums {
-        let end = self.all.partition_point(|own| *own < seq);
-        let step = end / STEP;
+        let end = self.all.partition_point(|other| *other < seq);
+        let step = end / PREFIX_SUM_STRIDE;
         let before = self.sums.get(step).copied().unwrap_or_default();
         EventSums {
             count: end as u64,
-            sums: before.plus(sum_of(&self.all[step * STEP..end])),
+            sums: before.plus(sum_of(&self.all[step * PREFIX_SUM_STRIDE..end])),
         }
     }
 
@@ -172,7 +176,7 @@ pub(crate) mod tests {
     pub(crate) type Events = BTreeMap<Dot, u64>;
 
     pub(crate) fn live(events: &Events) -> LiveEvents {
-        let mut live = Gathered::default();
+        let mut live = LiveEventsBuilder::default();
         let events = events.iter();
         events.for_each(|(dot, cut)| live.push(*dot, *cut, || [].as_slice().into()));
         live.finish()
@@ -180,11 +184,19 @@ pub(crate) mod tests {
 
     #[test]
     fn sums_and_places_are_those_of_the_events_one_by_one() {
-        for len in [0, 1, STEP - 1, STEP, STEP + 1, 5 * STEP, 5 * STEP + 7] {
+        for len in [
+            0,
+            1,
+            PREFIX_SUM_STRIDE - 1,
+            PREFIX_SUM_STRIDE,
+            PREFIX_SUM_STRIDE + 1,
+            5 * PREFIX_SUM_STRIDE,
+            5 * PREFIX_SUM_STRIDE + 7,
+        ] {
             let all: Vec<u64> = (1..=len as u64).map(|n| 3 * n).collect();
-            let numbers = Numbers::of(all.iter().rev().copied().collect());
+            let numbers = LiveSeqs::of(all.iter().rev().copied().collect());
             for seq in 0..3 * len as u64 + 3 {
-                let below = all.partition_point(|own| *own < seq);
+                let below = all.partition_point(|other| *other < seq);
                 let sum = numbers.sum_below(seq);
                 assert_eq!((sum.count, sum.sums), (below as u64, sum_of(&all[..below])));
                 assert!(numbers.from(seq).eq(all[below..].iter().copied()));

@@ -17,29 +17,29 @@ use crdt_core::{Context, Name, Shape};
 use crate::keyspace::values::{Moment, Values};
 
 /// Number of affected events above which a step counts as long.
-pub(crate) const LONG: usize = 1024;
+pub(crate) const LONG_STEP_EVENTS: usize = 1024;
 
 /// Message size in bytes, about a hundred small writes, above which applying a message can take a
 /// few tenths of a millisecond.
-const MEDIUM: usize = 4 * 1024;
+const MEDIUM_MESSAGE: usize = 4 * 1024;
 /// Message size in bytes above which applying a message can take several milliseconds.
 pub(crate) const LARGE: usize = 256 * 1024;
 /// Number of medium messages for which a view is published after a reader has requested one.
-const WANTED: u32 = 4096;
+const VIEWS_PER_REQUEST: u32 = 4096;
 
 /// The slot in which a replica publishes a view before a long step.
 ///
 /// The slot stays valid when the replica is reset. Clones share the same slot.
 #[derive(Clone, Debug, Default)]
-pub struct StaleViews(Arc<Mutex<Place>>);
+pub struct StaleViews(Arc<Mutex<Slot>>);
 
 #[derive(Debug, Default)]
-struct Place {
+struct Slot {
     view: Option<View>,
     /// Nesting depth of the long steps in progress. `view` dates from before the outermost one.
-    steps: usize,
+    depth: usize,
     /// Views that were still being read when their step finished.
-    over: Vec<View>,
+    retired: Vec<View>,
     /// Remaining number of medium messages for which to publish a view.
     wanted: u32,
     #[cfg(test)]
@@ -57,14 +57,14 @@ pub struct View {
 
 /// Maximum number of retired views that are kept until their readers finish. Beyond this limit, the
 /// last reader of a view has to free its unshared data.
-const MAX_OVER: usize = 16;
+const MAX_RETIRED: usize = 16;
 
 impl StaleViews {
     /// Returns the current view, or `None` if no long step is in progress.
     pub fn view(&self) -> Option<View> {
-        let mut place = self.place();
-        place.wanted = WANTED;
-        place.view.clone()
+        let mut slot = self.slot();
+        slot.wanted = VIEWS_PER_REQUEST;
+        slot.view.clone()
     }
 
     /// Returns whether to publish a view while a message of size `bytes` is applied.
@@ -73,30 +73,30 @@ impl StaleViews {
     /// We therefore only publish one for a medium message if a reader has recently found the
     /// replica locked. Otherwise readers wait for this one message.
     pub(crate) fn is_wanted(&self, bytes: usize) -> bool {
-        if bytes <= MEDIUM || bytes > LARGE {
+        if bytes <= MEDIUM_MESSAGE || bytes > LARGE {
             return bytes > LARGE;
         }
-        let wanted = &mut self.place().wanted;
+        let wanted = &mut self.slot().wanted;
         std::mem::replace(wanted, wanted.saturating_sub(1)) > 0
     }
 
     /// Starts a long step, which lasts until the returned guard is dropped.
-    pub(crate) fn show(&self, store: &DotStore, moment: Moment) -> Shown {
-        let mut place = self.place();
-        place.steps += 1;
-        if place.steps == 1 {
-            place.view = Some(View::of(store, moment));
+    pub(crate) fn show(&self, store: &DotStore, moment: Moment) -> StaleViewGuard {
+        let mut slot = self.slot();
+        slot.depth += 1;
+        if slot.depth == 1 {
+            slot.view = Some(View::of(store, moment));
         }
         #[cfg(test)]
         {
-            place.shown += 1;
+            slot.shown += 1;
         }
-        Shown(self.clone())
+        StaleViewGuard(self.clone())
     }
 
     #[cfg(test)]
     pub(crate) fn shown(&self) -> usize {
-        self.place().shown
+        self.slot().shown
     }
 
     /// Frees the retired views that no longer have readers.
@@ -104,32 +104,32 @@ impl StaleViews {
     /// The task that drives the replica should call this without holding the replica lock. Freeing
     /// deleted data takes time proportional to its size, and readers should not bear that cost.
     pub fn sweep(&self) {
-        let mut place = self.place();
-        if place.over.is_empty() {
+        let mut slot = self.slot();
+        if slot.retired.is_empty() {
             return;
         }
-        let over = std::mem::take(&mut place.over).into_iter();
-        let (done, read) = over.partition(|view| Arc::strong_count(&view.root) == 1);
-        place.over = read;
-        drop(place);
+        let retired = std::mem::take(&mut slot.retired).into_iter();
+        let (done, read) = retired.partition(|view| Arc::strong_count(&view.root) == 1);
+        slot.retired = read;
+        drop(slot);
         drop::<Vec<View>>(done);
     }
 
-    fn place(&self) -> std::sync::MutexGuard<'_, Place> {
+    fn slot(&self) -> std::sync::MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A guard that withdraws the view when the outermost long step ends.
 #[derive(Debug)]
-pub(crate) struct Shown(StaleViews);
+pub(crate) struct StaleViewGuard(StaleViews);
 
-impl Drop for Shown {
+impl Drop for StaleViewGuard {
     fn drop(&mut self) {
-        let mut place = self.0.place();
-        place.steps -= 1;
-        let view = if place.steps == 0 {
-            place.view.take()
+        let mut slot = self.0.slot();
+        slot.depth -= 1;
+        let view = if slot.depth == 0 {
+            slot.view.take()
         } else {
             None
         };
@@ -137,15 +137,15 @@ impl Drop for Shown {
         // lock.
         let is_read = |view: &View| Arc::strong_count(&view.root) > 1;
         let view = match view {
-            Some(view) if is_read(&view) && place.over.len() < MAX_OVER => {
-                place.over.push(view);
+            Some(view) if is_read(&view) && slot.retired.len() < MAX_RETIRED => {
+                slot.retired.push(view);
                 None
             }
             view => view,
         };
         // Release the lock first, because dropping the view frees all values that only it
         // references.
-        drop(place);
+        drop(slot);
         drop(view);
     }
 }
@@ -191,10 +191,12 @@ impl View {
     }
 }
 
-/// Returns whether the subtree `place` has at least [`LONG`] events, which makes processing all of
-/// them a long step.
-pub(crate) fn is_large(place: Option<NodeRef<'_>>) -> bool {
-    place.is_some_and(|place| !place.is_small() && place.count_up_to(LONG) == LONG)
+/// Returns whether `subtree` has at least [`LONG_STEP_EVENTS`] events, which makes processing all
+/// of them a long step.
+pub(crate) fn is_large(subtree: Option<NodeRef<'_>>) -> bool {
+    subtree.is_some_and(|node| {
+        !node.is_small() && node.count_up_to(LONG_STEP_EVENTS) == LONG_STEP_EVENTS
+    })
 }
 
 #[cfg(test)]
@@ -210,23 +212,24 @@ mod tests {
         assert!(stale_views.view().is_none());
         for view in read {
             stale_views.sweep();
-            assert_eq!(stale_views.place().over.len(), 1, "somebody reads it");
+            assert_eq!(stale_views.slot().retired.len(), 1, "somebody reads it");
             assert!(Arc::strong_count(&view.root) > 1);
         }
         stale_views.sweep();
-        assert_eq!(stale_views.place().over.len(), 0);
+        assert_eq!(stale_views.slot().retired.len(), 0);
         // A view without readers is not retained.
         drop(stale_views.show(&store, Moment::default()));
-        assert_eq!(stale_views.place().over.len(), 0);
+        assert_eq!(stale_views.slot().retired.len(), 0);
     }
 
     #[test]
     fn medium_messages_are_shown_for_a_while_after_a_reader_asked() {
         let stale_views = StaleViews::default();
-        let wanted = || [MEDIUM, LARGE, LARGE + 1].map(|bytes| stale_views.is_wanted(bytes));
+        let wanted =
+            || [MEDIUM_MESSAGE, LARGE, LARGE + 1].map(|bytes| stale_views.is_wanted(bytes));
         assert_eq!(wanted(), [false, false, true]);
         assert!(stale_views.view().is_none());
-        (0..WANTED).for_each(|_| assert_eq!(wanted(), [false, true, true]));
+        (0..VIEWS_PER_REQUEST).for_each(|_| assert_eq!(wanted(), [false, true, true]));
         assert_eq!(wanted(), [false, false, true]);
     }
 
@@ -234,11 +237,11 @@ mod tests {
     fn at_most_16_views_are_kept_for_their_readers() {
         let (stale_views, store) = (StaleViews::default(), DotStore::new());
         let mut read = Vec::new();
-        for n in 1..=MAX_OVER + 1 {
+        for n in 1..=MAX_RETIRED + 1 {
             let shown = stale_views.show(&store, Moment::default());
             read.extend(stale_views.view());
             drop(shown);
-            assert_eq!(stale_views.place().over.len(), n.min(MAX_OVER));
+            assert_eq!(stale_views.slot().retired.len(), n.min(MAX_RETIRED));
         }
     }
 }

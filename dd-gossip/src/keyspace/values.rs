@@ -6,14 +6,14 @@ use std::ops::Bound;
 use crdt_core::kernel::{ChildrenRef, NodeRef};
 use crdt_core::{Crdt, Name, Shape};
 
-use crate::keyspace::key_names::{DEADLINE, FIRST};
+use crate::keyspace::key_names::{DEADLINE, USER_KEYS_START};
 use crate::keyspace::lifetime::{MembersClock, deadline_of, has_value};
 
 /// Characters that end a key prefix, as in `cart/ann` and `session:8f3a`.
 const SEPARATORS: &[u8] = b"/:|-._";
 /// Number of keys that [`Values::prefixes`] may examine per requested prefix. Keys without a shared
 /// prefix use up this budget too.
-const LOOKS: usize = 8;
+const KEYS_PER_PREFIX: usize = 8;
 
 /// A read-only view of all values at one point in time, excluding expired keys. Cheap to copy.
 ///
@@ -43,7 +43,7 @@ pub(crate) struct Moment {
 /// The values under a single key, returned by [`Values::key`].
 #[derive(Clone, Copy, Debug)]
 pub struct KeyValues<'a> {
-    places: ChildrenRef<'a>,
+    children: ChildrenRef<'a>,
     deadline: Option<u64>,
 }
 
@@ -63,24 +63,24 @@ impl<'a> Values<'a> {
         Self { touched, ..self }
     }
 
-    /// Returns whether a key with the children `places` has a visible value.
-    fn shows(self, places: ChildrenRef<'_>) -> bool {
-        let is_over = || deadline_of(places).is_some_and(|at| at <= self.moment.wall);
-        self.moment.wall == 0 || has_value(places) && !is_over()
+    /// Returns whether a key with the children `children` has a visible value.
+    fn is_visible(self, children: ChildrenRef<'_>) -> bool {
+        let is_expired = || deadline_of(children).is_some_and(|at| at <= self.moment.wall);
+        self.moment.wall == 0 || has_value(children) && !is_expired()
     }
 
     /// Looks up `key`. Use this to read several of its properties with a single lookup.
     #[inline]
     pub fn key(self, key: &[u8]) -> Option<KeyValues<'a>> {
-        let places = self.keys.get(key)?.children();
+        let children = self.keys.get(key)?.children();
         if self.moment.wall == 0 {
             let deadline = None;
-            return Some(KeyValues { places, deadline });
+            return Some(KeyValues { children, deadline });
         }
-        let deadline = deadline_of(places);
-        let is_over = deadline.is_some_and(|at| at <= self.moment.wall);
+        let deadline = deadline_of(children);
+        let is_expired = deadline.is_some_and(|at| at <= self.moment.wall);
         let deadline = deadline.map(|at| self.moment.clock.to_own(at));
-        (!is_over && has_value(places)).then_some(KeyValues { places, deadline })
+        (!is_expired && has_value(children)).then_some(KeyValues { children, deadline })
     }
 
     /// Returns the tree of `shape` under `key`.
@@ -107,12 +107,12 @@ impl<'a> Values<'a> {
     pub fn keys(self, from: Bound<&[u8]>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         // Skip the internal keys, which sort first.
         let from = match from {
-            Bound::Included(key) | Bound::Excluded(key) if key > FIRST => from,
-            _ => Bound::Excluded(FIRST),
+            Bound::Included(key) | Bound::Excluded(key) if key > USER_KEYS_START => from,
+            _ => Bound::Excluded(USER_KEYS_START),
         };
         let keys = self.keys.iter_from(from);
-        let shown = keys.filter(move |(_, place)| self.shows(place.children()));
-        shown.map(|(key, _)| key)
+        let visible = keys.filter(move |(_, place)| self.is_visible(place.children()));
+        visible.map(|(key, _)| key)
     }
 
     /// Returns up to `limit` keys that start with `prefix` and sort after `after`, in order.
@@ -127,38 +127,41 @@ impl<'a> Values<'a> {
 
     /// Returns the number of keys that [`keys`](Self::keys) lists.
     pub fn len(self) -> usize {
-        let all = self.keys.len().saturating_sub(self.own());
+        let all = self.keys.len().saturating_sub(self.internal_key_count());
         let (mut hidden, touched) = (self.moment.hidden, self.touched.into_iter().flatten());
         for (key, was_hidden) in touched {
             let place = self.keys.get(key);
-            let is_hidden = place.is_some_and(|place| !self.shows(place.children()));
+            let is_hidden = place.is_some_and(|place| !self.is_visible(place.children()));
             hidden = hidden + usize::from(is_hidden) - usize::from(*was_hidden);
         }
         all.saturating_sub(hidden)
     }
 
     /// Counts the internal keys, of which there are only a few.
-    fn own(self) -> usize {
-        let own = self.keys.iter().take_while(|(key, _)| *key <= FIRST);
-        own.count()
+    fn internal_key_count(self) -> usize {
+        let internal = self
+            .keys
+            .iter()
+            .take_while(|(key, _)| *key <= USER_KEYS_START);
+        internal.count()
     }
 
     /// Returns the user key at index `n`, in O(log n). Keys without a visible value are counted,
     /// and may be returned.
     pub fn nth(self, n: usize) -> Option<&'a [u8]> {
-        let (key, _) = self.keys.nth(self.own() + n)?;
+        let (key, _) = self.keys.nth(self.internal_key_count() + n)?;
         Some(key)
     }
 
-    /// Returns up to `most` prefixes that several keys share, in order, each with its number of
+    /// Returns up to `max` prefixes that several keys share, in order, each with its number of
     /// keys.
     ///
     /// A prefix extends up to and including the first separator. The counts include keys without a
     /// visible value. Takes O(log n) per prefix.
-    pub fn prefixes(self, most: usize) -> Vec<(Name, usize)> {
-        let (mut found, mut at) = (Vec::new(), self.own());
-        for _ in 0..most * LOOKS {
-            let Some((key, _)) = self.keys.nth(at).filter(|_| found.len() < most) else {
+    pub fn prefixes(self, max: usize) -> Vec<(Name, usize)> {
+        let (mut found, mut at) = (Vec::new(), self.internal_key_count());
+        for _ in 0..max * KEYS_PER_PREFIX {
+            let Some((key, _)) = self.keys.nth(at).filter(|_| found.len() < max) else {
                 break;
             };
             let Some(separator) = key.iter().position(|byte| SEPARATORS.contains(byte)) else {
@@ -166,7 +169,7 @@ impl<'a> Values<'a> {
                 continue;
             };
             let prefix = &key[..=separator];
-            let next = self.behind(prefix, at);
+            let next = self.end_of_prefix(prefix, at);
             if next - at > 1 {
                 found.push((Name::new(prefix), next - at));
             }
@@ -177,20 +180,20 @@ impl<'a> Values<'a> {
 
     /// Returns the index after the last key that starts with `prefix`. The key at index `first`
     /// must have that prefix.
-    fn behind(self, prefix: &[u8], first: usize) -> usize {
-        let begins_so = |at: usize| {
+    fn end_of_prefix(self, prefix: &[u8], first: usize) -> usize {
+        let has_prefix = |at: usize| {
             let key = self.keys.nth(at);
             key.is_some_and(|(key, _)| key.starts_with(prefix))
         };
         let (mut last, mut step) = (first, 1);
-        while begins_so(last + step) {
+        while has_prefix(last + step) {
             last += step;
             step *= 2;
         }
         let mut next = last + step;
         while last + 1 < next {
             let middle = last + (next - last) / 2;
-            match begins_so(middle) {
+            match has_prefix(middle) {
                 true => last = middle,
                 false => next = middle,
             }
@@ -207,17 +210,17 @@ impl<'a> Values<'a> {
 impl<'a> KeyValues<'a> {
     /// Returns the tree of `shape`.
     pub fn value(self, shape: &Shape) -> Option<NodeRef<'a>> {
-        self.places.get(shape.name())
+        self.children.get(shape.name())
     }
 
     /// Returns the tree of the shape whose name is `shape`.
     pub fn place(self, shape: &[u8]) -> Option<NodeRef<'a>> {
-        self.places.get(shape)
+        self.children.get(shape)
     }
 
     /// Iterates over the shapes that have a value, in order.
     pub fn shapes(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let names = self.places.iter().map(|(name, _)| name);
+        let names = self.children.iter().map(|(name, _)| name);
         names.filter(|name| *name != DEADLINE)
     }
 
@@ -230,7 +233,8 @@ impl<'a> KeyValues<'a> {
     /// wrote them.
     pub fn is_same_as(self, other: KeyValues<'_>) -> bool {
         let place = |shape| self.place(shape).zip(other.place(shape));
-        let is_same = |shape| place(shape).is_some_and(|(own, other)| own.has_same_values(other));
+        let is_same =
+            |shape| place(shape).is_some_and(|(ours, theirs)| ours.has_same_values(theirs));
         self.deadline == other.deadline
             && self.shapes().eq(other.shapes())
             && self.shapes().all(is_same)

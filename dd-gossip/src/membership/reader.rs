@@ -7,19 +7,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use crdt_core::codec::DecodeError;
 
-use super::reader_slots::{Answer, FEEDS, FedReader, LOOKS, READERS, SILENCE, Seats};
+use super::reader_slots::{
+    FedReader, READERS, ReaderSlots, SILENCE_TIMEOUT, SOURCE_REQUEST, SOURCE_RESPONSE,
+    SourceResponse,
+};
 use super::region_message::{self, REGION};
 use super::{Member, MemberState, Membership, Message};
 use crate::rng::Rng;
 use crate::{FrameError, NodeId, Region, Time};
 
 /// How often a read replica polls its source, or other nodes if it has no source.
-const ASK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of candidate sources to contact at once. The first to accept is usually the nearest. With
 /// half as many, a write takes 20% longer to reach 5000 read replicas.
-const ASKED: usize = 8;
+const MAX_CANDIDATES: usize = 8;
 /// How often a read replica with a source in another region looks for a closer one.
-const LOOK_NEAR: Duration = Duration::from_secs(30);
+const LOCAL_SOURCE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of nodes to remember as fallback sources.
 const MAX_KNOWN: usize = 64;
 
@@ -35,12 +38,12 @@ const MAX_KNOWN: usize = 64;
 #[derive(Debug)]
 #[doc(alias("read replica"))]
 pub struct ReaderMembership {
-    own: NodeId,
+    local: NodeId,
     address: String,
     /// Candidate sources and their addresses.
     known: BTreeMap<NodeId, String>,
     /// The candidates that we are currently trying to reach.
-    tried: Vec<NodeId>,
+    candidates: Vec<NodeId>,
     source: Option<Source>,
     /// The connected nodes, each with the time of our oldest unanswered request to it.
     connected: BTreeMap<NodeId, Option<Time>>,
@@ -48,10 +51,10 @@ pub struct ReaderMembership {
     region: Option<Region>,
     /// The regions of connected nodes.
     regions: BTreeMap<NodeId, Region>,
-    look_near_at: Time,
-    seats: Seats,
+    next_local_search: Time,
+    slots: ReaderSlots,
     rng: Rng,
-    ask_at: Time,
+    next_poll: Time,
     messages: VecDeque<Message>,
     has_joined: bool,
     /// Whether this node runs a store that has caught up.
@@ -63,31 +66,31 @@ pub struct ReaderMembership {
 struct Source {
     node: NodeId,
     /// When the source last responded.
-    answered: Time,
+    last_response: Time,
     /// When the source, or a node upstream of it, last heard from a member.
-    member: Time,
+    member_contact: Time,
 }
 
 impl ReaderMembership {
-    /// Creates the membership service for the read replica `own`.
+    /// Creates the membership service for the read replica `local`.
     ///
     /// `address` is where other read replicas can reach it, or empty if it should not serve any.
     /// `seed` seeds its random choices.
-    pub fn new(own: NodeId, address: String, seed: u64) -> Self {
+    pub fn new(local: NodeId, address: String, seed: u64) -> Self {
         Self {
-            own,
+            local,
             address,
             known: BTreeMap::new(),
-            tried: Vec::new(),
+            candidates: Vec::new(),
             source: None,
             connected: BTreeMap::new(),
             unwanted: VecDeque::new(),
             region: None,
             regions: BTreeMap::new(),
-            look_near_at: Time::ZERO,
-            seats: Seats::default(),
+            next_local_search: Time::ZERO,
+            slots: ReaderSlots::default(),
             rng: Rng::new(seed),
-            ask_at: Time::ZERO,
+            next_poll: Time::ZERO,
             messages: VecDeque::new(),
             has_joined: false,
             is_current: false,
@@ -103,13 +106,14 @@ impl ReaderMembership {
     }
 
     /// Returns whether `node` is known to be in a different region.
-    fn is_far(&self, node: &NodeId) -> bool {
+    fn in_remote_region(&self, node: &NodeId) -> bool {
         let both = self.region.as_ref().zip(self.regions.get(node));
-        both.is_some_and(|(own, other)| own != other)
+        both.is_some_and(|(local, other)| local != other)
     }
 
-    fn has_far_source(&self) -> bool {
-        self.source().is_some_and(|source| self.is_far(source))
+    fn has_remote_source(&self) -> bool {
+        self.source()
+            .is_some_and(|source| self.in_remote_region(source))
     }
 
     /// Returns the node that this replica currently replicates from.
@@ -129,85 +133,90 @@ impl ReaderMembership {
         });
     }
 
-    fn ask(&mut self, now: Time, node: &NodeId) {
-        if let Some(asked) = self.connected.get_mut(node) {
-            asked.get_or_insert(now);
+    fn send_request(&mut self, now: Time, node: &NodeId) {
+        if let Some(requested_at) = self.connected.get_mut(node) {
+            requested_at.get_or_insert(now);
         }
-        let question = [&[LOOKS], self.address.as_bytes()].concat();
-        self.send(node, question);
+        let request = [&[SOURCE_REQUEST], self.address.as_bytes()].concat();
+        self.send(node, request);
     }
 
     /// Handles another read replica's request to use this node as its source.
-    fn answer(&mut self, now: Time, from: &NodeId, address: &[u8]) -> Result<(), FrameError> {
+    fn handle_request(
+        &mut self,
+        now: Time,
+        from: &NodeId,
+        address: &[u8],
+    ) -> Result<(), FrameError> {
         let heard = match &self.source {
-            Some(source) => now.since(source.member),
-            None => SILENCE,
+            Some(source) => now.since(source.member_contact),
+            None => SILENCE_TIMEOUT,
         };
-        let may_feed = self.is_current && heard < SILENCE && !self.is_source(from);
-        let takes = may_feed && self.seats.ask(now, from, address)?;
-        let mut others = vec![(self.own.clone(), self.address.clone())];
+        let may_serve = self.is_current && heard < SILENCE_TIMEOUT && !self.is_source(from);
+        let accepted = may_serve && self.slots.acquire(now, from, address)?;
+        let mut others = vec![(self.local.clone(), self.address.clone())];
         let known: Vec<_> = self.known.clone().into_iter().collect();
-        others.extend(self.seats.others(from, &known));
-        let answer = Answer {
-            takes,
+        others.extend(self.slots.alternatives(from, &known));
+        let response = SourceResponse {
+            accepted,
             heard,
             others,
         };
-        self.send(from, answer.encode());
-        self.tell_readers();
+        self.send(from, response.encode());
+        self.report_readers();
         Ok(())
     }
 
-    fn answered(&mut self, now: Time, from: &NodeId, answer: Answer) {
-        if let Some(asked) = self.connected.get_mut(from) {
-            *asked = None;
+    fn handle_response(&mut self, now: Time, from: &NodeId, response: SourceResponse) {
+        if let Some(requested_at) = self.connected.get_mut(from) {
+            *requested_at = None;
         }
         // Any node in contact with a member proves that the cluster exists, even if it is full or
         // has not caught up.
-        self.has_joined |= answer.heard < SILENCE;
-        for (node, address) in answer.others {
-            let is_new = node != self.own && !address.is_empty();
+        self.has_joined |= response.heard < SILENCE_TIMEOUT;
+        for (node, address) in response.others {
+            let is_new = node != self.local && !address.is_empty();
             if is_new && (self.known.len() < MAX_KNOWN || self.known.contains_key(&node)) {
                 self.known.insert(node, address);
             }
         }
         let is_source = self.is_source(from);
-        let feeds = answer.takes && answer.heard < SILENCE;
-        if is_source && !feeds {
+        let can_serve = response.accepted && response.heard < SILENCE_TIMEOUT;
+        if is_source && !can_serve {
             return self.lose_source(now);
         }
-        let is_nearer = self.has_far_source() && !self.is_far(from);
-        if !feeds || self.source.is_some() && !is_source && !is_nearer {
-            self.tried.retain(|node| node != from);
+        let is_nearer = self.has_remote_source() && !self.in_remote_region(from);
+        if !can_serve || self.source.is_some() && !is_source && !is_nearer {
+            self.candidates.retain(|node| node != from);
             self.version += 1;
-            return self.leave(from);
+            return self.release(from);
         }
         self.source = Some(Source {
             node: from.clone(),
-            answered: now,
-            member: now.before(answer.heard),
+            last_response: now,
+            member_contact: now.before(response.heard),
         });
         if !is_source {
-            self.tried.clear();
+            self.candidates.clear();
             self.version += 1;
             for other in self.connected.clone().into_keys() {
-                self.leave(&other);
+                self.release(&other);
             }
-            let readers = self.seats.all().collect();
-            self.tell_source(readers);
+            let readers = self.slots.full_report().collect();
+            self.send_to_source(readers);
         }
     }
 
     /// Reports changes in the set of downstream read replicas to our source.
-    fn tell_readers(&mut self) {
-        let Some(news) = self.seats.news(&self.own) else {
+    fn report_readers(&mut self) {
+        let Some(updates) = self.slots.take_updates(&self.local) else {
             return;
         };
         self.version += 1;
-        self.tell_source(news);
+        self.send_to_source(updates);
     }
 
-    fn tell_source(&mut self, messages: Vec<Bytes>) {
+    fn send_to_source(&mut self, messages: Vec<Bytes>) {
         let Some(source) = self.source().cloned() else {
             return;
         };
@@ -220,8 +229,8 @@ impl ReaderMembership {
     }
 
     /// Drops the connection to `node`, unless it is our source or we are its source.
-    fn leave(&mut self, node: &NodeId) {
-        if !self.is_source(node) && !self.seats.has(node) {
+    fn release(&mut self, node: &NodeId) {
+        if !self.is_source(node) && !self.slots.has(node) {
             self.unwanted.push_back(node.clone());
         }
     }
@@ -232,52 +241,53 @@ impl ReaderMembership {
         };
         // Forget the old source, so that other candidates are tried first.
         self.known.remove(&source.node);
-        self.leave(&source.node);
+        self.release(&source.node);
         self.version += 1;
-        self.ask_at = now;
+        self.next_poll = now;
     }
 
     /// Looks for a source: asks the connected nodes, and picks more candidates to dial.
-    fn look(&mut self, now: Time) {
-        for (node, asked) in self.connected.clone() {
+    fn search_for_source(&mut self, now: Time) {
+        for (node, requested_at) in self.connected.clone() {
             // The node may run a version without read replicas, which would wait for us as if we
             // were a member.
-            if asked.is_some_and(|asked| now.since(asked) >= SILENCE) {
-                self.tried.retain(|tried| *tried != node);
+            if requested_at.is_some_and(|requested_at| now.since(requested_at) >= SILENCE_TIMEOUT) {
+                self.candidates.retain(|candidates| *candidates != node);
                 self.known.remove(&node);
-                self.leave(&node);
+                self.release(&node);
             } else {
-                self.ask(now, &node);
+                self.send_request(now, &node);
             }
         }
         // Forget candidates that have not connected by now. Keep the connected ones, which may just
         // be distant and slow to respond.
-        let is_there = |node: &NodeId| self.connected.contains_key(node);
-        let (mut tried, gone): (Vec<_>, Vec<_>) = self.tried.drain(..).partition(is_there);
+        let is_connected = |node: &NodeId| self.connected.contains_key(node);
+        let (mut candidates, gone): (Vec<_>, Vec<_>) =
+            self.candidates.drain(..).partition(is_connected);
         for node in gone {
             self.known.remove(&node);
         }
-        let known = self.known.keys().filter(|node| !tried.contains(node));
+        let known = self.known.keys().filter(|node| !candidates.contains(node));
         let mut known: Vec<NodeId> = known.cloned().collect();
-        while tried.len() < ASKED && !known.is_empty() {
-            tried.push(known.swap_remove(self.rng.below(known.len())));
+        while candidates.len() < MAX_CANDIDATES && !known.is_empty() {
+            candidates.push(known.swap_remove(self.rng.below(known.len())));
         }
-        self.tried = tried;
+        self.candidates = candidates;
         self.version += 1;
     }
 }
 
 impl Membership for ReaderMembership {
     fn members(&self) -> Vec<Member> {
-        let own = (&self.own, self.address.clone(), MemberState::Up);
+        let local = (&self.local, self.address.clone(), MemberState::Up);
         let address = |node: &NodeId| self.known.get(node).cloned().unwrap_or_default();
         let up = |node| (node, address(node), MemberState::Up);
         let source = self.source().map(up);
-        let tried = self.tried.iter().filter(|node| !self.is_source(node));
-        let tried = tried.map(|node| (node, address(node), MemberState::Down));
-        let all = [own].into_iter().chain(source).chain(tried);
+        let candidates = self.candidates.iter().filter(|node| !self.is_source(node));
+        let candidates = candidates.map(|node| (node, address(node), MemberState::Down));
+        let all = [local].into_iter().chain(source).chain(candidates);
         let member = |(node, address, state): (&NodeId, String, MemberState)| {
-            let region = match *node == self.own {
+            let region = match *node == self.local {
                 true => self.region.as_ref(),
                 false => self.regions.get(node),
             };
@@ -289,7 +299,7 @@ impl Membership for ReaderMembership {
     }
 
     fn readers(&self) -> Vec<FedReader> {
-        self.seats.list()
+        self.slots.list()
     }
 
     fn version(&self) -> u64 {
@@ -299,22 +309,22 @@ impl Membership for ReaderMembership {
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
         self.connected.insert(node.clone(), None);
         let region = self.region.as_ref();
-        let told = region.map(|region| region_message::message(node, region));
-        self.messages.extend(told);
-        if self.source.is_none() || self.tried.contains(node) {
-            self.ask(now, node);
+        let announcement = region.map(|region| region_message::message(node, region));
+        self.messages.extend(announcement);
+        if self.source.is_none() || self.candidates.contains(node) {
+            self.send_request(now, node);
         }
     }
 
     fn handle_disconnected(&mut self, now: Time, node: &NodeId) {
         self.connected.remove(node);
         self.regions.remove(node);
-        self.seats.leave(node);
+        self.slots.release(node);
         self.messages.retain(|message| message.to != *node);
         if self.is_source(node) {
             self.lose_source(now);
         }
-        self.tell_readers();
+        self.report_readers();
     }
 
     fn handle_message(
@@ -324,10 +334,10 @@ impl Membership for ReaderMembership {
         message: &[u8],
     ) -> Result<(), FrameError> {
         match message.split_first() {
-            Some((&LOOKS, address)) => self.answer(now, from, address),
-            Some((&FEEDS, answer)) => {
-                let answer = Answer::decode(answer)?;
-                self.answered(now, from, answer);
+            Some((&SOURCE_REQUEST, address)) => self.handle_request(now, from, address),
+            Some((&SOURCE_RESPONSE, response)) => {
+                let response = SourceResponse::decode(response)?;
+                self.handle_response(now, from, response);
                 Ok(())
             }
             Some((&REGION, name)) => {
@@ -336,9 +346,9 @@ impl Membership for ReaderMembership {
                 self.version += 1;
                 Ok(())
             }
-            Some((&READERS, said)) if self.seats.has(from) => {
-                self.seats.hear(from, said)?;
-                self.tell_readers();
+            Some((&READERS, report)) if self.slots.has(from) => {
+                self.slots.handle_report(from, report)?;
+                self.report_readers();
                 Ok(())
             }
             // Ignore messages that are meant for members, such as roster updates.
@@ -348,28 +358,29 @@ impl Membership for ReaderMembership {
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        if now < self.ask_at {
+        if now < self.next_poll {
             return;
         }
-        let is_over = |source: &Source| {
-            now.since(source.answered) >= SILENCE || now.since(source.member) >= SILENCE
+        let is_lost = |source: &Source| {
+            now.since(source.last_response) >= SILENCE_TIMEOUT
+                || now.since(source.member_contact) >= SILENCE_TIMEOUT
         };
-        if self.source.as_ref().is_some_and(is_over) {
+        if self.source.as_ref().is_some_and(is_lost) {
             self.lose_source(now);
         }
-        self.ask_at = now + ASK;
+        self.next_poll = now + POLL_INTERVAL;
         match self.source().cloned() {
-            Some(_) if self.has_far_source() && now >= self.look_near_at => {
-                self.look_near_at = now + LOOK_NEAR;
-                self.look(now);
+            Some(_) if self.has_remote_source() && now >= self.next_local_search => {
+                self.next_local_search = now + LOCAL_SOURCE_SEARCH_INTERVAL;
+                self.search_for_source(now);
             }
-            Some(source) => self.ask(now, &source),
-            None => self.look(now),
+            Some(source) => self.send_request(now, &source),
+            None => self.search_for_source(now),
         }
     }
 
     fn poll_timeout(&self) -> Option<Time> {
-        Some(self.ask_at)
+        Some(self.next_poll)
     }
 
     fn poll_message(&mut self) -> Option<Message> {
@@ -429,20 +440,20 @@ mod tests {
     }
 
     /// Runs all nodes and delivers their messages for three simulated seconds.
-    fn talk(nodes: &mut Nodes, from: Time) -> Time {
+    fn run(nodes: &mut Nodes, from: Time) -> Time {
         let names: Vec<NodeId> = nodes.keys().cloned().collect();
         let mut now = from;
-        while now < from + ASK * 3 {
+        while now < from + POLL_INTERVAL * 3 {
             for name in &names {
-                let speaker = get(nodes, name.as_str());
-                speaker.handle_timeout(now);
-                let said: Vec<Message> = std::iter::from_fn(|| speaker.poll_message()).collect();
-                for message in said {
-                    let hearer = get(nodes, message.to.as_str());
-                    hearer.handle_message(now, name, &message.bytes).unwrap();
+                let sender = get(nodes, name.as_str());
+                sender.handle_timeout(now);
+                let report: Vec<Message> = std::iter::from_fn(|| sender.poll_message()).collect();
+                for message in report {
+                    let receiver = get(nodes, message.to.as_str());
+                    receiver.handle_message(now, name, &message.bytes).unwrap();
                 }
             }
-            now = now + ASK / 2;
+            now = now + POLL_INTERVAL / 2;
         }
         now
     }
@@ -458,10 +469,10 @@ mod tests {
     fn a_node_that_knows_no_readers_is_left() {
         let (mut reader, mut now) = (reader("r"), Time::ZERO);
         reader.handle_connected(now, &node("old"));
-        while now < Time::ZERO + SILENCE {
+        while now < Time::ZERO + SILENCE_TIMEOUT {
             reader.handle_timeout(now);
             assert_eq!(reader.poll_unwanted(), None);
-            now = now + ASK;
+            now = now + POLL_INTERVAL;
         }
         reader.handle_timeout(now);
         assert_eq!(reader.poll_unwanted(), Some(node("old")));
@@ -475,18 +486,18 @@ mod tests {
         nodes.insert(node("r"), Box::new(reader("r")));
         nodes.insert(node("s"), Box::new(reader("s")));
         connect(&mut nodes, Time::ZERO, "m", "r");
-        let now = talk(&mut nodes, Time::ZERO);
+        let now = run(&mut nodes, Time::ZERO);
         assert_eq!(source(&mut nodes, "r"), None);
         assert!(get(&mut nodes, "r").has_joined(), "there is a cluster");
         get(&mut nodes, "m").set_current(true);
-        let now = talk(&mut nodes, now);
+        let now = run(&mut nodes, now);
         assert_eq!(source(&mut nodes, "r"), Some(node("m")));
 
         connect(&mut nodes, now, "r", "s");
-        let now = talk(&mut nodes, now);
+        let now = run(&mut nodes, now);
         assert_eq!(source(&mut nodes, "s"), None);
         get(&mut nodes, "r").set_current(true);
-        talk(&mut nodes, now);
+        run(&mut nodes, now);
         assert_eq!(source(&mut nodes, "s"), Some(node("r")));
     }
 
@@ -505,13 +516,13 @@ mod tests {
             nodes.insert(node(name), Box::new(reader(name)));
         }
         connect(&mut nodes, Time::ZERO, "m", "r");
-        let now = talk(&mut nodes, Time::ZERO);
+        let now = run(&mut nodes, Time::ZERO);
         get(&mut nodes, "r").set_current(true);
         connect(&mut nodes, now, "r", "s");
-        let now = talk(&mut nodes, now);
+        let now = run(&mut nodes, now);
         // `n` receives the list of read replicas on connecting, whereas `m` learned of each change.
         connect(&mut nodes, now, "m", "n");
-        let now = talk(&mut nodes, now);
+        let now = run(&mut nodes, now);
         let listed = |nodes: &mut Nodes, at: &str| {
             let readers = get(nodes, at).readers().into_iter();
             readers
@@ -526,10 +537,10 @@ mod tests {
             );
         }
         disconnect(&mut nodes, now, "r", "s");
-        let now = talk(&mut nodes, now);
+        let now = run(&mut nodes, now);
         assert_eq!(listed(&mut nodes, "n"), ["r at r of m"]);
         disconnect(&mut nodes, now, "m", "r");
-        talk(&mut nodes, now);
+        run(&mut nodes, now);
         for at in ["m", "n"] {
             assert_eq!(listed(&mut nodes, at), [""; 0], "{at}");
         }
@@ -552,17 +563,17 @@ mod tests {
         let reader = reader("r").in_region(region("west"));
         nodes.insert(node("r"), Box::new(reader));
         connect(&mut nodes, Time::ZERO, "east", "r");
-        let now = talk(&mut nodes, Time::ZERO);
+        let now = run(&mut nodes, Time::ZERO);
         assert_eq!(
             source(&mut nodes, "r"),
             Some(node("east")),
             "better than none"
         );
         // The replica keeps looking, and disconnects from candidates that are no closer.
-        let mut now = now + LOOK_NEAR;
+        let mut now = now + LOCAL_SOURCE_SEARCH_INTERVAL;
         for (name, expected) in [("far", "east"), ("west", "west")] {
             connect(&mut nodes, now, name, "r");
-            now = talk(&mut nodes, now + LOOK_NEAR);
+            now = run(&mut nodes, now + LOCAL_SOURCE_SEARCH_INTERVAL);
             assert_eq!(source(&mut nodes, "r"), Some(node(expected)));
         }
         let unwanted = std::iter::from_fn(|| get(&mut nodes, "r").poll_unwanted());

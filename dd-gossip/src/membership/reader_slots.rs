@@ -1,15 +1,15 @@
 //! Tracks the read replicas that a node serves, and defines the messages that they exchange.
 //!
 //! ```text
-//! looks   = address
-//! feeds   = takes heard count node*
-//! readers = source count node*
-//! node    = name address
+//! request  = address
+//! response = accepted contact count node*
+//! readers  = source count node*
+//! node     = name address
 //! ```
 //!
-//! * `looks` asks the recipient to be the sender's source. A read replica repeats it every second
+//! * `request` asks the recipient to be the sender's source. A read replica repeats it every second
 //!   while it is being served. `address` is where other read replicas can reach the sender.
-//! * `feeds` is the response. It says whether the request is accepted, how many milliseconds ago
+//! * `response` is the response. It says whether the request is accepted, how many milliseconds ago
 //!   the responder heard from a member, and which nodes to try, starting with the responder.
 //! * `readers` lists the read replicas served by `source`, which is the sender or a read replica
 //!   downstream of it. A read replica sends this to its source, and a member to all other members,
@@ -28,21 +28,21 @@ use crate::{FrameError, MAX_ADDRESS, MAX_NAME, NodeId, Time};
 pub const MAX_READERS: usize = 32;
 
 /// Message type: a read replica's request for a source. It identifies the sender as a non-member.
-pub(super) const LOOKS: u8 = 3;
-/// Message type: the response to `LOOKS`.
-pub(super) const FEEDS: u8 = 4;
+pub(super) const SOURCE_REQUEST: u8 = 3;
+/// Message type: the response to `SOURCE_REQUEST`.
+pub(super) const SOURCE_RESPONSE: u8 = 4;
 
 /// Message type: the list of read replicas that a node serves.
 pub(super) const READERS: u8 = 9;
 
 /// Maximum number of sources that one connected node can report. The read replicas of any further
 /// sources are not listed.
-const MAX_LISTED: usize = 1024;
+const MAX_REPORTED_SOURCES: usize = 1024;
 
 /// A read replica loses its slot after being silent for this long.
-pub(super) const SILENCE: Duration = Duration::from_secs(5);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of alternative sources in a response.
-const MAX_NAMED: usize = 8;
+const MAX_ALTERNATIVES: usize = 8;
 
 /// A read replica and the node that it replicates from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,22 +58,22 @@ pub struct FedReader {
 }
 
 /// The read replicas that one node serves, with their addresses.
-type Fed = BTreeMap<NodeId, String>;
+type Served = BTreeMap<NodeId, String>;
 
 /// The response to a read replica's request for a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
-    pub(super) takes: bool,
+pub(super) struct SourceResponse {
+    pub(super) accepted: bool,
     /// Time since the responder last heard from a member.
     pub(super) heard: Duration,
     pub(super) others: Vec<(NodeId, String)>,
 }
 
-impl Answer {
+impl SourceResponse {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut w = Writer::new();
-        w.byte(FEEDS);
-        w.byte(u8::from(self.takes));
+        w.byte(SOURCE_RESPONSE);
+        w.byte(u8::from(self.accepted));
         w.varint(u64::try_from(self.heard.as_millis()).unwrap_or(u64::MAX));
         w.count(self.others.len());
         for (node, address) in &self.others {
@@ -86,14 +86,14 @@ impl Answer {
     /// Decodes the message body that follows the type byte.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut r = Reader::new(bytes);
-        let takes = match r.byte()? {
+        let accepted = match r.byte()? {
             0 => false,
             1 => true,
             _ => return Err(DecodeError::Invalid("flag").into()),
         };
         let heard = Duration::from_millis(r.varint()?);
         let count = r.varint()?;
-        if count > MAX_NAMED as u64 + 1 {
+        if count > MAX_ALTERNATIVES as u64 + 1 {
             return Err(FrameError::Limit(
                 "number of alternative sources for a read replica",
             ));
@@ -107,19 +107,19 @@ impl Answer {
         }
         r.finish()?;
         Ok(Self {
-            takes,
+            accepted,
             heard,
             others,
         })
     }
 }
 
-fn say_fed(source: &NodeId, fed: &Fed) -> Bytes {
+fn encode_report(source: &NodeId, served: &Served) -> Bytes {
     let mut w = Writer::new();
     w.byte(READERS);
     w.bytes(source.as_str().as_bytes());
-    w.count(fed.len());
-    for (node, address) in fed {
+    w.count(served.len());
+    for (node, address) in served {
         w.bytes(node.as_str().as_bytes());
         w.bytes(address.as_bytes());
     }
@@ -127,19 +127,19 @@ fn say_fed(source: &NodeId, fed: &Fed) -> Bytes {
 }
 
 /// Decodes the body of a `READERS` message into the source and its read replicas.
-fn read_fed(bytes: &[u8]) -> Result<(NodeId, Fed), FrameError> {
+fn decode_report(bytes: &[u8]) -> Result<(NodeId, Served), FrameError> {
     let mut r = Reader::new(bytes);
     let (source, count) = (read_node(&mut r)?, r.varint()?);
     if count > MAX_READERS as u64 {
         return Err(FrameError::Limit("number of read replicas per node"));
     }
-    let mut fed = Fed::new();
+    let mut served = Served::new();
     for _ in 0..count {
         let node = read_node(&mut r)?;
-        fed.insert(node, text(r.bytes()?, MAX_ADDRESS)?.to_owned());
+        served.insert(node, text(r.bytes()?, MAX_ADDRESS)?.to_owned());
     }
     r.finish()?;
-    Ok((source, fed))
+    Ok((source, served))
 }
 
 fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
@@ -147,16 +147,16 @@ fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
     name.map_err(|_| DecodeError::Invalid("name of a node").into())
 }
 
-/// Decodes a name or address of up to `most` bytes.
-pub(super) fn text(bytes: &[u8], most: usize) -> Result<&str, FrameError> {
-    if bytes.len() > most {
+/// Decodes a name or address of up to `max` bytes.
+pub(super) fn text(bytes: &[u8], max: usize) -> Result<&str, FrameError> {
+    if bytes.len() > max {
         return Err(FrameError::Limit("length of a member's name or address"));
     }
     std::str::from_utf8(bytes).map_err(|_| DecodeError::Invalid("text").into())
 }
 
 #[derive(Clone, Debug)]
-struct Seat {
+struct Slot {
     heard: Time,
     /// Empty if this read replica does not serve others.
     address: String,
@@ -164,127 +164,139 @@ struct Seat {
 
 /// The read replicas that this node serves, and those that other nodes have reported.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seats {
-    seats: BTreeMap<NodeId, Seat>,
+pub(super) struct ReaderSlots {
+    slots: BTreeMap<NodeId, Slot>,
     /// A rotating offset that spreads read replicas across the alternative sources.
-    turn: usize,
+    rotation: usize,
     /// The reports from each connected node: the read replicas of that node and of each source
     /// downstream of it.
-    heard: BTreeMap<NodeId, BTreeMap<NodeId, Fed>>,
+    reports: BTreeMap<NodeId, BTreeMap<NodeId, Served>>,
     /// The report that this node last sent, covering itself and the sources downstream of it.
-    said: BTreeMap<NodeId, Fed>,
-    /// Whether anything has changed since `said` was computed.
-    has_news: bool,
+    last_report: BTreeMap<NodeId, Served>,
+    /// Whether anything has changed since `last_report` was computed.
+    is_dirty: bool,
 }
 
-impl Seats {
+impl ReaderSlots {
     /// Grants or renews a slot for `reader`. Returns `false` if all slots are taken.
-    pub(super) fn ask(
+    pub(super) fn acquire(
         &mut self,
         now: Time,
         reader: &NodeId,
         address: &[u8],
     ) -> Result<bool, FrameError> {
         let address = text(address, MAX_ADDRESS)?.to_owned();
-        let silent = |_: &NodeId, seat: &mut Seat| now.since(seat.heard) >= SILENCE;
-        self.has_news |= self.seats.extract_if(.., silent).count() > 0;
-        let takes = self.seats.contains_key(reader) || self.seats.len() < MAX_READERS;
-        if takes {
-            let former = self.seats.get(reader);
-            self.has_news |= former.is_none_or(|seat| seat.address != address);
-            let seat = Seat {
+        let silent = |_: &NodeId, slot: &mut Slot| now.since(slot.heard) >= SILENCE_TIMEOUT;
+        self.is_dirty |= self.slots.extract_if(.., silent).count() > 0;
+        let accepted = self.slots.contains_key(reader) || self.slots.len() < MAX_READERS;
+        if accepted {
+            let previous = self.slots.get(reader);
+            self.is_dirty |= previous.is_none_or(|slot| slot.address != address);
+            let slot = Slot {
                 heard: now,
                 address,
             };
-            self.seats.insert(reader.clone(), seat);
+            self.slots.insert(reader.clone(), slot);
         }
-        Ok(takes)
+        Ok(accepted)
     }
 
     /// Records a `READERS` message about `from` or a source downstream of it.
-    pub(super) fn hear(&mut self, from: &NodeId, said: &[u8]) -> Result<(), FrameError> {
-        let (source, fed) = read_fed(said)?;
-        let heard = self.heard.entry(from.clone()).or_default();
-        if fed.is_empty() {
+    pub(super) fn handle_report(&mut self, from: &NodeId, bytes: &[u8]) -> Result<(), FrameError> {
+        let (source, served) = decode_report(bytes)?;
+        let heard = self.reports.entry(from.clone()).or_default();
+        if served.is_empty() {
             heard.remove(&source);
-        } else if heard.len() < MAX_LISTED || heard.contains_key(&source) {
-            heard.insert(source, fed);
+        } else if heard.len() < MAX_REPORTED_SOURCES || heard.contains_key(&source) {
+            heard.insert(source, served);
         }
-        self.has_news = true;
+        self.is_dirty = true;
         Ok(())
     }
 
     /// Returns the incremental updates for nodes that have our previous report, or `None` if
     /// nothing has changed.
-    pub(super) fn news(&mut self, own: &NodeId) -> Option<Vec<Bytes>> {
-        if !std::mem::take(&mut self.has_news) {
+    pub(super) fn take_updates(&mut self, local: &NodeId) -> Option<Vec<Bytes>> {
+        if !std::mem::take(&mut self.is_dirty) {
             return None;
         }
-        let behind = self.heard.iter().filter(|(node, _)| self.has(node));
-        let mut now: BTreeMap<NodeId, Fed> = behind.flat_map(|(_, heard)| heard.clone()).collect();
-        let address = |(node, seat): (&NodeId, &Seat)| (node.clone(), seat.address.clone());
-        let fed: Fed = self.seats.iter().map(address).collect();
-        if !fed.is_empty() {
-            now.insert(own.clone(), fed);
+        let downstream = self.reports.iter().filter(|(node, _)| self.has(node));
+        let mut now: BTreeMap<NodeId, Served> =
+            downstream.flat_map(|(_, heard)| heard.clone()).collect();
+        let address = |(node, slot): (&NodeId, &Slot)| (node.clone(), slot.address.clone());
+        let served: Served = self.slots.iter().map(address).collect();
+        if !served.is_empty() {
+            now.insert(local.clone(), served);
         }
-        let is_new = |(source, fed): &(&NodeId, &Fed)| self.said.get(*source) != Some(*fed);
+        let is_new =
+            |(source, served): &(&NodeId, &Served)| self.last_report.get(*source) != Some(*served);
         let new = now.iter().filter(is_new);
-        let gone = self.said.keys().filter(|source| !now.contains_key(*source));
-        let none = Fed::new();
-        let news = new.chain(gone.map(|source| (source, &none)));
-        let news = news.map(|(source, fed)| say_fed(source, fed)).collect();
-        self.said = now;
-        Some(news)
+        let gone = self
+            .last_report
+            .keys()
+            .filter(|source| !now.contains_key(*source));
+        let none = Served::new();
+        let updates = new.chain(gone.map(|source| (source, &none)));
+        let updates = updates
+            .map(|(source, served)| encode_report(source, served))
+            .collect();
+        self.last_report = now;
+        Some(updates)
     }
 
     /// Returns our full report, for a node that has not received one yet.
-    pub(super) fn all(&self) -> impl Iterator<Item = Bytes> {
-        self.said.iter().map(|(source, fed)| say_fed(source, fed))
+    pub(super) fn full_report(&self) -> impl Iterator<Item = Bytes> {
+        self.last_report
+            .iter()
+            .map(|(source, served)| encode_report(source, served))
     }
 
     /// Returns all known read replicas, sorted by name.
     pub(super) fn list(&self) -> Vec<FedReader> {
-        let all = self.heard.values().flatten().chain(&self.said);
-        let readers = all.flat_map(|(source, fed)| {
-            fed.iter().map(|(node, address)| FedReader {
+        let all = self.reports.values().flatten().chain(&self.last_report);
+        let readers = all.flat_map(|(source, served)| {
+            served.iter().map(|(node, address)| FedReader {
                 node: node.clone(),
                 address: address.clone(),
                 source: source.clone(),
             })
         });
-        // Deduplicate: indirect read replicas appear in both `heard` and `said`.
+        // Deduplicate: indirect read replicas appear in both `reports` and `last_report`.
         readers.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     pub(super) fn has(&self, reader: &NodeId) -> bool {
-        self.seats.contains_key(reader)
+        self.slots.contains_key(reader)
     }
 
     /// Releases the slot and drops the reports of a disconnected node.
-    pub(super) fn leave(&mut self, node: &NodeId) {
-        self.has_news |= self.heard.remove(node).is_some() | self.seats.remove(node).is_some();
+    pub(super) fn release(&mut self, node: &NodeId) {
+        self.is_dirty |= self.reports.remove(node).is_some() | self.slots.remove(node).is_some();
     }
 
     /// Suggests alternative sources for `reader`: a few of our own read replicas and a few nodes
     /// from `more`.
-    pub(super) fn others(
+    pub(super) fn alternatives(
         &mut self,
         reader: &NodeId,
         more: &[(NodeId, String)],
     ) -> Vec<(NodeId, String)> {
-        let fed = self.seats.iter();
-        let fed = fed.map(|(node, seat)| (node.clone(), seat.address.clone()));
-        let fed: Vec<_> = fed.collect();
-        self.turn = self.turn.wrapping_add(MAX_NAMED / 2);
+        let served = self.slots.iter();
+        let served = served.map(|(node, slot)| (node.clone(), slot.address.clone()));
+        let served: Vec<_> = served.collect();
+        self.rotation = self.rotation.wrapping_add(MAX_ALTERNATIVES / 2);
         let some = |all: &[(NodeId, String)]| {
-            let may_be =
+            let is_usable =
                 |(node, address): &&(NodeId, String)| node != reader && !address.is_empty();
-            let begin = self.turn % all.len().max(1);
-            let turned = all[begin..].iter().chain(&all[..begin]);
-            let some = turned.filter(may_be).take(MAX_NAMED / 2).cloned();
+            let begin = self.rotation % all.len().max(1);
+            let rotated = all[begin..].iter().chain(&all[..begin]);
+            let some = rotated
+                .filter(is_usable)
+                .take(MAX_ALTERNATIVES / 2)
+                .cloned();
             some.collect::<Vec<_>>()
         };
-        let mut others = some(&fed);
+        let mut others = some(&served);
         others.extend(some(more));
         others
     }
@@ -300,52 +312,61 @@ mod tests {
 
     #[test]
     fn a_node_feeds_so_many_readers_and_names_others() {
-        let (mut seats, now) = (Seats::default(), Time::ZERO);
+        let (mut slots, now) = (ReaderSlots::default(), Time::ZERO);
         for n in 0..MAX_READERS {
-            assert_eq!(seats.ask(now, &node(n), b"10.0.0.1:1"), Ok(true));
+            assert_eq!(slots.acquire(now, &node(n), b"10.0.0.1:1"), Ok(true));
         }
-        assert_eq!(seats.ask(now, &node(99), b""), Ok(false));
-        assert_eq!(seats.ask(now, &node(0), b""), Ok(true), "it has a seat");
+        assert_eq!(slots.acquire(now, &node(99), b""), Ok(false));
+        assert_eq!(slots.acquire(now, &node(0), b""), Ok(true), "it has a seat");
         let members = [(node(50), "10.0.0.2:1".to_owned())];
-        let named = seats.others(&node(99), &members);
-        assert_eq!(named.len(), MAX_NAMED / 2 + 1);
-        assert_ne!(seats.others(&node(99), &members), named, "they take turns");
-        seats.leave(&node(3));
-        assert_eq!(seats.ask(now, &node(99), b""), Ok(true));
-        assert_eq!(seats.ask(now + SILENCE, &node(98), b""), Ok(true));
-        assert_eq!(seats.seats.len(), 1, "the others were silent");
+        let named = slots.alternatives(&node(99), &members);
+        assert_eq!(named.len(), MAX_ALTERNATIVES / 2 + 1);
+        assert_ne!(
+            slots.alternatives(&node(99), &members),
+            named,
+            "they take turns"
+        );
+        slots.release(&node(3));
+        assert_eq!(slots.acquire(now, &node(99), b""), Ok(true));
+        assert_eq!(
+            slots.acquire(now + SILENCE_TIMEOUT, &node(98), b""),
+            Ok(true)
+        );
+        assert_eq!(slots.slots.len(), 1, "the others were silent");
     }
 
     #[test]
     fn readers_are_read_as_they_were_written_and_bounded() {
-        let mut fed: Fed = (0..MAX_READERS).map(|n| (node(n), "a:1".into())).collect();
-        let read = |fed: &Fed| read_fed(&say_fed(&node(99), fed)[1..]);
-        assert_eq!(read(&fed), Ok((node(99), fed.clone())));
-        fed.insert(node(50), String::new());
-        assert!(matches!(read(&fed), Err(FrameError::Limit(_))));
-        let mut seats = Seats::default();
-        for n in 0..2 * MAX_LISTED {
+        let mut served: Served = (0..MAX_READERS).map(|n| (node(n), "a:1".into())).collect();
+        let read = |served: &Served| decode_report(&encode_report(&node(99), served)[1..]);
+        assert_eq!(read(&served), Ok((node(99), served.clone())));
+        served.insert(node(50), String::new());
+        assert!(matches!(read(&served), Err(FrameError::Limit(_))));
+        let mut slots = ReaderSlots::default();
+        for n in 0..2 * MAX_REPORTED_SOURCES {
             let source = format!("s{n}").parse().unwrap();
-            let one = Fed::from([(node(1), String::new())]);
-            seats.hear(&node(0), &say_fed(&source, &one)[1..]).unwrap();
+            let one = Served::from([(node(1), String::new())]);
+            slots
+                .handle_report(&node(0), &encode_report(&source, &one)[1..])
+                .unwrap();
         }
-        assert_eq!(seats.list().len(), MAX_LISTED);
+        assert_eq!(slots.list().len(), MAX_REPORTED_SOURCES);
     }
 
     #[test]
     fn answers_are_read_as_they_were_written() {
-        let others = (0..=MAX_NAMED).map(|n| (node(n), "a".repeat(MAX_ADDRESS)));
-        let mut answer = Answer {
-            takes: true,
+        let others = (0..=MAX_ALTERNATIVES).map(|n| (node(n), "a".repeat(MAX_ADDRESS)));
+        let mut response = SourceResponse {
+            accepted: true,
             heard: Duration::from_millis(70),
             others: others.collect(),
         };
-        let read = |answer: &Answer| Answer::decode(&answer.encode()[1..]);
-        assert_eq!(read(&answer), Ok(answer.clone()));
-        answer.others[0].1.push('a');
-        assert!(matches!(read(&answer), Err(FrameError::Limit(_))));
-        answer.others[0].1.clear();
-        answer.others.push((node(20), String::new()));
-        assert!(matches!(read(&answer), Err(FrameError::Limit(_))));
+        let read = |response: &SourceResponse| SourceResponse::decode(&response.encode()[1..]);
+        assert_eq!(read(&response), Ok(response.clone()));
+        response.others[0].1.push('a');
+        assert!(matches!(read(&response), Err(FrameError::Limit(_))));
+        response.others[0].1.clear();
+        response.others.push((node(20), String::new()));
+        assert!(matches!(read(&response), Err(FrameError::Limit(_))));
     }
 }

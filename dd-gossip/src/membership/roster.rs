@@ -30,18 +30,18 @@ pub(super) const PARTS: usize = 16;
 const MAX_ENTRIES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Gone {
+pub(super) enum Departure {
     Left,
     /// Removed, but may still return and have its writes merged.
     Removed,
     /// Removed so long ago that the cluster no longer waits for its writes.
-    GivenUp,
+    Abandoned,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) generation: u64,
-    pub(super) gone: Option<Gone>,
+    pub(super) gone: Option<Departure>,
     pub(super) address: String,
 }
 
@@ -53,8 +53,8 @@ fn hashed(node: &NodeId, entry: &Entry) -> (usize, u64) {
     let part = node.hashed() as usize % PARTS;
     let gone = match entry.gone {
         None => 0,
-        Some(Gone::Removed) => 1,
-        Some(Gone::Left | Gone::GivenUp) => return (part, 0),
+        Some(Departure::Removed) => 1,
+        Some(Departure::Left | Departure::Abandoned) => return (part, 0),
     };
     let mut hasher = SipHasher24::new();
     hasher.write(&node.hashed().to_be_bytes());
@@ -65,30 +65,30 @@ fn hashed(node: &NodeId, entry: &Entry) -> (usize, u64) {
 }
 
 impl Entry {
-    fn rank(&self) -> (u64, Option<Gone>, &str) {
+    fn rank(&self) -> (u64, Option<Departure>, &str) {
         // Compare generations first. Otherwise, a stale removal would remove a node that has
         // rejoined.
-        let life = match holds!("later-generation-wins") {
+        let generation = match holds!("later-generation-wins") {
             true => self.generation,
             false => 0,
         };
-        (life, self.gone, &self.address)
+        (generation, self.gone, &self.address)
     }
 }
 
 /// A roster entry as it is sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct RosterUpdate {
     pub(super) node: NodeId,
     pub(super) entry: Entry,
     /// Whether the sender considers the node alive. This is not merged into the roster.
-    pub(super) answers: bool,
+    pub(super) is_alive: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Roster {
     entries: BTreeMap<NodeId, Entry>,
-    gone_since: BTreeMap<NodeId, Time>,
+    departed_at: BTreeMap<NodeId, Time>,
     /// For each part, the wrapping sum of its entries' hashes.
     hashes: [u64; PARTS],
     changes: u64,
@@ -110,22 +110,22 @@ impl Roster {
             return false;
         }
         if entry.gone.is_some() {
-            let same_life = old.is_some_and(|old| old.generation == entry.generation);
-            let since = self.gone_since.entry(node.clone()).or_insert(now);
-            if !same_life || entry.gone == Some(Gone::GivenUp) {
+            let same_generation = old.is_some_and(|old| old.generation == entry.generation);
+            let since = self.departed_at.entry(node.clone()).or_insert(now);
+            if !same_generation || entry.gone == Some(Departure::Abandoned) {
                 *since = now;
             }
         } else {
-            self.gone_since.remove(node);
+            self.departed_at.remove(node);
         }
         self.changes += 1;
         let (part, hash) = hashed(node, &entry);
         self.hashes[part] = self.hashes[part].wrapping_add(hash);
         if let Some(old) = self.entries.insert(node.clone(), entry) {
-            self.leave_out(node, &old);
+            self.subtract_hash(node, &old);
         }
-        if self.gone_since.len() > MAX_GONE {
-            let oldest = self.gone_since.iter().min_by_key(|(_, since)| **since);
+        if self.departed_at.len() > MAX_GONE {
+            let oldest = self.departed_at.iter().min_by_key(|(_, since)| **since);
             if let Some(oldest) = oldest.map(|(node, _)| node.clone()) {
                 self.drop_entry(&oldest);
             }
@@ -133,46 +133,53 @@ impl Roster {
         true
     }
 
-    /// Returns the nodes that were removed at or before `then` and are still expected to return.
-    pub(super) fn not_returned(&self, then: Time) -> Vec<(NodeId, Entry)> {
-        let old = self.gone_since.iter().filter(|(_, since)| **since <= then);
+    /// Returns the nodes that were removed at or before `cutoff` and are still expected to return.
+    pub(super) fn awaited_since(&self, cutoff: Time) -> Vec<(NodeId, Entry)> {
+        let old = self
+            .departed_at
+            .iter()
+            .filter(|(_, since)| **since <= cutoff);
         let entries = old.filter_map(|(node, _)| Some((node.clone(), self.get(node)?.clone())));
-        let removed = entries.filter(|(_, entry)| entry.gone == Some(Gone::Removed));
+        let removed = entries.filter(|(_, entry)| entry.gone == Some(Departure::Removed));
         removed.collect()
     }
 
-    /// Drops the nodes that have been permanently gone since `then` or earlier. Returns whether
+    /// Drops the nodes that have been permanently gone since `cutoff` or earlier. Returns whether
     /// there were any.
-    pub(super) fn forget_gone(&mut self, then: Time) -> bool {
-        let may_return =
-            |node: &NodeId| self.get(node).map(|entry| entry.gone) == Some(Some(Gone::Removed));
-        let old = self.gone_since.iter().filter(|(_, since)| **since <= then);
+    pub(super) fn drop_departed(&mut self, cutoff: Time) -> bool {
+        let may_return = |node: &NodeId| {
+            self.get(node).map(|entry| entry.gone) == Some(Some(Departure::Removed))
+        };
+        let old = self
+            .departed_at
+            .iter()
+            .filter(|(_, since)| **since <= cutoff);
         let old = old.filter(|(node, _)| !may_return(node));
         let old: Vec<NodeId> = old.map(|(node, _)| node.clone()).collect();
         old.iter().for_each(|node| self.drop_entry(node));
         !old.is_empty()
     }
 
-    pub(super) fn oldest_gone(&self) -> Option<Time> {
-        self.gone_since.values().min().copied()
+    pub(super) fn oldest_departure(&self) -> Option<Time> {
+        self.departed_at.values().min().copied()
     }
 
     fn drop_entry(&mut self, node: &NodeId) {
         self.changes += 1;
         if let Some(old) = self.entries.remove(node) {
-            self.leave_out(node, &old);
+            self.subtract_hash(node, &old);
         }
-        self.gone_since.remove(node);
+        self.departed_at.remove(node);
     }
 
-    fn leave_out(&mut self, node: &NodeId, old: &Entry) {
+    fn subtract_hash(&mut self, node: &NodeId, old: &Entry) {
         let (part, hash) = hashed(node, old);
         self.hashes[part] = self.hashes[part].wrapping_sub(hash);
     }
 
     /// Returns whether the roster has entries for nodes that have left or been removed.
-    pub(super) fn has_gone(&self) -> bool {
-        !self.gone_since.is_empty()
+    pub(super) fn has_departed(&self) -> bool {
+        !self.departed_at.is_empty()
     }
 
     /// Returns a counter that increases with every change.
@@ -194,42 +201,42 @@ impl Roster {
         hasher.finish128().as_u128()
     }
 
-    /// Returns the nodes in the parts that `is_one` selects.
-    pub(super) fn in_parts(&self, is_one: impl Fn(usize) -> bool) -> Vec<NodeId> {
+    /// Returns the nodes in the parts that `is_selected` selects.
+    pub(super) fn in_parts(&self, is_selected: impl Fn(usize) -> bool) -> Vec<NodeId> {
         let nodes = self.entries.keys();
-        let nodes = nodes.filter(|node| is_one(node.hashed() as usize % PARTS));
+        let nodes = nodes.filter(|node| is_selected(node.hashed() as usize % PARTS));
         nodes.cloned().collect()
     }
 
-    /// Returns whether `told` can be merged without exceeding [`MAX_MEMBERS`].
-    pub(super) fn has_room(&self, told: &[Told]) -> bool {
-        let is_new = |told: &&Told| !self.entries.contains_key(&told.node);
-        self.entries.len() + told.iter().filter(is_new).count() <= MAX_MEMBERS
+    /// Returns whether `updates` can be merged without exceeding [`MAX_MEMBERS`].
+    pub(super) fn has_room(&self, updates: &[RosterUpdate]) -> bool {
+        let is_new = |updates: &&RosterUpdate| !self.entries.contains_key(&updates.node);
+        self.entries.len() + updates.iter().filter(is_new).count() <= MAX_MEMBERS
     }
 }
 
-/// Splits `told` into batches that each fit in one message.
-pub(super) fn messages(told: &[Told]) -> impl Iterator<Item = &[Told]> {
-    told.chunks(MAX_ENTRIES)
+/// Splits `updates` into batches that each fit in one message.
+pub(super) fn messages(updates: &[RosterUpdate]) -> impl Iterator<Item = &[RosterUpdate]> {
+    updates.chunks(MAX_ENTRIES)
 }
 
-pub(super) fn encode(told: &[Told], w: &mut Writer) {
-    w.count(told.len());
-    for Told {
+pub(super) fn encode(updates: &[RosterUpdate], w: &mut Writer) {
+    w.count(updates.len());
+    for RosterUpdate {
         node,
         entry,
-        answers,
-    } in told
+        is_alive,
+    } in updates
     {
         w.bytes(node.as_str().as_bytes());
         w.varint(entry.generation);
-        // `answers` is meaningless for a node that is gone, so the flag is reused to encode
-        // `GivenUp`. The first release doesn't know that state and ignores the flag.
+        // `is_alive` is meaningless for a node that is gone, so the flag is reused to encode
+        // `Abandoned`. The first release doesn't know that state and ignores the flag.
         let (gone, flag) = match entry.gone {
-            None => (0, *answers),
-            Some(Gone::Left) => (1, false),
-            Some(Gone::Removed) => (2, false),
-            Some(Gone::GivenUp) => (2, true),
+            None => (0, *is_alive),
+            Some(Departure::Left) => (1, false),
+            Some(Departure::Removed) => (2, false),
+            Some(Departure::Abandoned) => (2, true),
         };
         w.byte(gone);
         w.bytes(entry.address.as_bytes());
@@ -237,13 +244,13 @@ pub(super) fn encode(told: &[Told], w: &mut Writer) {
     }
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Told>, FrameError> {
+pub(super) fn decode(bytes: &[u8]) -> Result<Vec<RosterUpdate>, FrameError> {
     let mut r = Reader::new(bytes);
     let count = r.varint()?;
     if count > MAX_ENTRIES as u64 {
         return Err(FrameError::Limit("number of members in a message"));
     }
-    let mut told = Vec::new();
+    let mut updates = Vec::new();
     for _ in 0..count {
         let node = text(r.bytes()?, MAX_NAME)?.parse();
         let node = node.map_err(|_| DecodeError::Invalid("name of a node"))?;
@@ -257,32 +264,32 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<Told>, FrameError> {
         };
         let gone = match (gone, flag) {
             (0, _) => None,
-            (1, _) => Some(Gone::Left),
-            (2, false) => Some(Gone::Removed),
-            (2, true) => Some(Gone::GivenUp),
+            (1, _) => Some(Departure::Left),
+            (2, false) => Some(Departure::Removed),
+            (2, true) => Some(Departure::Abandoned),
             _ => return Err(DecodeError::Invalid("state of a member").into()),
         };
-        let answers = flag && gone.is_none();
+        let is_alive = flag && gone.is_none();
         let entry = Entry {
             generation,
             gone,
             address,
         };
-        told.push(Told {
+        updates.push(RosterUpdate {
             node,
             entry,
-            answers,
+            is_alive,
         });
     }
     r.finish()?;
-    Ok(told)
+    Ok(updates)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn entry(generation: u64, gone: Option<Gone>) -> Entry {
+    fn entry(generation: u64, gone: Option<Departure>) -> Entry {
         let address = "10.0.0.1:7400".to_owned();
         Entry {
             generation,
@@ -296,10 +303,10 @@ mod tests {
         let node: NodeId = "a".parse().unwrap();
         let entries = [
             entry(1, None),
-            entry(1, Some(Gone::Left)),
+            entry(1, Some(Departure::Left)),
             entry(2, None),
-            entry(1, Some(Gone::Removed)),
-            entry(1, Some(Gone::GivenUp)),
+            entry(1, Some(Departure::Removed)),
+            entry(1, Some(Departure::Abandoned)),
         ];
         for skip in 0..5 {
             let mut roster = Roster::default();
@@ -317,38 +324,38 @@ mod tests {
         for n in 0..=MAX_GONE {
             let node = format!("n{n}").parse().unwrap();
             let now = Time::from_start(std::time::Duration::from_secs(n as u64));
-            roster.join(now, &node, entry(1, Some(Gone::Left)));
+            roster.join(now, &node, entry(1, Some(Departure::Left)));
         }
         assert_eq!(roster.iter().count(), MAX_GONE);
         assert!(roster.get(&"n0".parse().unwrap()).is_none(), "the oldest");
-        let then = Time::from_start(std::time::Duration::from_secs(MAX_GONE as u64 - 1));
-        assert!(roster.forget_gone(then));
+        let cutoff = Time::from_start(std::time::Duration::from_secs(MAX_GONE as u64 - 1));
+        assert!(roster.drop_departed(cutoff));
         assert_eq!(roster.iter().count(), 1);
     }
 
     /// The first release encodes `removed` without saying whether the node may return.
     #[test]
     fn who_is_removed_by_the_first_release_may_return() {
-        let told = |gone, answers| Told {
+        let updates = |gone, is_alive| RosterUpdate {
             node: "a".parse().unwrap(),
             entry: entry(1, gone),
-            answers,
+            is_alive,
         };
-        let bytes = |told: Told| {
+        let bytes = |updates: RosterUpdate| {
             let mut w = Writer::new();
-            encode(&[told], &mut w);
+            encode(&[updates], &mut w);
             w.finish()
         };
-        let of_first_release = bytes(told(Some(Gone::Removed), false));
+        let of_first_release = bytes(updates(Some(Departure::Removed), false));
         let decoded = decode(&of_first_release).unwrap();
-        assert_eq!(decoded[0].entry.gone, Some(Gone::Removed));
-        let given_up = bytes(told(Some(Gone::GivenUp), false));
-        let (flag, rest) = given_up.split_last().unwrap();
+        assert_eq!(decoded[0].entry.gone, Some(Departure::Removed));
+        let abandoned = bytes(updates(Some(Departure::Abandoned), false));
+        let (flag, rest) = abandoned.split_last().unwrap();
         assert_eq!((*flag, rest), (1, &of_first_release[..rest.len()]));
         for all in [
-            told(None, true),
-            told(None, false),
-            told(Some(Gone::Left), false),
+            updates(None, true),
+            updates(None, false),
+            updates(Some(Departure::Left), false),
         ] {
             assert_eq!(decode(&bytes(all.clone())).unwrap(), [all]);
         }
@@ -356,16 +363,16 @@ mod tests {
 
     #[test]
     fn the_longest_message_fits_a_frame() {
-        let told = Told {
+        let updates = RosterUpdate {
             node: "n".repeat(MAX_NAME).parse().unwrap(),
             entry: Entry {
                 generation: u64::MAX,
-                gone: Some(Gone::GivenUp),
+                gone: Some(Departure::Abandoned),
                 address: "a".repeat(MAX_ADDRESS),
             },
-            answers: false,
+            is_alive: false,
         };
-        let all = vec![told; MAX_ENTRIES + 1];
+        let all = vec![updates; MAX_ENTRIES + 1];
         let parts: Vec<_> = messages(&all).collect();
         assert_eq!(parts.len(), 2);
         let mut w = Writer::new();

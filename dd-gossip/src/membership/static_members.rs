@@ -11,10 +11,10 @@ pub struct StaticMembers {
 }
 
 impl StaticMembers {
-    /// Creates a list of the local node `own` and the `others`, given as names and addresses.
-    pub fn new(own: NodeId, others: impl IntoIterator<Item = (NodeId, String)>) -> Self {
-        let up = Member::new(own.clone(), String::new(), 0, MemberState::Up);
-        let others = others.into_iter().filter(|(node, _)| *node != own);
+    /// Creates a list of the local node `local` and the `others`, given as names and addresses.
+    pub fn new(local: NodeId, others: impl IntoIterator<Item = (NodeId, String)>) -> Self {
+        let up = Member::new(local.clone(), String::new(), 0, MemberState::Up);
+        let others = others.into_iter().filter(|(node, _)| *node != local);
         let down = |(node, address)| Member::new(node, address, 0, MemberState::Down);
         let mut members: Vec<Member> = others.map(down).chain([up]).collect();
         members.sort_by(|a, b| a.node.cmp(&b.node));

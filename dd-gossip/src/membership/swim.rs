@@ -5,9 +5,9 @@
 //! implements Das, Gupta and Motivala, *SWIM: Scalable Weakly-consistent Infection-style Process
 //! Group Membership Protocol* (2002), including suspicion, and tolerates packet loss.
 //!
-//! `Swim::find_states` derives the member states from foca's view and the [roster](super::roster),
-//! which lists the nodes that belong to the cluster. The `roster_sync` module keeps the nodes'
-//! rosters in sync.
+//! `Swim::compute_states` derives the member states from foca's view and the
+//! [roster](super::roster), which lists the nodes that belong to the cluster. The `roster_sync`
+//! module keeps the nodes' rosters in sync.
 
 mod bootstrap;
 mod down_members;
@@ -26,13 +26,13 @@ use foca::{
     AccumulatingRuntime, Codec, Foca, NoCustomBroadcast, OwnedNotification, PostcardCodec, Timer,
 };
 
-use self::down_members::Silence;
-use self::roster_sync::{HASHES, SUMMARY, WHOLE};
+use self::down_members::Downtime;
+use self::roster_sync::{COMPLETE, HASHES, SUMMARY};
 use self::surplus::Surplus;
 use super::member::{Member, MemberState};
-use super::reader_slots::{Answer, FedReader, LOOKS, READERS, Seats};
+use super::reader_slots::{FedReader, READERS, ReaderSlots, SOURCE_REQUEST, SourceResponse};
 use super::region_message::REGION;
-use super::roster::{self, Entry, Gone, Roster, Told};
+use super::roster::{self, Departure, Entry, Roster, RosterUpdate};
 use super::swim_id::SwimId;
 use super::swim_rng::SwimRng;
 use super::swim_timing::SwimTiming;
@@ -47,7 +47,7 @@ const ROSTER: u8 = 1;
 const NEWCOMER: u8 = 2;
 
 /// If our generation is superseded twice within this time, another process probably has our name.
-const SUSPICIOUS: Duration = Duration::from_secs(60);
+const NAME_CONFLICT_WINDOW: Duration = Duration::from_secs(60);
 
 /// A membership service based on the SWIM protocol.
 ///
@@ -56,7 +56,7 @@ const SUSPICIOUS: Duration = Duration::from_secs(60);
 /// The transport is responsible for making first contact (see
 /// [`Transport::seed`](crate::Transport::seed)).
 pub struct Swim {
-    own: NodeId,
+    local: NodeId,
     timing: SwimTiming,
     roster: Roster,
     foca: Foca<SwimId, PostcardCodec, SwimRng, NoCustomBroadcast>,
@@ -66,72 +66,72 @@ pub struct Swim {
     connected: BTreeSet<NodeId>,
     /// When each connected node connected.
     connected_since: BTreeMap<NodeId, Time>,
-    /// The connected nodes that sync rosters by hash. Those in `released` run the first release,
-    /// and must be sent every entry.
-    comparing: BTreeSet<NodeId>,
-    released: BTreeSet<NodeId>,
-    /// The nodes from which we have requested roster differences and are still awaiting `WHOLE`.
-    asked: BTreeSet<NodeId>,
-    compares_at: Option<Time>,
+    /// The connected nodes that sync rosters by hash. Those in `legacy_peers` run the first
+    /// release, and must be sent every entry.
+    hash_peers: BTreeSet<NodeId>,
+    legacy_peers: BTreeSet<NodeId>,
+    /// The nodes from which we have requested roster differences and are still awaiting `COMPLETE`.
+    pending_comparisons: BTreeSet<NodeId>,
+    next_comparison: Option<Time>,
     /// Rate limit for comparisons with newly connected nodes: the interval's start, and the count
     /// so far.
-    met: (Time, usize),
+    recent_comparisons: (Time, usize),
     rng: Rng,
     /// For each connected node, the roster entries that we still have to send it.
-    to_tell: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    unsent_entries: BTreeMap<NodeId, BTreeSet<NodeId>>,
     messages: VecDeque<Message>,
     /// The members that are down.
-    silent: BTreeMap<NodeId, Silence>,
+    down_members: BTreeMap<NodeId, Downtime>,
     /// When we last raised our generation because a peer's roster had superseded it.
-    renewed: Option<Time>,
+    generation_raised_at: Option<Time>,
     /// A scheduled generation increase: when it is due, and the generation to exceed.
-    outlived: Option<(Time, u64)>,
+    pending_raise: Option<(Time, u64)>,
     /// When to announce ourselves to members that are connected but marked down. foca stops doing
     /// this once it has no live members.
-    calls: Option<Time>,
+    next_announcement: Option<Time>,
     joined: bool,
     left: bool,
     states: Vec<(NodeId, u64, MemberState)>,
     /// The roster's change count and foca's state hash when `states` was last computed.
-    marked: Option<(u64, u64)>,
+    states_hash: Option<(u64, u64)>,
     version: u64,
     /// The configured cluster size.
     nodes: Option<usize>,
     surplus: Surplus,
     /// For each disconnected node, the member set at the time that we lost the connection.
-    before: BTreeMap<NodeId, BTreeSet<NodeId>>,
+    members_at_disconnect: BTreeMap<NodeId, BTreeSet<NodeId>>,
     /// When the set of live members last changed. `None` until we have been given the current time.
-    met_since: Option<Time>,
+    stable_since: Option<Time>,
     /// Whether this node bootstrapped the cluster.
-    begun: bool,
+    bootstrapped: bool,
     only_joins: bool,
     /// The regions of this node and of the nodes that have announced one.
     regions: BTreeMap<NodeId, Region>,
     /// The connected nodes whose first reliable message, which reveals their region, is still
     /// pending.
-    untold: BTreeSet<NodeId>,
+    region_pending: BTreeSet<NodeId>,
     /// The read replicas that this node serves or knows about.
-    seats: Seats,
+    slots: ReaderSlots,
     /// Whether this node runs a store that has caught up.
     is_current: bool,
 }
 
 impl Swim {
-    /// Creates the membership service for the node `own`, with no known peers.
+    /// Creates the membership service for the node `local`, with no known peers.
     ///
     /// `generation` should be greater than in any earlier run of this node, for example the wall
-    /// clock time. If it is not, the node raises it when its peers report a higher one. If `founds`
-    /// is `true`, the node bootstraps a new cluster.
+    /// clock time. If it is not, the node raises it when its peers report a higher one. If
+    /// `bootstraps` is `true`, the node bootstraps a new cluster.
     pub fn new(
-        own: NodeId,
+        local: NodeId,
         address: String,
         generation: u64,
-        founds: bool,
+        bootstraps: bool,
         timing: SwimTiming,
         seed: u64,
     ) -> Self {
         let id = SwimId {
-            node: own.clone(),
+            node: local.clone(),
             generation,
         };
         let rng = Rng::new(!seed);
@@ -141,47 +141,47 @@ impl Swim {
             gone: None,
             address,
         };
-        roster.join(Time::ZERO, &own, entry);
+        roster.join(Time::ZERO, &local, entry);
         let mut swim = Self {
             foca: Foca::new(id, timing.foca(), SwimRng(Rng::new(seed)), PostcardCodec),
-            own,
+            local,
             timing,
             roster,
             runtime: AccumulatingRuntime::new(),
             timers: BTreeMap::new(),
             next_timer: 0,
             connected: BTreeSet::new(),
-            comparing: BTreeSet::new(),
-            released: BTreeSet::new(),
-            asked: BTreeSet::new(),
-            compares_at: None,
-            met: (Time::ZERO, 0),
+            hash_peers: BTreeSet::new(),
+            legacy_peers: BTreeSet::new(),
+            pending_comparisons: BTreeSet::new(),
+            next_comparison: None,
+            recent_comparisons: (Time::ZERO, 0),
             rng,
-            to_tell: BTreeMap::new(),
+            unsent_entries: BTreeMap::new(),
             messages: VecDeque::new(),
-            silent: BTreeMap::new(),
-            renewed: None,
-            outlived: None,
-            calls: None,
-            joined: founds,
+            down_members: BTreeMap::new(),
+            generation_raised_at: None,
+            pending_raise: None,
+            next_announcement: None,
+            joined: bootstraps,
             left: false,
             states: Vec::new(),
-            marked: None,
+            states_hash: None,
             version: 0,
             nodes: None,
             surplus: Surplus::default(),
-            before: BTreeMap::new(),
+            members_at_disconnect: BTreeMap::new(),
             connected_since: BTreeMap::new(),
-            met_since: None,
-            begun: founds,
+            stable_since: None,
+            bootstrapped: bootstraps,
             only_joins: false,
             regions: BTreeMap::new(),
-            untold: BTreeSet::new(),
-            seats: Seats::default(),
+            region_pending: BTreeSet::new(),
+            slots: ReaderSlots::default(),
             is_current: false,
         };
         swim.refresh_states(Time::ZERO);
-        swim.met_since = None;
+        swim.stable_since = None;
         swim
     }
 
@@ -191,7 +191,7 @@ impl Swim {
             return;
         }
         self.version += 1;
-        self.tell_joined();
+        self.announce_joined();
     }
 
     /// Processes foca's pending packets, timers and notifications. Call this after every input to
@@ -214,19 +214,20 @@ impl Swim {
             self.next_timer += 1;
             self.timers.insert((now + after, self.next_timer), timer);
         }
-        let mut reborn = false;
+        let mut rejoined = false;
         while let Some(notification) = self.runtime.to_notify() {
-            reborn |= matches!(notification, OwnedNotification::Rejoin(_));
+            rejoined |= matches!(notification, OwnedNotification::Rejoin(_));
         }
-        if reborn && !self.left {
-            self.live_anew(now);
+        if rejoined && !self.left {
+            self.update_local_entry(now);
         }
         self.refresh_states(now);
         // Otherwise, two nodes that have declared each other down would never talk again.
-        let lonely =
+        let is_isolated =
             holds!("isolated-node-announces-itself") && !self.left && self.foca.num_members() == 0;
-        let called = lonely && self.connected_and_down().next().is_some();
-        self.calls = called.then(|| self.calls.unwrap_or(now + self.timing.suspect));
+        let should_announce = is_isolated && self.connected_and_down().next().is_some();
+        self.next_announcement =
+            should_announce.then(|| self.next_announcement.unwrap_or(now + self.timing.suspect));
     }
 
     /// Returns the members that are marked down but still connected, which happens when packets are
@@ -244,62 +245,71 @@ impl Swim {
 
     /// Announces this node to connected members that are marked down, if the timer is due. A member
     /// comes back up when it responds or learns that it was declared down.
-    fn call_if_due(&mut self, now: Time) {
-        if self.calls.take_if(|due| *due <= now).is_none() {
+    fn announce_if_due(&mut self, now: Time) {
+        if self.next_announcement.take_if(|due| *due <= now).is_none() {
             return;
         }
         let down: Vec<SwimId> = self.connected_and_down().collect();
         for id in down {
-            debug(self.foca.announce(id, &mut self.runtime));
+            log_foca_error(self.foca.announce(id, &mut self.runtime));
         }
     }
 
     /// Updates our own roster entry to the current generation.
-    fn live_anew(&mut self, now: Time) {
-        let address = self.roster.get(&self.own).map(|own| own.address.clone());
+    fn update_local_entry(&mut self, now: Time) {
+        let address = self
+            .roster
+            .get(&self.local)
+            .map(|local| local.address.clone());
         let entry = Entry {
             generation: self.foca.identity().generation,
             gone: None,
             address: address.unwrap_or_default(),
         };
-        let own = self.own.clone();
-        self.learn(now, &own, entry, None);
+        let local = self.local.clone();
+        self.merge_entry(now, &local, entry, None);
     }
 
     /// Merges `entry` into the roster and gossips it if it is new. Returns whether it was new.
-    fn learn(&mut self, now: Time, node: &NodeId, entry: Entry, from: Option<&NodeId>) -> bool {
-        let given_up = entry.gone == Some(Gone::GivenUp);
+    fn merge_entry(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        entry: Entry,
+        from: Option<&NodeId>,
+    ) -> bool {
+        let abandoned = entry.gone == Some(Departure::Abandoned);
         let was_member = self.roster.get(node).is_some_and(|old| old.gone.is_none());
-        let is_removal = was_member && entry.gone.is_some_and(|gone| gone != Gone::Left);
+        let is_removal = was_member && entry.gone.is_some_and(|gone| gone != Departure::Left);
         let new = self.roster.join(now, node, entry);
         if new {
             if is_removal {
-                let reported_by = from.unwrap_or(&self.own);
-                tracing::warn!(node = %self.own, member = %node, %reported_by, "member removed from the cluster");
+                let reported_by = from.unwrap_or(&self.local);
+                tracing::warn!(node = %self.local, member = %node, %reported_by, "member removed from the cluster");
             }
             // The member's state stays `Removed`, but its `may_return` flag has changed.
-            self.version += u64::from(given_up);
-            self.spread(node, from);
+            self.version += u64::from(abandoned);
+            self.gossip_entry(node, from);
         }
         new
     }
 
     /// Passes the roster's view of another node to foca.
-    fn suggest(&mut self, node: &NodeId, generation: u64, state: foca::State) {
+    fn update_foca(&mut self, node: &NodeId, generation: u64, state: foca::State) {
         let node = node.clone();
         let id = SwimId { node, generation };
         let update = foca::Member::new(id, 0, state);
         let updates = [update].into_iter();
-        debug(self.foca.apply_many(updates, false, &mut self.runtime));
+        log_foca_error(self.foca.apply_many(updates, false, &mut self.runtime));
     }
 
     /// Recomputes the member states, and records when members went down.
     fn refresh_states(&mut self, now: Time) {
-        let mark = (self.roster.changes(), self.mark());
-        if self.marked.replace(mark) == Some(mark) {
+        let hash = (self.roster.changes(), self.foca_hash());
+        if self.states_hash.replace(hash) == Some(hash) {
             return;
         }
-        let states = self.find_states();
+        let states = self.compute_states();
         if states == self.states {
             return;
         }
@@ -308,12 +318,14 @@ impl Swim {
             (*state == MemberState::Down).then(|| node.clone())
         };
         let down: BTreeSet<NodeId> = states.iter().filter_map(down).collect();
-        self.silent.retain(|node, _| down.contains(node));
+        self.down_members.retain(|node, _| down.contains(node));
         for node in down {
             let (since, logged) = (now, now);
-            self.silent.entry(node).or_insert(Silence { since, logged });
+            self.down_members
+                .entry(node)
+                .or_insert(Downtime { since, logged });
         }
-        self.before
+        self.members_at_disconnect
             .retain(|node, _| self.roster.get(node).is_some());
         // Keep the regions of connected nodes, because a region arrives before the node's roster
         // entry.
@@ -321,30 +333,32 @@ impl Swim {
             .retain(|node, _| self.roster.get(node).is_some() || self.connected.contains(node));
         let alive = |states: &[(NodeId, u64, MemberState)]| -> Vec<(NodeId, u64)> {
             let alive = states.iter().filter(|(.., state)| state.is_alive());
-            alive.map(|(node, life, _)| (node.clone(), *life)).collect()
+            alive
+                .map(|(node, generation, _)| (node.clone(), *generation))
+                .collect()
         };
         if alive(&states) != alive(&self.states) {
-            self.met_since = Some(now);
+            self.stable_since = Some(now);
         }
         self.states = states;
-        self.note_surplus(now);
+        self.update_surplus(now);
     }
 
     /// Returns a hash of foca's member states. This is a cheap check for changes: it runs for every
     /// packet, and most packets change nothing.
-    fn mark(&self) -> u64 {
+    fn foca_hash(&self) -> u64 {
         let members = self.foca.iter_membership_state().zip(0_u64..);
-        members.fold(0, |mark, (member, place)| {
+        members.fold(0, |hash, (member, index)| {
             let state = match member.state() {
                 foca::State::Alive => 0,
                 foca::State::Suspect => 1,
                 foca::State::Down => 2,
             };
-            mark.wrapping_add(mix(mix(place << 2 | state) ^ member.id().generation))
+            hash.wrapping_add(mix(mix(index << 2 | state) ^ member.id().generation))
         })
     }
 
-    fn find_states(&self) -> Vec<(NodeId, u64, MemberState)> {
+    fn compute_states(&self) -> Vec<(NodeId, u64, MemberState)> {
         let known = self.foca.iter_membership_state();
         let known: BTreeMap<&NodeId, &foca::Member<SwimId>> =
             known.map(|member| (&member.id().node, member)).collect();
@@ -353,9 +367,9 @@ impl Swim {
             // Ignore foca's state if it refers to an older generation than the roster's entry.
             let seen = seen.filter(|member| member.id().generation >= entry.generation);
             let state = match (entry.gone, seen.map(|member| member.state())) {
-                (Some(Gone::Left), _) => MemberState::Left,
-                (Some(Gone::Removed | Gone::GivenUp), _) => MemberState::Removed,
-                (None, _) if *node == self.own => MemberState::Up,
+                (Some(Departure::Left), _) => MemberState::Left,
+                (Some(Departure::Removed | Departure::Abandoned), _) => MemberState::Removed,
+                (None, _) if *node == self.local => MemberState::Up,
                 (None, Some(foca::State::Alive)) => MemberState::Up,
                 (None, Some(foca::State::Suspect)) => MemberState::Suspect,
                 // A member that is down must stay a member. Otherwise, each side of a partition
@@ -390,7 +404,7 @@ impl Swim {
                 "indirect membership packet names this node as both relay and endpoint",
             )),
             other => {
-                debug(other);
+                log_foca_error(other);
                 Ok(())
             }
         }
@@ -404,29 +418,29 @@ impl Swim {
         bytes: &[u8],
         joined: bool,
     ) -> Result<(), FrameError> {
-        let told = roster::decode(bytes)?;
-        self.note_release(from);
-        if !self.roster.has_room(&told) {
+        let updates = roster::decode(bytes)?;
+        self.detect_legacy_peer(from);
+        if !self.roster.has_room(&updates) {
             return Err(FrameError::Limit("members"));
         }
-        for Told {
+        for RosterUpdate {
             node,
             entry,
-            answers,
-        } in told
+            is_alive,
+        } in updates
         {
-            if node == self.own {
-                self.hear_of_self(now, entry);
+            if node == self.local {
+                self.handle_local_entry(now, entry);
                 continue;
             }
             let (generation, gone) = (entry.generation, entry.gone.is_some());
-            if self.learn(now, &node, entry, Some(from)) {
-                let alive = !gone && (answers || self.connected.contains(&node));
+            if self.merge_entry(now, &node, entry, Some(from)) {
+                let alive = !gone && (is_alive || self.connected.contains(&node));
                 let state = match alive {
                     true => foca::State::Alive,
                     false => foca::State::Down,
                 };
-                self.suggest(&node, generation, state);
+                self.update_foca(&node, generation, state);
             }
         }
         if joined && self.joins_by_entries(from) {
@@ -437,53 +451,56 @@ impl Swim {
 
     /// Handles a peer's roster entry for this node. If it has a higher generation, or says that we
     /// are gone, schedules a generation increase.
-    fn hear_of_self(&mut self, now: Time, entry: Entry) {
-        let own = self.generation();
-        let outlived = entry.generation > own || (entry.generation == own && entry.gone.is_some());
+    fn handle_local_entry(&mut self, now: Time, entry: Entry) {
+        let local = self.generation();
+        let is_superseded =
+            entry.generation > local || (entry.generation == local && entry.gone.is_some());
         // Without a new generation, a running node that was removed could never rejoin.
-        if self.left || !outlived || !holds!("removed-node-rejoins-as-new-generation") {
+        if self.left || !is_superseded || !holds!("removed-node-rejoins-as-new-generation") {
             return;
         }
-        let due = self.renewed.map_or(now, |last| last + self.timing.probe);
-        let known = self.outlived.map_or(0, |(_, known)| known);
-        self.outlived = Some((due.max(now), entry.generation.max(known)));
-        self.renew_if_due(now);
+        let due = self
+            .generation_raised_at
+            .map_or(now, |last| last + self.timing.probe);
+        let known = self.pending_raise.map_or(0, |(_, known)| known);
+        self.pending_raise = Some((due.max(now), entry.generation.max(known)));
+        self.raise_generation_if_due(now);
     }
 
     /// Raises our generation if an increase is due. Increases are rate limited, because two
     /// processes with the same name would outbid each other endlessly.
-    fn renew_if_due(&mut self, now: Time) {
-        let due = self.outlived.take_if(|(due, _)| *due <= now);
+    fn raise_generation_if_due(&mut self, now: Time) {
+        let due = self.pending_raise.take_if(|(due, _)| *due <= now);
         let Some((_, generation)) = due.filter(|(_, known)| *known >= self.generation()) else {
             return;
         };
-        let is_again = |last: Time| now.since(last) < SUSPICIOUS;
-        if self.renewed.is_some_and(is_again) {
-            let node = &self.own;
+        let is_recent = |last: Time| now.since(last) < NAME_CONFLICT_WINDOW;
+        if self.generation_raised_at.is_some_and(is_recent) {
+            let node = &self.local;
             tracing::warn!(%node, "peers again reported a newer incarnation of this node; check whether another \
                  process is running under its name");
         }
-        self.renewed = Some(now);
+        self.generation_raised_at = Some(now);
         let id = SwimId {
-            node: self.own.clone(),
+            node: self.local.clone(),
             generation: generation.saturating_add(1),
         };
-        debug(self.foca.change_identity(id, &mut self.runtime));
-        self.live_anew(now);
+        log_foca_error(self.foca.change_identity(id, &mut self.runtime));
+        self.update_local_entry(now);
     }
 
     /// Reports changes in the set of downstream read replicas to all connected nodes.
-    fn tell_readers(&mut self) {
-        let Some(news) = self.seats.news(&self.own) else {
+    fn report_readers(&mut self) {
+        let Some(updates) = self.slots.take_updates(&self.local) else {
             return;
         };
         self.version += 1;
         for node in self.connected.clone() {
-            self.tell_of_readers(&node, news.iter().cloned());
+            self.send_reader_reports(&node, updates.iter().cloned());
         }
     }
 
-    fn tell_of_readers(&mut self, to: &NodeId, messages: impl Iterator<Item = Bytes>) {
+    fn send_reader_reports(&mut self, to: &NodeId, messages: impl Iterator<Item = Bytes>) {
         self.messages.extend(messages.map(|bytes| Message {
             to: to.clone(),
             bytes,
@@ -493,7 +510,7 @@ impl Swim {
 
     /// Handles a read replica's request to use this node as its source. The replica is not a
     /// member, so it is excluded from all other membership traffic.
-    fn answer_reader(
+    fn handle_source_request(
         &mut self,
         now: Time,
         reader: &NodeId,
@@ -509,24 +526,27 @@ impl Swim {
         }
         self.connected.remove(reader);
         self.connected_since.remove(reader);
-        self.forget_comparison(reader);
-        self.to_tell.remove(reader);
-        let may_feed = self.joined && !self.left && self.is_current;
-        let takes = may_feed && self.seats.ask(now, reader, address)?;
+        self.clear_comparison(reader);
+        self.unsent_entries.remove(reader);
+        let may_serve = self.joined && !self.left && self.is_current;
+        let accepted = may_serve && self.slots.acquire(now, reader, address)?;
         let alive = self.states.iter().filter(|(.., state)| state.is_alive());
         let address = |node: &NodeId| self.roster.get(node).map(|entry| entry.address.clone());
         let alive = alive.filter_map(|(node, ..)| Some((node.clone(), address(node)?)));
         let members: Vec<(NodeId, String)> = alive.collect();
-        let own = members.iter().find(|(node, _)| *node == self.own).cloned();
-        let others = self.seats.others(reader, &members);
-        let answer = Answer {
-            takes,
+        let local = members
+            .iter()
+            .find(|(node, _)| *node == self.local)
+            .cloned();
+        let others = self.slots.alternatives(reader, &members);
+        let response = SourceResponse {
+            accepted,
             heard: Duration::ZERO,
-            others: own.into_iter().chain(others).collect(),
+            others: local.into_iter().chain(others).collect(),
         };
         self.messages.push_back(Message {
             to: reader.clone(),
-            bytes: answer.encode().into(),
+            bytes: response.encode().into(),
             lossy: true,
         });
         Ok(())
@@ -536,13 +556,13 @@ impl Swim {
         self.foca.identity().generation
     }
 
-    fn tell(&mut self, peer: &NodeId) {
-        let Some(due) = self.to_tell.remove(peer) else {
+    fn send_entries(&mut self, peer: &NodeId) {
+        let Some(due) = self.unsent_entries.remove(peer) else {
             return;
         };
         // Include members that are down. Otherwise, a new node would compute majorities without
         // them.
-        let told: Vec<Told> = self
+        let updates: Vec<RosterUpdate> = self
             .states
             .iter()
             .filter(|(node, ..)| due.contains(node))
@@ -550,14 +570,14 @@ impl Swim {
                 *state != MemberState::Down || holds!("joiner-learns-down-members")
             })
             .filter_map(|(node, _, state)| {
-                Some(Told {
+                Some(RosterUpdate {
                     node: node.clone(),
                     entry: self.roster.get(node)?.clone(),
-                    answers: state.is_alive(),
+                    is_alive: state.is_alive(),
                 })
             })
             .collect();
-        for part in roster::messages(&told) {
+        for part in roster::messages(&updates) {
             let mut w = Writer::new();
             w.byte(if self.joined { ROSTER } else { NEWCOMER });
             roster::encode(part, &mut w);
@@ -575,7 +595,7 @@ impl Membership for Swim {
         let member = |(node, generation, state): &(NodeId, u64, MemberState)| {
             let entry = self.roster.get(node)?;
             let member = Member::new(node.clone(), entry.address.clone(), *generation, *state);
-            let may_return = entry.gone == Some(Gone::Removed);
+            let may_return = entry.gone == Some(Departure::Removed);
             let region = self.regions.get(node).cloned();
             Some(Member {
                 may_return,
@@ -587,7 +607,7 @@ impl Membership for Swim {
     }
 
     fn readers(&self) -> Vec<FedReader> {
-        self.seats.list()
+        self.slots.list()
     }
 
     fn version(&self) -> u64 {
@@ -597,43 +617,43 @@ impl Membership for Swim {
     fn handle_connected(&mut self, now: Time, node: &NodeId) {
         self.connected.insert(node.clone());
         self.connected_since.insert(node.clone(), now);
-        self.before.remove(node);
-        self.tell_region(node);
-        self.introduce(now, node);
+        self.members_at_disconnect.remove(node);
+        self.send_region(node);
+        self.greet(now, node);
         let entry = self.roster.get(node).filter(|entry| entry.gone.is_none());
         if let Some(generation) = entry.map(|entry| entry.generation) {
             let mut states = self.states.iter().filter(|(other, ..)| other == node);
             let is_down = states.any(|(.., state)| *state == MemberState::Down);
-            self.suggest(node, generation, foca::State::Alive);
+            self.update_foca(node, generation, foca::State::Alive);
             // The node must learn that it was declared down, so that it rejoins with a new
             // generation. Announce only in that case, because the reply is a packet full of
             // members.
             if is_down {
                 let node = node.clone();
                 let id = SwimId { node, generation };
-                debug(self.foca.announce(id, &mut self.runtime));
+                log_foca_error(self.foca.announce(id, &mut self.runtime));
             }
         }
-        let readers: Vec<Bytes> = self.seats.all().collect();
-        self.tell_of_readers(node, readers.into_iter());
+        let readers: Vec<Bytes> = self.slots.full_report().collect();
+        self.send_reader_reports(node, readers.into_iter());
         self.drain(now);
     }
 
     fn handle_disconnected(&mut self, _now: Time, node: &NodeId) {
         self.connected.remove(node);
         self.connected_since.remove(node);
-        self.untold.remove(node);
-        self.forget_comparison(node);
+        self.region_pending.remove(node);
+        self.clear_comparison(node);
         // Track only roster nodes. Read replicas come and go under arbitrary names.
         if self.roster.get(node).is_some() {
             let members = self.states.iter().filter(|(.., state)| state.is_member());
             let members = members.map(|(node, ..)| node.clone()).collect();
-            self.before.insert(node.clone(), members);
+            self.members_at_disconnect.insert(node.clone(), members);
         }
-        self.to_tell.remove(node);
-        self.seats.leave(node);
+        self.unsent_entries.remove(node);
+        self.slots.release(node);
         self.messages.retain(|message| message.to != *node);
-        self.tell_readers();
+        self.report_readers();
     }
 
     fn handle_message(
@@ -645,58 +665,61 @@ impl Membership for Swim {
         if self.left {
             return Ok(());
         }
-        self.note_told(from, message);
+        self.check_region_announced(from, message);
         let result = match message.split_first() {
             Some((&PACKET, packet)) => self.handle_packet(from, packet),
-            Some((&ROSTER, told)) => self.handle_roster(now, from, told, true),
+            Some((&ROSTER, updates)) => self.handle_roster(now, from, updates, true),
             // Don't join through a newcomer, or two newcomers would each mistake the other for the
             // cluster.
-            Some((&NEWCOMER, told)) => {
-                self.handle_roster(now, from, told, !holds!("newcomers-do-not-join-each-other"))
-            }
-            Some((&LOOKS, address)) => self.answer_reader(now, from, address),
+            Some((&NEWCOMER, updates)) => self.handle_roster(
+                now,
+                from,
+                updates,
+                !holds!("newcomers-do-not-join-each-other"),
+            ),
+            Some((&SOURCE_REQUEST, address)) => self.handle_source_request(now, from, address),
             Some((&SUMMARY, summary)) => self.handle_summary(now, from, summary),
             Some((&HASHES, hashes)) => self.handle_hashes(now, from, hashes),
-            Some((&WHOLE, whole)) => self.handle_whole(from, whole),
+            Some((&COMPLETE, bytes)) => self.handle_complete(from, bytes),
             Some((&REGION, name)) => self.handle_region(from, name),
-            Some((&READERS, said)) => self.seats.hear(from, said),
+            Some((&READERS, report)) => self.slots.handle_report(from, report),
             Some(_) => Ok(()), // A message type from a newer version.
             None => Err(DecodeError::Invalid("membership message").into()),
         };
-        self.tell_readers();
+        self.report_readers();
         self.drain(now);
         result
     }
 
     fn handle_timeout(&mut self, now: Time) {
-        self.met_since.get_or_insert(now);
+        self.stable_since.get_or_insert(now);
         while let Some(entry) = self.timers.first_entry() {
             if entry.key().0 > now {
                 break;
             }
             let timer = entry.remove();
-            debug(self.foca.handle_timer(timer, &mut self.runtime));
+            log_foca_error(self.foca.handle_timer(timer, &mut self.runtime));
             self.drain(now);
         }
-        self.renew_if_due(now);
+        self.raise_generation_if_due(now);
         self.compare_if_due(now);
-        self.call_if_due(now);
+        self.announce_if_due(now);
         self.drain(now);
         for (at, node) in self.replaced() {
             if at <= now {
-                tracing::warn!(node = %self.own, member = %node, "removing a member that is down and has been replaced");
+                tracing::warn!(node = %self.local, member = %node, "removing a member that is down and has been replaced");
                 self.remove(now, &node);
             }
         }
-        self.log_silent(now);
-        if self.begins_at().is_some_and(|at| at <= now) {
-            self.begun = true;
+        self.log_down_members(now);
+        if self.bootstrap_at().is_some_and(|at| at <= now) {
+            self.bootstrapped = true;
             self.set_joined();
         }
         if now.since(Time::ZERO) >= self.timing.remove_after {
             let then = now.before(self.timing.remove_after);
-            self.give_up(then, now);
-            if self.roster.forget_gone(then) {
+            self.abandon_removed(then, now);
+            if self.roster.drop_departed(then) {
                 self.refresh_states(now);
             }
         }
@@ -705,28 +728,32 @@ impl Membership for Swim {
     fn poll_timeout(&self) -> Option<Time> {
         let timer = self.timers.keys().next().map(|(at, _)| *at);
         let replaced = self.replaced().into_iter().map(|(at, _)| at).min();
-        let logged = self.silent.values().map(|silence| silence.logged).min();
+        let logged = self
+            .down_members
+            .values()
+            .map(|downtime| downtime.logged)
+            .min();
         let logged = logged.map(|logged| logged + self.timing.remove_after);
-        let gone = self.roster.oldest_gone();
+        let gone = self.roster.oldest_departure();
         let gone = gone.map(|since| since + self.timing.remove_after);
-        let outlived = self.outlived.map(|(due, _)| due);
-        let dues = [
+        let pending_raise = self.pending_raise.map(|(due, _)| due);
+        let deadlines = [
             timer,
             replaced,
             logged,
             gone,
-            outlived,
-            self.calls,
-            self.compares_at,
-            self.begins_at(),
+            pending_raise,
+            self.next_announcement,
+            self.next_comparison,
+            self.bootstrap_at(),
         ];
-        dues.into_iter().flatten().min()
+        deadlines.into_iter().flatten().min()
     }
 
     fn poll_message(&mut self) -> Option<Message> {
         while self.messages.is_empty() {
-            let peer = self.to_tell.keys().next().cloned()?;
-            self.tell(&peer);
+            let peer = self.unsent_entries.keys().next().cloned()?;
+            self.send_entries(&peer);
         }
         self.messages.pop_front()
     }
@@ -740,38 +767,38 @@ impl Membership for Swim {
     }
 
     fn found(&mut self) {
-        self.begun |= !self.joined;
+        self.bootstrapped |= !self.joined;
         self.set_joined();
     }
 
     fn has_begun(&self) -> bool {
-        self.begun
+        self.bootstrapped
     }
 
     fn leave(&mut self, now: Time) {
         if std::mem::replace(&mut self.left, true) {
             return;
         }
-        let (own, entry) = (self.own.clone(), self.roster.get(&self.own).cloned());
+        let (local, entry) = (self.local.clone(), self.roster.get(&self.local).cloned());
         if let Some(entry) = entry {
-            let gone = Some(Gone::Left);
-            self.learn(now, &own, Entry { gone, ..entry }, None);
+            let gone = Some(Departure::Left);
+            self.merge_entry(now, &local, Entry { gone, ..entry }, None);
         }
         self.timers.clear();
-        self.outlived = None;
-        self.calls = None;
-        self.compares_at = None;
+        self.pending_raise = None;
+        self.next_announcement = None;
+        self.next_comparison = None;
         self.refresh_states(now);
     }
 
     fn remove(&mut self, now: Time, node: &NodeId) -> bool {
         let entry = self.roster.get(node).filter(|entry| entry.gone.is_none());
-        let Some(entry) = entry.filter(|_| *node != self.own).cloned() else {
+        let Some(entry) = entry.filter(|_| *node != self.local).cloned() else {
             return false;
         };
-        let (generation, gone) = (entry.generation, Some(Gone::Removed));
-        self.learn(now, node, Entry { gone, ..entry }, None);
-        self.suggest(node, generation, foca::State::Down);
+        let (generation, gone) = (entry.generation, Some(Departure::Removed));
+        self.merge_entry(now, node, Entry { gone, ..entry }, None);
+        self.update_foca(node, generation, foca::State::Down);
         self.drain(now);
         true
     }
@@ -780,14 +807,14 @@ impl Membership for Swim {
 impl fmt::Debug for Swim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Swim")
-            .field("own", &self.own)
+            .field("own", &self.local)
             .field("states", &self.states)
             .finish_non_exhaustive()
     }
 }
 
 /// Logs a foca error. None of these errors leaves foca in an inconsistent state.
-fn debug(result: Result<(), foca::Error>) {
+fn log_foca_error(result: Result<(), foca::Error>) {
     if let Err(error) = result {
         tracing::debug!(%error, "membership");
     }

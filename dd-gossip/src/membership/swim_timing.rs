@@ -12,7 +12,7 @@ use crate::config::check_intervals;
 pub const MAX_PACKET: usize = 1100;
 
 /// Number of peers that are asked to probe an unresponsive node indirectly.
-const HELPERS: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
+const INDIRECT_PROBES: NonZeroUsize = NonZeroUsize::new(3).expect("3 is not 0");
 /// How many times each node retransmits an update. In a 100-node cluster with 50% packet loss,
 /// about one node in 20,000 then misses the update and has to detect the change itself.
 const TRANSMISSIONS: NonZeroU8 = NonZeroU8::new(20).expect("20 is not 0");
@@ -90,7 +90,7 @@ impl SwimTiming {
         let mut config = foca::Config::simple();
         config.probe_period = self.probe;
         config.probe_rtt = self.answer;
-        config.num_indirect_probes = HELPERS;
+        config.num_indirect_probes = INDIRECT_PROBES;
         config.max_transmissions = TRANSMISSIONS;
         config.suspect_to_down_after = self.suspect;
         config.remove_down_after = Some(self.remove_after);
@@ -98,7 +98,7 @@ impl SwimTiming {
         config.notify_down_members = true;
         config.periodic_announce = every(self.probe * 30, ONE);
         config.periodic_announce_to_down_members = every(self.probe * 30, ONE);
-        config.periodic_gossip = every(self.gossip, HELPERS);
+        config.periodic_gossip = every(self.gossip, INDIRECT_PROBES);
         config
     }
 }
@@ -109,8 +109,8 @@ mod tests {
 
     #[test]
     fn times_that_membership_can_not_work_with_are_refused() {
-        let usual = SwimTiming::default();
-        assert_eq!(usual.validate(), Ok(()));
+        let defaults = SwimTiming::default();
+        assert_eq!(defaults.validate(), Ok(()));
         let millis = Duration::from_millis;
         type Change = fn(&mut SwimTiming);
         let wrong: [(Change, &str); 7] = [
@@ -132,14 +132,14 @@ mod tests {
             ),
         ];
         for (change, setting) in wrong {
-            let mut timing = usual;
+            let mut timing = defaults;
             change(&mut timing);
             assert_eq!(timing.validate().unwrap_err().setting, setting);
         }
         let timing = SwimTiming {
             probe: millis(30),
             answer: millis(10),
-            ..usual
+            ..defaults
         };
         assert_eq!(timing.validate(), Ok(()));
     }

@@ -29,12 +29,12 @@ pub struct Baseline {
 impl Baseline {
     /// Records what `state` has of the writes of `node`. Walks the whole store.
     pub fn new(state: &DotStore, node: &NodeId) -> Self {
-        let own = node.hashed();
+        let node_hash = node.hashed();
         let mut live = Context::new();
         let mut runs = Vec::new();
         state.root().visit(&mut Vec::new(), &mut |path, entry| {
             let replica = entry.dot.replica;
-            if replica.node() != own {
+            if replica.node() != node_hash {
                 return;
             }
             live.insert_range(replica, 1, entry.dot.seq);
@@ -49,7 +49,7 @@ impl Baseline {
         // A run that was reset or inherited has left its total in a tombstone.
         for (_, tombstone) in state.tombstones() {
             let cuts = tombstone.cuts.iter();
-            let cuts = cuts.filter(|(key, _)| key.replica.node() == own);
+            let cuts = cuts.filter(|(key, _)| key.replica.node() == node_hash);
             runs.extend(cuts.map(|(key, cut)| (key.clone(), *cut)));
         }
         Self {
@@ -106,10 +106,12 @@ impl Baseline {
         })
     }
 
-    /// Returns the events of node `own` that are in `file` and never reached the cluster.
-    pub(super) fn missing(&self, file: &Context, own: u64) -> Context {
+    /// Returns the events of node `node_hash` that are in `file` and never reached the cluster.
+    pub(super) fn missing(&self, file: &Context, node_hash: u64) -> Context {
         let origins = file.iter().map(|(origin, _)| origin);
-        let origins: Vec<_> = origins.filter(|origin| origin.node() == own).collect();
+        let origins: Vec<_> = origins
+            .filter(|origin| origin.node() == node_hash)
+            .collect();
         let events = file.restrict(origins.iter().copied());
         let mut missing = events.difference(&self.context);
         // A seal counts all events as seen. Of the sealed incarnations, only the last one was cut

@@ -67,10 +67,10 @@ pub(crate) struct Plan {
 impl Salvage {
     /// Finds the writes of `node` in `file` that `baseline` lacks.
     pub fn new(file: Restored, node: &NodeId, baseline: Baseline) -> Self {
-        let own = node.hashed();
+        let node_hash = node.hashed();
         let state = file.keys.store();
         let context = state.context();
-        let missing = baseline.missing(context, own);
+        let missing = baseline.missing(context, node_hash);
         let mut cuts = Vec::new();
         for (_, tombstone) in state.tombstones() {
             if missing.contains(tombstone.dot) {
@@ -85,7 +85,7 @@ impl Salvage {
         let shared = shared.map(|(last, _)| last);
         let successors = context.iter().map(|(origin, _)| origin);
         Self {
-            id: context.digest_up_to(ReplicaId::new(own, u64::MAX)),
+            id: context.digest_up_to(ReplicaId::new(node_hash, u64::MAX)),
             trusted_seals: shared.chain(successors).map(ReplicaId::node).collect(),
             cuts: newest_cuts(cuts),
             missing,
@@ -121,13 +121,13 @@ impl Salvage {
     pub(crate) fn plan(&self, key: &[u8], live: Option<NodeRef<'_>>) -> Plan {
         let mut plan = Plan::default();
         let file = self.file.keys.store().root().children().get(key);
-        self.plan_place(&mut plan, &mut vec![Name::new(key)], live, file, false);
+        self.plan_subtree(&mut plan, &mut vec![Name::new(key)], live, file, false);
         plan
     }
 
     /// Plans the merge at and below `path`. An event can only remove a whole subtree, so the
     /// surviving values are written again. `is_cleared` says that an ancestor was removed.
-    fn plan_place(
+    fn plan_subtree(
         &self,
         plan: &mut Plan,
         path: &mut Vec<Name>,
@@ -168,16 +168,16 @@ impl Salvage {
         let steps = steps.into_iter().map(|step| (path.clone(), step));
         plan.steps.extend(steps);
         for name in child_names(live, file) {
-            let live = live.and_then(|place| place.children().get(name));
-            let file = file.and_then(|place| place.children().get(name));
+            let live = live.and_then(|subtree| subtree.children().get(name));
+            let file = file.and_then(|subtree| subtree.children().get(name));
             path.push(Name::new(name));
-            self.plan_place(plan, path, live, file, is_cleared);
+            self.plan_subtree(plan, path, live, file, is_cleared);
             path.pop();
         }
     }
 
-    /// Returns true if the file had seen the live `entry` and no longer has it at `place`.
-    fn was_removed(&self, entry: EntryRef<'_>, place: Option<NodeRef<'_>>) -> bool {
+    /// Returns true if the file had seen the live `entry` and no longer has it at `subtree`.
+    fn was_removed(&self, entry: EntryRef<'_>, subtree: Option<NodeRef<'_>>) -> bool {
         let context = self.file.keys.context();
         let origin = entry.dot.replica;
         let had_seen = match context.is_sealed(origin) {
@@ -188,7 +188,7 @@ impl Salvage {
             (ValueRef::Run(run), Some((_, other))) => run.start == other.start,
             _ => other.dot == entry.dot,
         };
-        had_seen && !entries(place).any(is_same)
+        had_seen && !entries(subtree).any(is_same)
     }
 
     /// Returns the change to a live `run` from a reset in the file that saw only part of it.
@@ -208,8 +208,8 @@ impl Salvage {
     }
 }
 
-fn entries(place: Option<NodeRef<'_>>) -> impl Iterator<Item = EntryRef<'_>> {
-    place.into_iter().flat_map(NodeRef::entries)
+fn entries(subtree: Option<NodeRef<'_>>) -> impl Iterator<Item = EntryRef<'_>> {
+    subtree.into_iter().flat_map(NodeRef::entries)
 }
 
 /// Returns the names of the children of both places, in order.

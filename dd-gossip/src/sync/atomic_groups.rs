@@ -13,20 +13,20 @@ use crdt_core::{Context, Path, holds};
 /// [`MAX_ITEMS`](crdt_core::kernel::MAX_ITEMS) paths.
 pub const MAX_LINKED: usize = 8 * 1024 * 1024;
 
-/// The linked data exceeds [`MAX_LINKED`], or the search exceeded its [`Effort`].
+/// The linked data exceeds [`MAX_LINKED`], or the search exceeded its [`SearchBudget`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TooLarge;
 
 /// A work budget for finding linked data.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Effort {
+pub(crate) struct SearchBudget {
     /// Maximum combined number of atomic groups and their paths.
     pub(crate) paths: usize,
     /// Maximum number of events at or under those paths.
     pub(crate) events: usize,
 }
 
-impl Effort {
+impl SearchBudget {
     pub(crate) const ANY: Self = Self {
         paths: usize::MAX,
         events: usize::MAX,
@@ -61,39 +61,39 @@ impl ConnectedGroups {
     /// even if the event was superseded, because its replacement is at the same path or above.
     /// Transactions that share a path, or a tombstone above their paths, are linked transitively.
     pub(crate) fn of(store: &DotStore, peer: &Context) -> Result<Self, TooLarge> {
-        Self::with(Effort::ANY, store, peer)
+        Self::with_budget(SearchBudget::ANY, store, peer)
     }
 
-    /// Like [`of`](Self::of), but fails if the search exceeds `effort`.
-    pub(crate) fn with(
-        mut effort: Effort,
+    /// Like [`of`](Self::of), but fails if the search exceeds `budget`.
+    pub(crate) fn with_budget(
+        mut budget: SearchBudget,
         store: &DotStore,
         peer: &Context,
     ) -> Result<Self, TooLarge> {
         let mut all: Vec<&AtomicGroup> = Vec::new();
         for group in store.atomic_groups_lacked_by(peer) {
-            Effort::spend(&mut effort.paths, 1 + group.paths.len())?;
+            SearchBudget::spend(&mut budget.paths, 1 + group.paths.len())?;
             all.push(group);
         }
-        let mut tied: Vec<(Path, usize)> = Vec::new();
+        let mut linked: Vec<(Path, usize)> = Vec::new();
         for (at, group) in all.iter().enumerate() {
             let paths = group.paths.iter();
-            tied.extend(paths.map(|path| (below_tombstones(store, path, peer), at)));
+            linked.extend(paths.map(|path| (outermost_missing_tombstone(store, path, peer), at)));
         }
-        tied.sort_unstable();
-        let mut groups = Groups::of(all.len());
+        linked.sort_unstable();
+        let mut groups = UnionFind::new(all.len());
         let mut outermost: Vec<(Path, usize)> = Vec::new();
-        for (path, group) in tied {
+        for (path, group) in linked {
             match outermost.last() {
-                Some((above, other)) if path.starts_with(above) => groups.unite(*other, group),
+                Some((above, other)) if path.starts_with(above) => groups.union(*other, group),
                 _ => outermost.push((path, group)),
             }
         }
         for (path, _) in &outermost {
-            let most = effort.events.saturating_add(1);
-            let place = store.root().get(path).filter(|_| most < usize::MAX);
-            let events = place.map_or(0, |place| place.count_up_to(most));
-            Effort::spend(&mut effort.events, events)?;
+            let max = budget.events.saturating_add(1);
+            let subtree = store.root().get(path).filter(|_| max < usize::MAX);
+            let events = subtree.map_or(0, |subtree| subtree.count_up_to(max));
+            SearchBudget::spend(&mut budget.events, events)?;
         }
         let mut parts: BTreeMap<usize, Part> = BTreeMap::new();
         for (at, group) in all.into_iter().enumerate() {
@@ -143,20 +143,20 @@ impl ConnectedGroups {
 }
 
 impl Part {
-    fn collect(&self, unit: &mut UnitBuilder<'_>, most: usize) -> Result<(), TooLarge> {
+    fn collect(&self, unit: &mut UnitBuilder<'_>, max: usize) -> Result<(), TooLarge> {
         for group in &self.all {
             unit.group(group);
-            if unit.weight() > most {
+            if unit.weight() > max {
                 return Err(TooLarge);
             }
         }
         let (store, peer) = (unit.store(), unit.peer());
         for path in &self.paths {
             // Deduplicate: a path that has both dots and tombstones is listed more than once.
-            let lacking: BTreeSet<Path> = store.lacking_under(path, peer).into_iter().collect();
-            for path in &lacking {
+            let missing: BTreeSet<Path> = store.lacking_under(path, peer).into_iter().collect();
+            for path in &missing {
                 unit.piece(path);
-                if unit.weight() > most {
+                if unit.weight() > max {
                     return Err(TooLarge);
                 }
             }
@@ -167,8 +167,8 @@ impl Part {
 
 /// Returns the highest ancestor of `path` with a tombstone that the peer is missing, or else
 /// `path`. The tombstone affects `path`, and all missing events under it are sent along with it.
-fn below_tombstones(store: &DotStore, path: &Path, peer: &Context) -> Path {
-    let lacks = |depth: &usize| {
+fn outermost_missing_tombstone(store: &DotStore, path: &Path, peer: &Context) -> Path {
+    let has_missing_tombstone = |depth: &usize| {
         let tombstones = store.tombstones_at(&path[..*depth]);
         // Otherwise a removal would arrive without the same transaction's write under it.
         holds!("transaction-links-ancestor-tombstones")
@@ -176,27 +176,29 @@ fn below_tombstones(store: &DotStore, path: &Path, peer: &Context) -> Path {
                 .iter()
                 .any(|tombstone| !peer.contains(tombstone.dot))
     };
-    let depth = (0..path.len()).find(lacks).unwrap_or(path.len());
+    let depth = (0..path.len())
+        .find(has_missing_tombstone)
+        .unwrap_or(path.len());
     path[..depth].into()
 }
 
 /// A union-find structure over indices.
-struct Groups(Vec<usize>);
+struct UnionFind(Vec<usize>);
 
-impl Groups {
-    fn of(count: usize) -> Self {
+impl UnionFind {
+    fn new(count: usize) -> Self {
         Self((0..count).collect())
     }
 
-    fn find(&mut self, mut of: usize) -> usize {
-        while self.0[of] != of {
-            self.0[of] = self.0[self.0[of]];
-            of = self.0[of];
+    fn find(&mut self, mut index: usize) -> usize {
+        while self.0[index] != index {
+            self.0[index] = self.0[self.0[index]];
+            index = self.0[index];
         }
-        of
+        index
     }
 
-    fn unite(&mut self, a: usize, b: usize) {
+    fn union(&mut self, a: usize, b: usize) {
         let (a, b) = (self.find(a), self.find(b));
         // Otherwise a transaction would carry half of another one that wrote the same key.
         if holds!("overlapping-transactions-are-linked") {

@@ -15,22 +15,22 @@ use crate::sync::atomic_groups::ConnectedGroups;
 
 /// Maximum number of tree nodes visited per message. If a peer's context has many gaps but few
 /// missing events, a walk could otherwise block the replica for millions of nodes and find nothing.
-const LOOKED: usize = 1024;
+const MAX_VISITED: usize = 1024;
 
 /// Target maximum number of paths listed per pass. If more have missing events, another pass
 /// follows.
 const MAX_LISTED: usize = 256 * 1024;
 
 /// Number of discarded paths to free for each path taken from the list.
-const FREED: usize = 4;
+const FREED_PER_PATH: usize = 4;
 
 /// Yields each path at which a context is missing events, once. Paths are ordered by their first
 /// missing event, which keeps the number of gaps in the peer's context low.
 #[derive(Clone, Debug)]
-struct MissingPlaces {
+struct MissingPaths {
     /// Paths whose first missing event precedes this dot were listed in earlier passes.
     from: Dot,
-    listed: Listed,
+    listed: SortedPaths,
     pass: Option<TreePass>,
     /// Paths that are known without a tree pass, in reverse order.
     recent: Vec<(Dot, Path)>,
@@ -40,16 +40,16 @@ struct MissingPlaces {
 #[derive(Clone, Debug, Default)]
 struct TreePass {
     /// The path after which the pass resumes.
-    behind: Option<Path>,
+    resume_after: Option<Path>,
     /// Exclusive upper bound on the events in this pass, if there are too many for one.
     before: Option<Dot>,
 }
 
-impl MissingPlaces {
+impl MissingPaths {
     fn from(from: Dot) -> Self {
         Self {
             from,
-            listed: Listed::default(),
+            listed: SortedPaths::default(),
             pass: Some(TreePass::default()),
             recent: Vec::new(),
         }
@@ -58,60 +58,72 @@ impl MissingPlaces {
     /// Lists the paths of recent events, ordered by their last update. Some may no longer have
     /// anything new. Returns `None` if `seen` is also missing older events.
     fn recent(store: &DotStore, seen: &Context) -> Option<Self> {
-        let mut places = store.recent_places(seen)?;
-        if places.len() > 1 {
+        let mut paths = store.recent_places(seen)?;
+        if paths.len() > 1 {
             // A client could pick names with colliding hashes, but the list is too short for that
             // to matter.
-            let mut once = HashSet::with_capacity_and_hasher(places.len(), FxBuildHasher);
-            places.retain(|(_, path)| once.insert(path));
+            let mut once = HashSet::with_capacity_and_hasher(paths.len(), FxBuildHasher);
+            paths.retain(|(_, path)| once.insert(path));
         }
         Some(Self {
             pass: None,
-            recent: places.into_iter().cloned().collect(),
+            recent: paths.into_iter().cloned().collect(),
             ..Self::from(Range::ALL.first())
         })
     }
 
-    /// Returns the next path. Returns `None` at the end, or when the `looks` budget is exhausted.
-    fn next(&mut self, store: &DotStore, seen: &Context, looks: &mut usize) -> Option<(Dot, Path)> {
+    /// Returns the next path. Returns `None` at the end, or when the `budget` budget is exhausted.
+    fn next(
+        &mut self,
+        store: &DotStore,
+        seen: &Context,
+        budget: &mut usize,
+    ) -> Option<(Dot, Path)> {
         loop {
             if let Some(next) = self.recent.pop().or_else(|| self.listed.next()) {
                 return Some(next);
             }
-            self.go_on(store, seen, looks)?;
+            self.continue_pass(store, seen, budget)?;
         }
     }
 
     /// Returns true if there is, or may be, another path.
     fn has_next(&mut self, store: &DotStore, seen: &Context) -> bool {
-        let mut looks = LOOKED;
+        let mut budget = MAX_VISITED;
         while self.recent.is_empty() && self.listed.firsts.is_empty() {
-            if self.go_on(store, seen, &mut looks).is_none() {
+            if self.continue_pass(store, seen, &mut budget).is_none() {
                 return self.pass.is_some();
             }
         }
         true
     }
 
-    /// Continues the current pass. Returns `None` if there is no pass or `looks` is exhausted.
-    fn go_on(&mut self, store: &DotStore, seen: &Context, looks: &mut usize) -> Option<()> {
+    /// Continues the current pass. Returns `None` if there is no pass or `budget` is exhausted.
+    fn continue_pass(
+        &mut self,
+        store: &DotStore,
+        seen: &Context,
+        budget: &mut usize,
+    ) -> Option<()> {
         let pass = self.pass.as_mut()?;
-        if pass.behind.is_none() {
+        if pass.resume_after.is_none() {
             pass.before = end_of_pass(store, seen, self.from);
         }
         let mut found = Vec::new();
         let mut visit = |path: &[Name], first: Dot| found.push((first, path.into()));
         let before = pass.before.map_or(Bound::Unbounded, Bound::Excluded);
         let within = (Bound::Included(self.from), before);
-        let behind = pass.behind.take();
-        let behind = behind.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let last = store.each_lacking(seen, within, behind, looks, &mut visit);
+        let resume_after = pass.resume_after.take();
+        let resume_after = resume_after
+            .as_deref()
+            .map_or(Bound::Unbounded, Bound::Excluded);
+        let last = store.each_lacking(seen, within, resume_after, budget, &mut visit);
         self.listed.add(found);
         if self.listed.len >= 2 * MAX_LISTED {
             pass.before = self.listed.halve();
         }
         if last.is_some() {
-            pass.behind = last;
+            pass.resume_after = last;
             return None;
         }
         match std::mem::take(pass).before {
@@ -126,14 +138,14 @@ impl MissingPlaces {
 /// Estimates where a pass that starts at `from` should end to roughly fill the list, assuming that
 /// events are spread evenly. Returns `None` if one pass covers all remaining events.
 fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
-    let lacking = store.context().without(seen);
-    let lacking = lacking.fold(0_u64, |all, (_, first, last)| {
+    let missing = store.context().without(seen);
+    let missing = missing.fold(0_u64, |all, (_, first, last)| {
         all.saturating_add(last - first + 1)
     });
     // Dead events have no path, so scale by the number of missing events per live dot.
-    let for_each = (lacking / (store.dot_count() as u64).max(1)).max(1);
-    let mut left = (MAX_LISTED as u64 * 3 / 2).saturating_mul(for_each);
-    if lacking <= left {
+    let per_live_dot = (missing / (store.dot_count() as u64).max(1)).max(1);
+    let mut left = (MAX_LISTED as u64 * 3 / 2).saturating_mul(per_live_dot);
+    if missing <= left {
         return None;
     }
     for (origin, first, last) in store.context().without(seen) {
@@ -153,67 +165,67 @@ fn end_of_pass(store: &DotStore, seen: &Context, from: Dot) -> Option<Dot> {
 /// Paths ordered by their first missing event. Each step's batch is sorted separately and merged
 /// lazily, to avoid blocking on one large sort.
 #[derive(Clone, Debug, Default)]
-struct Listed {
+struct SortedPaths {
     /// The paths found by each step, in descending order.
-    steps: Vec<Vec<(Dot, Path)>>,
+    batches: Vec<Vec<(Dot, Path)>>,
     len: usize,
     /// A min-heap of each batch's first event, built once the pass is complete.
     firsts: BinaryHeap<Reverse<(Dot, usize)>>,
     /// Discarded entries, which are freed incrementally.
-    gone: Vec<Vec<(Dot, Path)>>,
+    discarded: Vec<Vec<(Dot, Path)>>,
 }
 
-impl Listed {
-    fn add(&mut self, mut step: Vec<(Dot, Path)>) {
-        self.gone.pop();
-        if !step.is_empty() {
-            self.len += step.len();
-            step.sort_unstable_by_key(|(dot, _)| Reverse(*dot));
-            self.steps.push(step);
+impl SortedPaths {
+    fn add(&mut self, mut batch: Vec<(Dot, Path)>) {
+        self.discarded.pop();
+        if !batch.is_empty() {
+            self.len += batch.len();
+            batch.sort_unstable_by_key(|(dot, _)| Reverse(*dot));
+            self.batches.push(batch);
         }
     }
 
     /// Discards roughly the later half of the entries. Returns the first discarded event.
     fn halve(&mut self) -> Option<Dot> {
-        let steps = self.steps.iter();
-        let middles = steps.filter_map(|step| step.get(step.len() / 2));
+        let batches = self.batches.iter();
+        let middles = batches.filter_map(|batch| batch.get(batch.len() / 2));
         let mut middles: Vec<Dot> = middles.map(|(dot, _)| *dot).collect();
         middles.sort_unstable();
         let before = *middles.get(middles.len() / 2)?;
-        for step in &mut self.steps {
-            let later = step.partition_point(|(dot, _)| *dot >= before);
-            let stays = step.split_off(later);
-            self.gone.push(std::mem::replace(step, stays));
+        for batch in &mut self.batches {
+            let later = batch.partition_point(|(dot, _)| *dot >= before);
+            let stays = batch.split_off(later);
+            self.discarded.push(std::mem::replace(batch, stays));
         }
-        self.len = self.steps.iter().map(Vec::len).sum();
+        self.len = self.batches.iter().map(Vec::len).sum();
         Some(before)
     }
 
     fn begin(&mut self) {
-        let steps = self.steps.iter().enumerate();
-        let firsts = steps.filter_map(|(at, step)| Some(Reverse((step.last()?.0, at))));
+        let batches = self.batches.iter().enumerate();
+        let firsts = batches.filter_map(|(at, batch)| Some(Reverse((batch.last()?.0, at))));
         self.firsts = firsts.collect();
     }
 
     fn next(&mut self) -> Option<(Dot, Path)> {
-        if let Some(gone) = self.gone.last_mut() {
-            gone.truncate(gone.len().saturating_sub(FREED));
-            if gone.is_empty() {
-                self.gone.pop();
+        if let Some(discarded) = self.discarded.last_mut() {
+            discarded.truncate(discarded.len().saturating_sub(FREED_PER_PATH));
+            if discarded.is_empty() {
+                self.discarded.pop();
             }
         }
         let Some(Reverse((_, at))) = self.firsts.pop() else {
             if self.len == 0 {
-                self.steps.clear();
+                self.batches.clear();
             }
             return None;
         };
-        let next = self.steps[at].pop();
+        let next = self.batches[at].pop();
         self.len -= 1;
-        match self.steps[at].last() {
+        match self.batches[at].last() {
             Some((first, _)) => self.firsts.push(Reverse((*first, at))),
             // Free each batch when it empties. Freeing them all at the end would take too long.
-            None => self.steps[at] = Vec::new(),
+            None => self.batches[at] = Vec::new(),
         }
         next
     }
@@ -222,7 +234,7 @@ impl Listed {
 /// A walk over the events in a snapshot that a peer's context is missing.
 #[derive(Clone, Debug)]
 pub(crate) struct MissingEvents {
-    places: MissingPlaces,
+    paths: MissingPaths,
     /// Atomic groups to send before anything else.
     first: VecDeque<AtomicGroup>,
     connected: ConnectedGroups,
@@ -230,16 +242,16 @@ pub(crate) struct MissingEvents {
     /// news.
     old: Option<Context>,
     /// The unsent changes since the previous snapshot.
-    news: Option<News>,
+    news: Option<NewEvents>,
     /// Whether the last call exhausted its budget, so that the search must be resumed.
-    is_looking: bool,
+    is_searching: bool,
 }
 
 /// The events that a newer snapshot added to the previous one.
 #[derive(Clone, Debug)]
-struct News {
+struct NewEvents {
     before: Context,
-    places: MissingPlaces,
+    paths: MissingPaths,
 }
 
 impl MissingEvents {
@@ -247,51 +259,51 @@ impl MissingEvents {
     /// `connected`.
     pub(crate) fn connected(connected: ConnectedGroups) -> Self {
         Self {
-            places: MissingPlaces::from(Range::ALL.first()),
+            paths: MissingPaths::from(Range::ALL.first()),
             first: VecDeque::new(),
             connected,
             old: None,
             news: None,
-            is_looking: false,
+            is_searching: false,
         }
     }
 
     /// Creates a walk whose whole output is applied atomically.
-    pub(crate) fn as_one(atomic_groups: VecDeque<AtomicGroup>) -> Self {
+    pub(crate) fn atomic(atomic_groups: VecDeque<AtomicGroup>) -> Self {
         Self {
             first: atomic_groups,
             ..Self::connected(ConnectedGroups::default())
         }
     }
 
-    /// Like [`as_one`](Self::as_one), for a push or a commit. These usually contain only the newest
+    /// Like [`atomic`](Self::as_one), for a push or a commit. These usually contain only the newest
     /// events, whose paths are known without a tree pass.
-    pub(crate) fn of_newest(
+    pub(crate) fn for_newest(
         atomic_groups: VecDeque<AtomicGroup>,
         store: &DotStore,
         peer: &Context,
     ) -> Self {
-        let mut walk = Self::as_one(atomic_groups);
-        if let Some(places) = MissingPlaces::recent(store, peer)
-            .filter(|_| holds!("path-travels-with-its-tombstones"))
+        let mut walk = Self::atomic(atomic_groups);
+        if let Some(paths) =
+            MissingPaths::recent(store, peer).filter(|_| holds!("path-travels-with-its-tombstones"))
         {
-            walk.places = places;
+            walk.paths = paths;
         }
         walk
     }
 
     /// Rebases the walk on a newer snapshot. `before` is the previous snapshot's context, and
     /// `connected` holds the linked parts that the peer is now missing.
-    pub(crate) fn renew(&mut self, before: Context, connected: ConnectedGroups) {
+    pub(crate) fn rebase(&mut self, before: Context, connected: ConnectedGroups) {
         self.old.get_or_insert_with(|| before.clone());
-        let places = MissingPlaces::from(Range::ALL.first());
+        let paths = MissingPaths::from(Range::ALL.first());
         // Otherwise events since the previous snapshot would count as seen but never be sent.
-        self.news = holds!("rebased-sync-sends-changes").then_some(News { before, places });
+        self.news = holds!("rebased-sync-sends-changes").then_some(NewEvents { before, paths });
         self.connected = connected;
     }
 
     /// Returns true if changes since the previous snapshot remain to be sent.
-    pub(crate) fn has_news(&self) -> bool {
+    pub(crate) fn has_new_events(&self) -> bool {
         self.news.is_some()
     }
 
@@ -305,10 +317,10 @@ impl MissingEvents {
     ) -> Option<Unit> {
         let mut builder = UnitBuilder::new(&snapshot.store, peer);
         while builder.weight() < weight
-            && let Some(News { before, places }) = &mut self.news
+            && let Some(NewEvents { before, paths }) = &mut self.news
         {
             let mut all = usize::MAX;
-            let Some((_, path)) = places.next(&snapshot.store, before, &mut all) else {
+            let Some((_, path)) = paths.next(&snapshot.store, before, &mut all) else {
                 self.news = None;
                 break;
             };
@@ -321,13 +333,13 @@ impl MissingEvents {
     /// Returns true if an [atomic](Self::as_one) walk has, or may have, more
     /// [`pieces`](Self::pieces).
     pub(crate) fn has_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
-        !self.first.is_empty() || self.places.has_next(&snapshot.store, peer)
+        !self.first.is_empty() || self.paths.has_next(&snapshot.store, peer)
     }
 
     /// Returns true if the last call ran out of budget, so that little or no output does not mean
     /// that the walk is finished.
-    pub(crate) fn is_looking(&self) -> bool {
-        self.is_looking
+    pub(crate) fn is_searching(&self) -> bool {
+        self.is_searching
     }
 
     /// Returns about `weight` bytes of complete pieces that `peer` is missing, or `None` at the
@@ -343,12 +355,12 @@ impl MissingEvents {
     ) -> Option<Unit> {
         let mut builder = UnitBuilder::new(&snapshot.store, peer);
         self.first.drain(..).for_each(|group| builder.group(&group));
-        let mut looks = LOOKED;
+        let mut budget = MAX_VISITED;
         while builder.weight() < weight {
-            let next = self.places.next(&snapshot.store, peer, &mut looks);
-            self.is_looking = looks == 0;
+            let next = self.paths.next(&snapshot.store, peer, &mut budget);
+            self.is_searching = budget == 0;
             let Some((dot, path)) = next else {
-                if self.is_looking {
+                if self.is_searching {
                     break;
                 }
                 // Send the news before the remaining groups: all events of a group may be news.
@@ -376,12 +388,12 @@ impl MissingEvents {
             }
         }
         let unit = builder.finish();
-        (self.is_looking || !unit.is_empty()).then_some(unit)
+        (self.is_searching || !unit.is_empty()).then_some(unit)
     }
 
     /// Adds about `weight` bytes of missing events to the reconciliation message `part`. Returns
     /// the approximate number of bytes added.
-    pub(crate) fn add_lacking(
+    pub(crate) fn add_missing(
         &mut self,
         snapshot: &Snapshot,
         peer: &Context,
@@ -396,16 +408,16 @@ impl MissingEvents {
             done += 8 + names.map(|name| name.len() + 2).sum::<usize>();
             part.unit.atomic_groups.push(group);
         }
-        let mut looks = LOOKED;
+        let mut budget = MAX_VISITED;
         while done < weight {
-            let next = self.places.next(&snapshot.store, peer, &mut looks);
-            self.is_looking = looks == 0;
+            let next = self.paths.next(&snapshot.store, peer, &mut budget);
+            self.is_searching = budget == 0;
             let Some((_, path)) = next else {
                 break;
             };
-            let lacks = |dot: Dot| !peer.contains(dot);
-            done += add_live(&snapshot.store, &path, lacks, &mut part.unit);
-            done += add_tombstones(&snapshot.store, &path, lacks, &mut part.unit);
+            let is_missing = |dot: Dot| !peer.contains(dot);
+            done += add_live(&snapshot.store, &path, is_missing, &mut part.unit);
+            done += add_tombstones(&snapshot.store, &path, is_missing, &mut part.unit);
         }
         done
     }
@@ -421,13 +433,13 @@ fn add(connected: &mut ConnectedGroups, path: &Path, builder: &mut UnitBuilder<'
 
 /// Lists which of the peer's dots are still live, within a queue of ranges.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Statement {
+pub(crate) struct LiveListing {
     ranges: VecDeque<Range>,
     /// Where to resume in the first range: just after the last dot listed.
     next: Option<Dot>,
 }
 
-impl Statement {
+impl LiveListing {
     pub(crate) fn push(&mut self, range: Range) {
         self.ranges.push_back(range);
     }
@@ -460,20 +472,26 @@ impl Statement {
             if let Some((_, path)) = cut
                 && holds!("reconciliation-sends-cuts")
             {
-                let is_it = |other: Dot| other == dot;
-                done += add_live(&snapshot.store, path, is_it, &mut part.unit);
+                let is_this_dot = |other: Dot| other == dot;
+                done += add_live(&snapshot.store, path, is_this_dot, &mut part.unit);
             }
         }
     }
 }
 
-/// Adds the live dots at `path` that match `is` to `unit`. Returns their approximate size in bytes.
-fn add_live(store: &DotStore, path: &Path, is: impl Fn(Dot) -> bool, unit: &mut Unit) -> usize {
+/// Adds the live dots at `path` that match `matches` to `unit`. Returns their approximate size in
+/// bytes.
+fn add_live(
+    store: &DotStore,
+    path: &Path,
+    matches: impl Fn(Dot) -> bool,
+    unit: &mut Unit,
+) -> usize {
     let names: usize = path.iter().map(|name| name.len()).sum();
     let entries = store.root().get(path).into_iter();
     let entries = entries.flat_map(|place| place.entries());
     let mut bytes = 0;
-    for entry in entries.filter(|entry| is(entry.dot)) {
+    for entry in entries.filter(|entry| matches(entry.dot)) {
         unit.adds.push((path.clone(), vec![entry.to_entry()]));
         bytes += 32 + names;
         if let ValueRef::Bytes(value) = entry.value {
@@ -483,17 +501,17 @@ fn add_live(store: &DotStore, path: &Path, is: impl Fn(Dot) -> bool, unit: &mut 
     bytes
 }
 
-/// Adds the tombstones at `path` that match `is` to `unit`. Returns their approximate size in
+/// Adds the tombstones at `path` that match `matches` to `unit`. Returns their approximate size in
 /// bytes.
 fn add_tombstones(
     store: &DotStore,
     path: &Path,
-    is: impl Fn(Dot) -> bool,
+    matches: impl Fn(Dot) -> bool,
     unit: &mut Unit,
 ) -> usize {
     let tombstones = store.tombstones_at(path).into_iter();
     let mut bytes = 0;
-    for tombstone in tombstones.filter(|tombstone| is(tombstone.dot)) {
+    for tombstone in tombstones.filter(|tombstone| matches(tombstone.dot)) {
         bytes += 64 + 24 * tombstone.seen.origins() + 64 * tombstone.cuts.len();
         unit.tombstones.push((path.clone(), tombstone));
     }
@@ -514,7 +532,7 @@ mod tests {
     fn all_but_the_last(events: u64) -> (Snapshot, Context) {
         let cluster = "shop".parse().unwrap();
         let mut keys = KeySpace::restore(DotStore::new(), Hashes::new(&cluster));
-        let own = ReplicaId::new(1, 1);
+        let local = ReplicaId::new(1, 1);
         let mut peer = Context::new();
         for n in 1..=events {
             let key = if n % 2 == 0 { n } else { 1 };
@@ -523,19 +541,19 @@ mod tests {
                 tx.at(&path).count(1);
                 Ok::<_, EditError>(())
             };
-            keys.transact(own, Timestamp::ZERO, Limits::default(), count)
+            keys.transact(local, Timestamp::ZERO, Limits::default(), count)
                 .unwrap();
             if n % 2 == 0 && n < events {
-                peer.insert(Dot::new(own, n));
+                peer.insert(Dot::new(local, n));
             }
         }
-        peer.insert(Dot::new(own, events - 1));
+        peer.insert(Dot::new(local, events - 1));
         (keys.freeze(), peer)
     }
 
     #[test]
     fn a_walk_looks_at_so_many_events_at_one_time_and_finds_what_is_behind_them() {
-        let events = 6 * LOOKED as u64;
+        let events = 6 * MAX_VISITED as u64;
         let (snapshot, peer) = all_but_the_last(events);
         let last = Dot::new(ReplicaId::new(1, 1), events);
         let mut walk = MissingEvents::connected(ConnectedGroups::default());
@@ -546,9 +564,9 @@ mod tests {
         // Half of the events are live, and each takes two tree nodes: the key and the value.
         assert_eq!(calls.concat(), [last]);
         assert!((6..=8).contains(&calls.len()), "{calls:?}");
-        let mut walk = MissingEvents::as_one(VecDeque::new());
+        let mut walk = MissingEvents::atomic(VecDeque::new());
         let (mut part, mut calls) = (ComparisonPart::default(), 0);
-        while walk.add_lacking(&snapshot, &peer, 4096, &mut part) > 0 || walk.is_looking() {
+        while walk.add_missing(&snapshot, &peer, 4096, &mut part) > 0 || walk.is_searching() {
             calls += 1;
         }
         assert_eq!(part.unit.events(), [last]);
@@ -559,10 +577,10 @@ mod tests {
     fn a_comparison_goes_on_behind_tombstones_that_the_peer_has() {
         let cluster = "shop".parse().unwrap();
         let mut keys = KeySpace::restore(DotStore::new(), Hashes::new(&cluster));
-        let own = ReplicaId::new(1, 1);
+        let local = ReplicaId::new(1, 1);
         let write = |keys: &mut KeySpace, key: &str, removed: bool| {
             let path = [Name::from(key), Name::from("or_set<u64>"), Name::from("x")];
-            keys.transact(own, Timestamp::ZERO, Limits::default(), |tx| {
+            keys.transact(local, Timestamp::ZERO, Limits::default(), |tx| {
                 if removed {
                     tx.at(&path).remove();
                 } else {
@@ -581,9 +599,9 @@ mod tests {
         let snapshot = keys.freeze();
         assert_eq!(snapshot.store.tombstone_count(), 100);
         // With this low a weight, the tombstones alone would fill a part if they were counted.
-        let mut walk = MissingEvents::as_one(VecDeque::new());
+        let mut walk = MissingEvents::atomic(VecDeque::new());
         let mut part = ComparisonPart::default();
-        while walk.add_lacking(&snapshot, &peer, 48, &mut part) > 0 {}
+        while walk.add_missing(&snapshot, &peer, 48, &mut part) > 0 {}
         assert_eq!(part.unit.adds.len(), 1);
     }
 }

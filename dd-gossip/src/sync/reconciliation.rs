@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 
 use crdt_core::Context;
 
-use crate::keyspace::event_range::{MAX_COMPARED, Print, Range};
+use crate::keyspace::event_range::{MAX_COMPARED, Range, RangeFingerprint};
 use crate::keyspace::live_events::LiveEvents;
-use crate::sync::missing_events::Statement;
+use crate::sync::missing_events::LiveListing;
 use crate::time::Time;
 
 /// Number of subranges into which a differing range is split. If most ranges in a request differ,
@@ -21,131 +21,133 @@ use crate::time::Time;
 const PARTS: u64 = 16;
 const FEW_PARTS: u64 = 4;
 /// Number of sequence numbers that take about as many bytes as one fingerprint.
-const NUMBERS: u64 = 6;
+const SEQS_PER_FINGERPRINT: u64 = 6;
 /// Maximum number of initial ranges.
-const MAX_PARTS: u64 = 4 * MAX_COMPARED as u64;
+const MAX_INITIAL_RANGES: u64 = 4 * MAX_COMPARED as u64;
 
 /// Maximum number of bytes sent while a request is unanswered. One message may overshoot this.
-const MAX_AHEAD: usize = 256 * 1024;
+const MAX_IN_FLIGHT: usize = 256 * 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reconciliation {
-    ask: VecDeque<Range>,
+    to_compare: VecDeque<Range>,
     /// The number of the most recent request.
     number: u64,
-    open: Option<(Time, Vec<Range>)>,
+    pending: Option<(Time, Vec<Range>)>,
     /// Bytes sent since that request.
-    ahead: usize,
+    in_flight: usize,
     /// A range that can be listed in at most this many numbers is listed without being compared.
-    outright: u64,
-    statement: Statement,
+    list_threshold: u64,
+    listing: LiveListing,
 }
 
 impl Reconciliation {
     /// Starts a reconciliation with a peer whose context is `seen`.
     ///
-    /// `lacking` estimates the number of events whose removals the peer may have missed. `chunk` is
+    /// `missing` estimates the number of events whose removals the peer may have missed. `chunk` is
     /// the frame size in bytes.
-    pub(crate) fn new(index: &LiveEvents, seen: &Context, lacking: u64, chunk: usize) -> Self {
+    pub(crate) fn new(index: &LiveEvents, seen: &Context, missing: u64, chunk: usize) -> Self {
         // Send a list that fits in one frame directly, since comparing would cost a round trip.
-        let outright = chunk as u64 / 8;
+        let list_threshold = chunk as u64 / 8;
         let all = Range::ALL;
         let mut reconciliation = Self {
-            outright,
+            list_threshold,
             ..Self::default()
         };
         // Comparing usually costs about two fingerprints per missing event. List all if that is
         // cheaper.
-        if all.weight(index, seen) <= outright.max(lacking.saturating_mul(2 * NUMBERS)) {
-            reconciliation.statement.push(all);
+        if all.weight(index, seen)
+            <= list_threshold.max(missing.saturating_mul(2 * SEQS_PER_FINGERPRINT))
+        {
+            reconciliation.listing.push(all);
         } else {
-            let parts = all.split(index, lacking.min(MAX_PARTS));
-            reconciliation.ask.extend(parts);
+            let parts = all.split(index, missing.min(MAX_INITIAL_RANGES));
+            reconciliation.to_compare.extend(parts);
         }
         reconciliation
     }
 
     pub(crate) fn waits_since(&self) -> Option<Time> {
-        self.open.as_ref().map(|(since, _)| *since)
+        self.pending.as_ref().map(|(since, _)| *since)
     }
 
     /// Records that `bytes` bytes were sent. This restarts the response timer, because the peer
     /// only sees a request after all earlier data has arrived.
-    pub(crate) fn note_sent(&mut self, now: Time, bytes: usize) {
-        if let Some((since, _)) = &mut self.open {
+    pub(crate) fn record_sent(&mut self, now: Time, bytes: usize) {
+        if let Some((since, _)) = &mut self.pending {
             *since = now;
-            self.ahead += bytes;
+            self.in_flight += bytes;
         }
     }
 
     /// Returns true if we must wait for the response before sending more, because data in flight
     /// would delay the next request.
-    pub(crate) fn is_ahead(&self) -> bool {
-        self.open.is_some() && self.ahead >= MAX_AHEAD
+    pub(crate) fn is_window_full(&self) -> bool {
+        self.pending.is_some() && self.in_flight >= MAX_IN_FLIGHT
     }
 
     /// Returns the ranges and fingerprints of the next request, unless one is still pending.
-    pub(crate) fn next_question(
+    pub(crate) fn next_request(
         &mut self,
         now: Time,
         index: &LiveEvents,
         seen: &Context,
-    ) -> Option<Vec<(Range, Print)>> {
-        if self.open.is_some() || self.ask.is_empty() {
+    ) -> Option<Vec<(Range, RangeFingerprint)>> {
+        if self.pending.is_some() || self.to_compare.is_empty() {
             return None;
         }
-        let next = self.ask.len().min(MAX_COMPARED);
-        let mut ranges: Vec<Range> = self.ask.drain(..next).collect();
+        let next = self.to_compare.len().min(MAX_COMPARED);
+        let mut ranges: Vec<Range> = self.to_compare.drain(..next).collect();
         // If a level spans several requests, subranges of its first ranges are queued after its
         // last.
         ranges.sort_unstable_by_key(Range::first);
-        let print = |range: &Range| (*range, range.print(index, seen));
-        let question = ranges.iter().map(print).collect();
+        let fingerprint = |range: &Range| (*range, range.fingerprint(index, seen));
+        let request = ranges.iter().map(fingerprint).collect();
         self.number += 1;
-        self.ahead = 0;
-        self.open = Some((now, ranges));
-        Some(question)
+        self.in_flight = 0;
+        self.pending = Some((now, ranges));
+        Some(request)
     }
 
-    /// Handles the response to request `number`, where `which` flags the differing ranges. Ignores
-    /// stale responses, and returns false if the response is invalid.
+    /// Handles the response to request `number`, where `differing` flags the differing ranges.
+    /// Ignores stale responses, and returns false if the response is invalid.
     pub(crate) fn answered(
         &mut self,
         number: u64,
-        which: &[bool],
+        differing: &[bool],
         index: &LiveEvents,
         seen: &Context,
     ) -> bool {
         if number != self.number {
             return number < self.number;
         }
-        let Some((_, ranges)) = self.open.take() else {
+        let Some((_, ranges)) = self.pending.take() else {
             return true;
         };
-        if which.len() != ranges.len() {
+        if differing.len() != ranges.len() {
             return false;
         }
-        let differ = which.iter().filter(|differs| **differs).count();
-        let parts = match differ * 2 > which.len() {
+        let differ = differing.iter().filter(|differs| **differs).count();
+        let parts = match differ * 2 > differing.len() {
             true => PARTS,
             false => FEW_PARTS,
         };
-        let short = self.outright.min(parts * NUMBERS);
-        let ranges = ranges.into_iter().zip(which);
+        let short = self.list_threshold.min(parts * SEQS_PER_FINGERPRINT);
+        let ranges = ranges.into_iter().zip(differing);
         for (range, _) in ranges.filter(|(_, differs)| **differs) {
             let parts = range.split(index, parts);
             if parts.len() == 1 || range.weight(index, seen) <= short {
-                self.statement.push(range);
+                self.listing.push(range);
             } else {
-                self.ask.extend(parts);
+                self.to_compare.extend(parts);
             }
         }
         true
     }
 
     /// Returns the queue of ranges whose live events are to be listed.
-    pub(crate) fn statement(&mut self) -> &mut Statement {
-        &mut self.statement
+    pub(crate) fn listing(&mut self) -> &mut LiveListing {
+        &mut self.listing
     }
 }
 
@@ -165,17 +167,15 @@ mod tests {
         seen.insert_range(replica, 1, 1_400_000);
         let mut reconciliation = Reconciliation::new(&index, &seen, PARTS, 64);
         let (mut number, mut full) = (0, 0);
-        while let Some(question) = reconciliation.next_question(Time::ZERO, &index, &seen) {
+        while let Some(request) = reconciliation.next_request(Time::ZERO, &index, &seen) {
             number += 1;
-            full += usize::from(question.len() == MAX_COMPARED);
+            full += usize::from(request.len() == MAX_COMPARED);
             let mut w = Writer::new();
-            encode(&question, &mut w);
+            encode(&request, &mut w);
             let bytes = w.finish();
-            assert_eq!(decode(&mut Reader::new(&bytes)).as_ref(), Ok(&question));
+            assert_eq!(decode(&mut Reader::new(&bytes)).as_ref(), Ok(&request));
             // All ranges but the first differ, until one level no longer fits in a single request.
-            let differs: Vec<bool> = (0..question.len())
-                .map(|at| at > 0 && number <= 4)
-                .collect();
+            let differs: Vec<bool> = (0..request.len()).map(|at| at > 0 && number <= 4).collect();
             assert!(reconciliation.answered(number, &differs, &index, &seen));
         }
         assert!(full > 4, "{full} full questions of {number}");

@@ -17,24 +17,24 @@ use crdt_core::{Context, Dot, ReplicaId, VersionVector, holds};
 
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::snapshot::Snapshot;
-use crate::sync::atomic_groups::{ConnectedGroups, Effort};
+use crate::sync::atomic_groups::{ConnectedGroups, SearchBudget};
 use crate::sync::missing_events::MissingEvents;
 use crate::sync::reconciliation::Reconciliation;
 use crate::time::Time;
 use crate::wire::frame::{Data, Ends, SyncKind};
-use crate::wire::message::{Brought, Message, News, PushEnd};
+use crate::wire::message::{CarriedOrigins, Message, PushEnd, SeenEvents};
 use crate::wire::moved::Moved;
 
 /// Budget for finding connected atomic groups in a rebase. A sync that exceeds it is not rebased,
 /// because every rebase repeats the search.
-const REBASED_GROUPS: Effort = Effort {
+const REBASE_BUDGET: SearchBudget = SearchBudget {
     paths: 256,
     events: 1024,
 };
 
 /// The interval between rebases is at least 1/1024 of the sync's age, because each rebase may leave
 /// a gap in the peer's context.
-const REBASE_SHARE: u32 = 1024;
+const REBASE_AGE_DIVISOR: u32 = 1024;
 
 /// Maximum size in bytes of a push that is cached for other peers.
 const MAX_SHARED: usize = 2 * PUSH_WEIGHT;
@@ -69,7 +69,7 @@ pub(crate) struct OutgoingSync {
     id: u64,
     plan: Plan,
     snapshot: Snapshot,
-    against: Context,
+    peer_context: Context,
     /// Whether we have sent the floor (in a sync) or the context (in a reconciliation).
     begun: bool,
     walk: MissingEvents,
@@ -77,8 +77,8 @@ pub(crate) struct OutgoingSync {
     parts: VecDeque<Unit>,
     /// The events of the unit being sent. They count as sent only after its last chunk, because
     /// news may overtake it.
-    under_way: Vec<Dot>,
-    turns: Turns,
+    in_flight: Vec<Dot>,
+    rebasing: Rebasing,
     message: Bytes,
     number: u64,
     ended: bool,
@@ -97,14 +97,14 @@ enum Plan {
 
 /// State for alternating between the old and new events of a rebased sync.
 #[derive(Clone, Debug, Default)]
-struct Turns {
+struct Rebasing {
     /// The times of the first and the most recent check for a newer snapshot.
     checked: Option<(Time, Time)>,
     /// Whether rebasing has stopped, because the original events are sent or a rebase is
     /// impossible.
-    is_last: bool,
+    is_stopped: bool,
     /// Whether news goes next, because the last message carried old events.
-    is_for_news: bool,
+    new_goes_next: bool,
     /// Whether the current message carries news.
     is_news: bool,
     /// News that does not fit in one frame and must wait until the current unit is sent.
@@ -164,12 +164,12 @@ impl Brings {
     }
 
     /// Converts to the wire representation, relative to the origins in `news`.
-    fn of(&self, news: &Context) -> Brought {
+    fn of(&self, news: &Context) -> CarriedOrigins {
         let is_one = |(origin, _): (ReplicaId, _)| self.origins().binary_search(&origin).is_ok();
         match self {
-            Self::Own(_) => Brought::Own,
-            Self::Some(_) => Brought::Some(news.iter().map(is_one).collect()),
-            Self::All => Brought::All,
+            Self::Own(_) => CarriedOrigins::Own,
+            Self::Some(_) => CarriedOrigins::Some(news.iter().map(is_one).collect()),
+            Self::All => CarriedOrigins::All,
         }
     }
 }
@@ -181,8 +181,8 @@ pub(crate) struct Base {
     /// it.
     pub(crate) context: Context,
     pub(crate) floor: VersionVector,
-    /// Our context at the end of the previous sync, if the peer supports [`News::Moved`]. A later
-    /// point of equality cannot serve as the baseline, because the two sides learn of it at
+    /// Our context at the end of the previous sync, if the peer supports [`SeenEvents::Moved`]. A
+    /// later point of equality cannot serve as the baseline, because the two sides learn of it at
     /// different times.
     pub(crate) last_end: Option<Context>,
     /// Whether the peer supports context hashes that use a sum of the seals.
@@ -223,26 +223,31 @@ impl SharedPush {
 }
 
 impl OutgoingSync {
-    /// Starts a sync of all events missing from `against`, with `chunk` data bytes per frame. Falls
-    /// back to a reconciliation if the peer is behind the floor or too much data is linked.
-    pub(crate) fn ordinary(id: u64, snapshot: Snapshot, against: Context, chunk: usize) -> Self {
+    /// Starts a sync of all events missing from `peer_context`, with `chunk` data bytes per frame.
+    /// Falls back to a reconciliation if the peer is behind the floor or too much data is linked.
+    pub(crate) fn ordinary(
+        id: u64,
+        snapshot: Snapshot,
+        peer_context: Context,
+        chunk: usize,
+    ) -> Self {
         let store = &snapshot.store;
-        let connected = ConnectedGroups::of(store, &against);
+        let connected = ConnectedGroups::of(store, &peer_context);
         if let Ok(connected) = connected
-            && !store.is_behind_floor(&against)
+            && !store.is_behind_floor(&peer_context)
         {
             let walk = MissingEvents::connected(connected);
-            return Self::new(id, Plan::Everything, snapshot, against, walk);
+            return Self::new(id, Plan::Everything, snapshot, peer_context, walk);
         }
         // A reconciliation is committed atomically, so its atomic groups need not be connected.
-        let atomic_groups = store.atomic_groups_lacked_by(&against).cloned();
+        let atomic_groups = store.atomic_groups_lacked_by(&peer_context).cloned();
         // Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
-        let walk = MissingEvents::as_one(atomic_groups.collect());
-        let lacking = store.context().difference(&against).len();
-        let ranges = Reconciliation::new(snapshot.live(), &against, lacking, chunk);
+        let walk = MissingEvents::atomic(atomic_groups.collect());
+        let missing = store.context().difference(&peer_context).len();
+        let ranges = Reconciliation::new(snapshot.live(), &peer_context, missing, chunk);
         let plan = Plan::Reconciliation(Box::new(ranges));
-        Self::new(id, plan, snapshot, against, walk)
+        Self::new(id, plan, snapshot, peer_context, walk)
     }
 
     /// Builds a push of the newest events and encodes its first message.
@@ -256,66 +261,72 @@ impl OutgoingSync {
         } = due;
         let before = &base.context;
         let context = snapshot.store.context();
-        let mut against = match brings {
+        let mut peer_context = match brings {
             Brings::All => before.clone(),
             _ => context.clone(),
         };
         for origin in brings.origins() {
-            against.set(*origin, before.get(*origin).cloned().unwrap_or_default());
+            peer_context.set(*origin, before.get(*origin).cloned().unwrap_or_default());
         }
-        let risen = snapshot.store.floor().beyond(&base.floor);
-        if snapshot.store.is_behind_floor(&against) {
+        let raised = snapshot.store.floor().beyond(&base.floor);
+        if snapshot.store.is_behind_floor(&peer_context) {
             return None;
         }
-        let atomic_groups = snapshot.store.atomic_groups_lacked_by(&against);
+        let atomic_groups = snapshot.store.atomic_groups_lacked_by(&peer_context);
         // Otherwise the peer would forward half of a transaction.
         let atomic_groups = atomic_groups.filter(|group| {
-            holds!("push-sends-transactions-first") && group.is_news(context, &against)
+            holds!("push-sends-transactions-first") && group.is_news(context, &peer_context)
         });
         let atomic_groups = atomic_groups.cloned().collect();
-        let walk = MissingEvents::of_newest(atomic_groups, &snapshot.store, &against);
+        let walk = MissingEvents::for_newest(atomic_groups, &snapshot.store, &peer_context);
         let last_end = base.last_end.as_ref();
         let moved = last_end.and_then(|end| {
             let news = context.difference(end);
             Some((Moved::of(&news, end)?, brings.of(&news)))
         });
-        let (news, brought) = match moved {
-            Some((moved, brought)) => (News::Moved(moved), brought),
+        let (news, carried) = match moved {
+            Some((moved, carried)) => (SeenEvents::Moved(moved), carried),
             None => {
                 let news = context.difference(before);
-                let brought = brings.of(&news);
-                (News::Named(news), brought)
+                let carried = brings.of(&news);
+                (SeenEvents::Listed(news), carried)
             }
         };
         let plan = Plan::Push(PushEnd {
             news,
-            brought,
+            carried,
             hash: match base.sums_seals {
                 true => hashes.context_by_sum(context),
                 false => hashes.context(context) as u64,
             },
-            floor: risen,
+            floor: raised,
         });
-        let mut push = Self::new(0, plan, snapshot, against, walk);
+        let mut push = Self::new(0, plan, snapshot, peer_context, walk);
         push.message = push.next_of_push(sizes)?.encode();
         Some(SharedPush { base, brings, push })
     }
 
-    fn new(id: u64, plan: Plan, snapshot: Snapshot, against: Context, walk: MissingEvents) -> Self {
-        let turns = Turns {
-            is_for_news: true,
-            ..Turns::default()
+    fn new(
+        id: u64,
+        plan: Plan,
+        snapshot: Snapshot,
+        peer_context: Context,
+        walk: MissingEvents,
+    ) -> Self {
+        let rebasing = Rebasing {
+            new_goes_next: true,
+            ..Rebasing::default()
         };
         Self {
             id,
             plan,
             snapshot,
-            against,
+            peer_context,
             begun: false,
             walk,
             parts: VecDeque::new(),
-            under_way: Vec::new(),
-            turns,
+            in_flight: Vec::new(),
+            rebasing,
             message: Bytes::new(),
             number: 0,
             ended: false,
@@ -353,16 +364,16 @@ impl OutgoingSync {
         context: &Context,
         has: impl FnOnce(&Context) -> bool,
     ) -> bool {
-        let looked = self.turns.checked;
-        let is_due = looked.is_none_or(|(first, last)| {
-            last + interval.max(now.since(first) / REBASE_SHARE) <= now
+        let checked = self.rebasing.checked;
+        let is_due = checked.is_none_or(|(first, last)| {
+            last + interval.max(now.since(first) / REBASE_AGE_DIVISOR) <= now
         });
-        let is_open = self.has_begun() && !self.turns.is_last;
+        let is_open = self.has_begun() && !self.rebasing.is_stopped;
         let is_sync = matches!(self.plan, Plan::Everything);
-        if !is_due || !is_open || !is_sync || self.has_news() {
+        if !is_due || !is_open || !is_sync || self.has_new_events() {
             return false;
         }
-        self.turns.checked = Some((looked.map_or(now, |(first, _)| first), now));
+        self.rebasing.checked = Some((checked.map_or(now, |(first, _)| first), now));
         !context.is_subset(self.context()) && !has(&context.difference(self.context()))
     }
 
@@ -371,22 +382,22 @@ impl OutgoingSync {
     pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
         // Otherwise the peer would keep values whose tombstones have since been collected.
-        self.turns.is_last = holds!("rebase-needs-uncollected-tombstones")
-            && later.is_behind_floor(&self.against)
+        self.rebasing.is_stopped = holds!("rebase-needs-uncollected-tombstones")
+            && later.is_behind_floor(&self.peer_context)
             || later.context().seals() != store.context().seals();
-        let connected = ConnectedGroups::with(REBASED_GROUPS, later, &self.against);
-        let Some(connected) = connected.ok().filter(|_| !self.turns.is_last) else {
-            self.turns.is_last = true;
+        let connected = ConnectedGroups::with_budget(REBASE_BUDGET, later, &self.peer_context);
+        let Some(connected) = connected.ok().filter(|_| !self.rebasing.is_stopped) else {
+            self.rebasing.is_stopped = true;
             return false;
         };
         self.begun &= later.floor() == store.floor();
-        self.walk.renew(store.context().clone(), connected);
+        self.walk.rebase(store.context().clone(), connected);
         self.snapshot = snapshot;
         true
     }
 
-    fn has_news(&self) -> bool {
-        self.walk.has_news() || self.turns.waiting.is_some()
+    fn has_new_events(&self) -> bool {
+        self.walk.has_new_events() || self.rebasing.waiting.is_some()
     }
 
     /// Returns the context that the peer adopts when the sync ends.
@@ -412,7 +423,7 @@ impl OutgoingSync {
     pub(crate) fn answered(&mut self, number: u64, which: &[bool]) -> bool {
         match &mut self.plan {
             Plan::Reconciliation(ranges) => {
-                ranges.answered(number, which, self.snapshot.live(), &self.against)
+                ranges.answered(number, which, self.snapshot.live(), &self.peer_context)
             }
             _ => false,
         }
@@ -420,13 +431,13 @@ impl OutgoingSync {
 
     /// Returns the next frame, or `None` if the sync is finished or waiting for the peer.
     pub(crate) fn next_frame(&mut self, now: Time, sizes: Sizes) -> Option<Data> {
-        let is_under_way = !self.message.is_empty() || !self.parts.is_empty();
-        if is_under_way && let Some(chunk) = self.next_aside(sizes) {
-            return Some(self.frame(Ends::Aside, chunk));
+        let is_in_flight = !self.message.is_empty() || !self.parts.is_empty();
+        if is_in_flight && let Some(chunk) = self.next_interleaved(sizes) {
+            return Some(self.frame(Ends::Interleaved, chunk));
         }
-        if !is_under_way {
-            self.against.extend_sorted(&self.under_way);
-            self.under_way.clear();
+        if !is_in_flight {
+            self.peer_context.extend_sorted(&self.in_flight);
+            self.in_flight.clear();
         }
         if self.message.is_empty() {
             if self.ended {
@@ -437,9 +448,9 @@ impl OutgoingSync {
         let chunk = self.message.split_to(self.message.len().min(sizes.chunk));
         // A message that spans several frames counts as old, so that news can be interleaved with
         // it.
-        self.turns.is_for_news = !self.turns.is_news || !self.message.is_empty();
+        self.rebasing.new_goes_next = !self.rebasing.is_news || !self.message.is_empty();
         if let Plan::Reconciliation(ranges) = &mut self.plan {
-            ranges.note_sent(now, chunk.len());
+            ranges.record_sent(now, chunk.len());
         }
         let ends = match (self.message.is_empty(), self.ended) {
             (false, _) => Ends::Nothing,
@@ -464,7 +475,7 @@ impl OutgoingSync {
     fn next_message(&mut self, now: Time, sizes: Sizes) -> Option<Message> {
         // Send the floor before the first piece. A tombstone only covers events that its creator
         // knew, so the receiver must learn which tombstones the creator had collected.
-        if self.states_floor() {
+        if self.must_send_floor() {
             self.begun = true;
             let floor = self.floor().clone();
             return Some(Message::Begin { floor });
@@ -494,7 +505,9 @@ impl OutgoingSync {
 
     fn next_of_push(&mut self, sizes: Sizes) -> Option<Message> {
         match self.next_unit(sizes) {
-            Some(Message::Unit(unit)) if !self.walk.has_pieces(&self.snapshot, &self.against) => {
+            Some(Message::Unit(unit))
+                if !self.walk.has_pieces(&self.snapshot, &self.peer_context) =>
+            {
                 self.end_of_push(unit)
             }
             None => self.end_of_push(Unit::default()),
@@ -508,28 +521,30 @@ impl OutgoingSync {
         let Plan::Reconciliation(reconciliation) = &mut self.plan else {
             return Poll::Ready(None);
         };
-        let (snapshot, against) = (&self.snapshot, &self.against);
-        if let Some(ranges) = reconciliation.next_question(now, snapshot.live(), against) {
+        let (snapshot, peer_context) = (&self.snapshot, &self.peer_context);
+        if let Some(ranges) = reconciliation.next_request(now, snapshot.live(), peer_context) {
             let first = !std::mem::replace(&mut self.begun, true);
             let context = first.then(|| snapshot.store.context().clone());
             let context = context.unwrap_or_default();
             return Poll::Ready(Some(Message::Ranges { context, ranges }));
         }
         // Send missing events while the ranges are being compared.
-        if reconciliation.is_ahead() {
+        if reconciliation.is_window_full() {
             return Poll::Pending;
         }
         let mut part = ComparisonPart::default();
-        let lacking = self.walk.add_lacking(snapshot, against, weight, &mut part);
+        let missing = self
+            .walk
+            .add_missing(snapshot, peer_context, weight, &mut part);
         let waits = reconciliation.waits_since().is_some();
         if !waits {
-            let rest = weight.saturating_sub(lacking);
-            let statement = reconciliation.statement();
-            statement.add_kept(snapshot, against, rest, &mut part);
+            let rest = weight.saturating_sub(missing);
+            let listing = reconciliation.listing();
+            listing.add_kept(snapshot, peer_context, rest, &mut part);
         }
         part.unit.normalize();
-        let goes_on = self.walk.is_looking();
-        let is_some = goes_on || !part.kept.is_empty() || !part.unit.is_empty();
+        let is_searching = self.walk.is_searching();
+        let is_some = is_searching || !part.kept.is_empty() || !part.unit.is_empty();
         if waits && !is_some {
             return Poll::Pending;
         }
@@ -538,37 +553,40 @@ impl OutgoingSync {
 
     /// Alternates between old and new events. When one kind runs out, sends the rest of the other.
     fn next_old_or_new(&mut self, sizes: Sizes) -> Option<Message> {
-        let news = self.turns.is_for_news && self.parts.is_empty();
-        let first = news.then(|| self.next_news(sizes)).flatten();
-        self.turns.is_news = first.is_some();
+        let news = self.rebasing.new_goes_next && self.parts.is_empty();
+        let first = news.then(|| self.next_new_events(sizes)).flatten();
+        self.rebasing.is_news = first.is_some();
         if let Some(message) = first.or_else(|| self.next_unit(sizes)) {
             return Some(message);
         }
-        let last = self.next_news(sizes);
-        self.turns.is_news = last.is_some();
+        let last = self.next_new_events(sizes);
+        self.rebasing.is_news = last.is_some();
         // Try again: atomic groups whose events are all dead are sent last, after the news.
         last.or_else(|| self.next_unit(sizes))
     }
 
-    fn next_news(&mut self, sizes: Sizes) -> Option<Message> {
-        let unit = self.turns.waiting.take().or_else(|| self.news(sizes))?;
-        self.under_way = unit.events();
+    fn next_new_events(&mut self, sizes: Sizes) -> Option<Message> {
+        let unit = self.rebasing.waiting.take().or_else(|| self.news(sizes))?;
+        self.in_flight = unit.events();
         self.parts = unit.cut(sizes.part);
         self.next_part()
     }
 
     fn news(&mut self, sizes: Sizes) -> Option<Unit> {
-        let (snapshot, against) = (&self.snapshot, &self.against);
-        self.walk.news(snapshot, against, sizes.weight())
+        let (snapshot, peer_context) = (&self.snapshot, &self.peer_context);
+        self.walk.news(snapshot, peer_context, sizes.weight())
     }
 
     /// Returns a news message to interleave with the unit being sent, if news is due and fits in
     /// one frame.
-    fn next_aside(&mut self, sizes: Sizes) -> Option<Bytes> {
-        if !self.turns.is_for_news || self.turns.waiting.is_some() || !self.walk.has_news() {
+    fn next_interleaved(&mut self, sizes: Sizes) -> Option<Bytes> {
+        if !self.rebasing.new_goes_next
+            || self.rebasing.waiting.is_some()
+            || !self.walk.has_new_events()
+        {
             return None;
         }
-        if self.states_floor() {
+        if self.must_send_floor() {
             let floor = self.floor().clone();
             let begin = Message::Begin { floor }.encode();
             self.begun = begin.len() <= sizes.chunk;
@@ -579,18 +597,18 @@ impl OutgoingSync {
         let message = Message::Unit(unit);
         let bytes = message.encode();
         if bytes.len() <= sizes.chunk {
-            self.turns.is_for_news = false;
-            self.against.extend_sorted(&events);
+            self.rebasing.new_goes_next = false;
+            self.peer_context.extend_sorted(&events);
             return Some(bytes);
         }
         if let Message::Unit(unit) = message {
-            self.turns.waiting = Some(unit);
+            self.rebasing.waiting = Some(unit);
         }
         None
     }
 
     /// Returns true if the floor must be sent before the next piece.
-    fn states_floor(&self) -> bool {
+    fn must_send_floor(&self) -> bool {
         let is_sync = self.kind() == SyncKind::Ordinary;
         holds!("floor-precedes-first-piece") && is_sync && !self.begun && !self.floor().is_empty()
     }
@@ -598,22 +616,23 @@ impl OutgoingSync {
     /// Returns the next unit, or the next part of a unit that is too large for one message.
     fn next_unit(&mut self, sizes: Sizes) -> Option<Message> {
         if self.parts.is_empty() {
-            let (snapshot, against) = (&self.snapshot, &self.against);
+            let (snapshot, peer_context) = (&self.snapshot, &self.peer_context);
             let weight = match self.plan {
                 Plan::Push(_) if !self.has_begun() => PUSH_WEIGHT.min(sizes.part),
                 _ => sizes.weight(),
             };
-            let unit = self.walk.pieces(snapshot, against, weight);
+            let unit = self.walk.pieces(snapshot, peer_context, weight);
             // Stop rebasing. Otherwise the sync would never end under continuous writes.
-            self.turns.is_last |= holds!("rebase-needs-remaining-old-events") && unit.is_none();
+            self.rebasing.is_stopped |=
+                holds!("rebase-needs-remaining-old-events") && unit.is_none();
             let unit = unit?;
             if self.kind() == SyncKind::Ordinary && !unit.atomic_groups.is_empty() {
                 // Remember the events, so that linked data is not resent from a newer snapshot.
-                self.under_way = unit.events();
+                self.in_flight = unit.events();
                 // The events must not count as sent yet. Otherwise news would assume that this unit
                 // had arrived, and become visible before it.
                 if !holds!("side-push-ignores-data-in-flight") {
-                    self.against.extend_sorted(&self.under_way);
+                    self.peer_context.extend_sorted(&self.in_flight);
                 }
             }
             if unit.weight() <= sizes.part {

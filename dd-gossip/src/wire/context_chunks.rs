@@ -11,25 +11,25 @@ use crate::wire::frame::MAX_CONTEXT;
 pub const MAX_STATEMENT: usize = 64;
 
 /// Maximum encoded size of an origin in bytes, excluding its ranges.
-const ORIGIN: usize = 40;
+const ORIGIN_SIZE: usize = 40;
 /// Encoded size of a seal in bytes.
-const SEAL: usize = 28;
+const SEAL_SIZE: usize = 28;
 
-/// Splits the part of `context` that is not in `told`, the context already sent to the peer, into
+/// Splits the part of `context` that is not in `sent`, the context already sent to the peer, into
 /// chunks of one frame each.
 ///
-/// The union of the chunks and `told` is `context`, unless that takes more than [`MAX_STATEMENT`]
+/// The union of the chunks and `sent` is `context`, unless that takes more than [`MAX_STATEMENT`]
 /// chunks. If there is nothing new, the result is a single empty chunk.
-pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
-    let untold = context.untold(told);
-    let seals = SEAL * untold.seals().len();
-    if seals <= MAX_CONTEXT && untold.truncated(MAX_CONTEXT) == untold {
-        return VecDeque::from([untold]);
+pub(crate) fn parts(context: &Context, sent: &Context) -> VecDeque<Context> {
+    let unsent = context.untold(sent);
+    let seals = SEAL_SIZE * unsent.seals().len();
+    if seals <= MAX_CONTEXT && unsent.truncated(MAX_CONTEXT) == unsent {
+        return VecDeque::from([unsent]);
     }
     let (mut parts, mut part, mut left) = (VecDeque::new(), Context::new(), MAX_CONTEXT);
     // Send all seals first. Without them, the receiver cannot tell that the rest is a subset.
-    for (last, digest) in untold.seals().iter() {
-        if left < SEAL {
+    for (last, digest) in unsent.seals().iter() {
+        if left < SEAL_SIZE {
             parts.push_back(std::mem::take(&mut part));
             if parts.len() == MAX_STATEMENT {
                 return parts;
@@ -37,21 +37,21 @@ pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
             left = MAX_CONTEXT;
         }
         part.seal(last, digest);
-        left -= SEAL;
+        left -= SEAL_SIZE;
     }
-    for (origin, seqs) in untold.iter() {
+    for (origin, seqs) in unsent.iter() {
         let mut begun = false;
         let mut end = 0;
-        for (first, last) in seqs.without(told.get(origin).unwrap_or(Seqs::none())) {
-            let mut size = len(first - end) + len(last - first);
-            size += if begun { 0 } else { ORIGIN };
+        for (first, last) in seqs.without(sent.get(origin).unwrap_or(Seqs::none())) {
+            let mut size = varint_len(first - end) + varint_len(last - first);
+            size += if begun { 0 } else { ORIGIN_SIZE };
             if size > left {
                 parts.push_back(std::mem::take(&mut part));
                 if parts.len() == MAX_STATEMENT {
                     return parts;
                 }
                 left = MAX_CONTEXT;
-                size = len(first) + len(last - first) + ORIGIN;
+                size = varint_len(first) + varint_len(last - first) + ORIGIN_SIZE;
             }
             left -= size;
             part.insert_range(origin, first, last);
@@ -63,7 +63,7 @@ pub(crate) fn parts(context: &Context, told: &Context) -> VecDeque<Context> {
 }
 
 /// Returns the size of `n` as a varint, in bytes.
-fn len(n: u64) -> usize {
+fn varint_len(n: u64) -> usize {
     (64 - n.leading_zeros() as usize).div_ceil(7).max(1)
 }
 
@@ -99,14 +99,14 @@ mod tests {
         ] {
             let mut context = sparse(origins, ranges, step);
             (0..5_000).for_each(|node| context.seal(ReplicaId::new(70_000 + node, 4), 9));
-            for told in [Context::new(), sparse(1, ranges / 2, step)] {
-                let parts = parts(&context, &told);
+            for sent in [Context::new(), sparse(1, ranges / 2, step)] {
+                let parts = parts(&context, &sent);
                 assert!(parts.iter().all(|part| size(part) <= MAX_CONTEXT));
                 let sealed = parts.iter().take_while(|part| part.origins() == 0);
                 assert!(sealed.count() >= 2, "seals come first");
-                let mut heard = told;
-                parts.iter().for_each(|part| heard.union(part));
-                assert_eq!(heard, context);
+                let mut received = sent;
+                parts.iter().for_each(|part| received.union(part));
+                assert_eq!(received, context);
                 let all: usize = parts.iter().map(size).sum();
                 assert!(
                     parts.len() <= 1 + all / (MAX_CONTEXT / 2),

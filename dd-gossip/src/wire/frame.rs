@@ -70,8 +70,8 @@ const QUERY: u8 = 7;
 const ANSWER: u8 = 8;
 /// Not handled by the replica. See [`membership_message`].
 const MEMBERSHIP: u8 = 9;
-const SEAL_ASK: u8 = 10;
-const SEAL_ANSWER: u8 = 11;
+const SEAL_REQUEST: u8 = 10;
+const SEAL_RESPONSE: u8 = 11;
 const DIFFERS: u8 = 12;
 const FEATURES: u8 = 13;
 const KEPT: u8 = 14;
@@ -84,17 +84,17 @@ const CLOCK: u8 = 19;
 #[doc(hidden)]
 pub const FIRST_UNKNOWN_FRAME: u8 = CLOCK + 1;
 
-const NOTHING: u8 = 0;
-const EVERYTHING: u8 = 1;
-const ONE_PART: u8 = 2;
-const STOP: u8 = 3;
-const PART_OF_REST: u8 = 4;
-const REST: u8 = 5;
+const WANT_NOTHING: u8 = 0;
+const WANT_EVERYTHING: u8 = 1;
+const WANT_ONE_PART: u8 = 2;
+const WANT_STOP: u8 = 3;
+const WANT_PART_OF_REST: u8 = 4;
+const WANT_REST: u8 = 5;
 
 const KIND_BITS: u8 = 0b11;
 const ENDS_MESSAGE: u8 = 0b100;
-const ENDS_SESSION: u8 = 0b1000;
-const ASIDE: u8 = 0b1_0000;
+const ENDS_SYNC: u8 = 0b1000;
+const INTERLEAVED: u8 = 0b1_0000;
 
 /// Wraps a membership `message` in a frame.
 pub fn membership_frame(message: &[u8]) -> Bytes {
@@ -253,13 +253,13 @@ pub(crate) enum Ends {
     /// The chunk ends the last message, and with it the sync.
     Sync,
     /// The chunk is a complete message, interleaved with the chunks of another.
-    Aside,
+    Interleaved,
 }
 
 impl Frame {
     pub(crate) fn encode(&self) -> Bytes {
         /// Enough bytes for most frames, excluding their data.
-        const ROOM: usize = 64;
+        const INITIAL_CAPACITY: usize = 64;
         let data = match self {
             Frame::Bound {
                 body: Body::Data(data),
@@ -267,7 +267,7 @@ impl Frame {
             } => data.chunk.len(),
             _ => 0,
         };
-        let mut w = Writer::with_room(ROOM + data);
+        let mut w = Writer::with_room(INITIAL_CAPACITY + data);
         let kind = match self {
             Frame::Hello {
                 nonce,
@@ -395,7 +395,7 @@ impl Body {
                 for replica in last {
                     w.raw(&replica.to_bytes());
                 }
-                SEAL_ASK
+                SEAL_REQUEST
             }
             Body::SealAnswer { number, digests } => {
                 w.varint(*number);
@@ -406,7 +406,7 @@ impl Body {
                         w.raw(&digest.to_be_bytes());
                     }
                 }
-                SEAL_ANSWER
+                SEAL_RESPONSE
             }
             Body::Differs { sync, number, bits } => {
                 w.varint(*sync);
@@ -469,13 +469,13 @@ impl Body {
                     _ => return Err(DecodeError::Invalid("kind of an answer").into()),
                 },
             },
-            SEAL_ASK => Body::SealAsk {
+            SEAL_REQUEST => Body::SealAsk {
                 number: r.varint()?,
-                last: few(&mut r, |r| Ok(ReplicaId::from_bytes(r.array()?)))?,
+                last: read_seal_list(&mut r, |r| Ok(ReplicaId::from_bytes(r.array()?)))?,
             },
-            SEAL_ANSWER => Body::SealAnswer {
+            SEAL_RESPONSE => Body::SealAnswer {
                 number: r.varint()?,
-                digests: few(&mut r, |r| {
+                digests: read_seal_list(&mut r, |r| {
                     let digest = flag(r)?.then(|| r.array()).transpose()?;
                     Ok(digest.map(u64::from_be_bytes))
                 })?,
@@ -509,26 +509,26 @@ impl Body {
 impl Ask {
     fn encode(self, w: &mut Writer) {
         match self {
-            Self::Nothing => w.byte(NOTHING),
-            Self::Everything => w.byte(EVERYTHING),
-            Self::Stop => w.byte(STOP),
-            Self::Rest => w.byte(REST),
+            Self::Nothing => w.byte(WANT_NOTHING),
+            Self::Everything => w.byte(WANT_EVERYTHING),
+            Self::Stop => w.byte(WANT_STOP),
+            Self::Rest => w.byte(WANT_REST),
         }
     }
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match r.byte()? {
-            NOTHING => Ok(Self::Nothing),
-            EVERYTHING => Ok(Self::Everything),
-            ONE_PART => {
+            WANT_NOTHING => Ok(Self::Nothing),
+            WANT_EVERYTHING => Ok(Self::Everything),
+            WANT_ONE_PART => {
                 let (at, of) = (r.byte()?, r.byte()?);
                 if at >= of {
                     return Err(DecodeError::Invalid("number of a part"));
                 }
                 Ok(Self::Everything)
             }
-            STOP => Ok(Self::Stop),
-            PART_OF_REST | REST => Ok(Self::Rest),
+            WANT_STOP => Ok(Self::Stop),
+            WANT_PART_OF_REST | WANT_REST => Ok(Self::Rest),
             _ => Err(DecodeError::Invalid("what is wanted")),
         }
     }
@@ -546,8 +546,8 @@ impl Data {
         let ends = match self.ends {
             Ends::Nothing => 0,
             Ends::Message => ENDS_MESSAGE,
-            Ends::Sync => ENDS_MESSAGE | ENDS_SESSION,
-            Ends::Aside => ASIDE,
+            Ends::Sync => ENDS_MESSAGE | ENDS_SYNC,
+            Ends::Interleaved => INTERLEAVED,
         };
         w.byte(kind | ends);
         w.raw(&self.chunk);
@@ -563,12 +563,12 @@ impl Data {
             2 => SyncKind::Reconciliation,
             _ => return Err(DecodeError::Invalid("kind of a sync").into()),
         };
-        const BOTH: u8 = ENDS_MESSAGE | ENDS_SESSION;
+        const BOTH: u8 = ENDS_MESSAGE | ENDS_SYNC;
         let ends = match flags & !KIND_BITS {
             0 => Ends::Nothing,
             ENDS_MESSAGE => Ends::Message,
             BOTH => Ends::Sync,
-            ASIDE => Ends::Aside,
+            INTERLEAVED => Ends::Interleaved,
             _ => return Err(DecodeError::Invalid("flags of a data frame").into()),
         };
         let chunk = frame.slice_ref(r.rest());
@@ -613,19 +613,19 @@ pub(crate) fn read_bits(count: usize, r: &mut Reader<'_>) -> Result<Vec<bool>, D
     Ok(bits)
 }
 
-/// Reads an item count, and fails if it exceeds `most`.
-fn count(r: &mut Reader<'_>, most: usize, items: &'static str) -> Result<usize, FrameError> {
+/// Reads an item count, and fails if it exceeds `max`.
+fn count(r: &mut Reader<'_>, max: usize, items: &'static str) -> Result<usize, FrameError> {
     let count = r.varint()?;
-    let few = usize::try_from(count).ok().filter(|count| *count <= most);
-    few.ok_or(FrameError::Limit(items))
+    let allowed = usize::try_from(count).ok().filter(|count| *count <= max);
+    allowed.ok_or(FrameError::Limit(items))
 }
 
-fn few<T>(
+fn read_seal_list<T>(
     r: &mut Reader<'_>,
-    mut one: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
+    mut read_item: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, FrameError> {
     let count = count(r, MAX_SEALS, "incarnations to be sealed at one time")?;
-    Ok((0..count).map(|_| one(r)).collect::<Result<_, _>>()?)
+    Ok((0..count).map(|_| read_item(r)).collect::<Result<_, _>>()?)
 }
 
 /// The reason why a frame was rejected.

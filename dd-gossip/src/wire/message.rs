@@ -37,19 +37,19 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::kernel::{ComparisonPart, Unit};
 use crdt_core::{Context, Limits, VersionVector};
 
-use crate::keyspace::event_range::{self, Print, Range};
+use crate::keyspace::event_range::{self, Range, RangeFingerprint};
 use crate::wire::frame::{FrameError, read_bits, write_bits};
 use crate::wire::moved::{MAX_STEPS, Moved};
 
 /// Maximum size of a message in bytes, excluding a payload. A payload larger than
 /// [`MAX_PART`](crate::MAX_PART) is sent in its own message, and so are the counter cuts of a
 /// removal.
-const MAX_BESIDE: usize = 64 * 1024 * 1024;
+const MAX_OVERHEAD: usize = 64 * 1024 * 1024;
 
 /// Returns the maximum size of a reassembled message: the largest allowed payload, plus 64 MiB for
 /// everything else.
 pub const fn max_message(limits: &Limits) -> usize {
-    limits.payload.saturating_add(MAX_BESIDE)
+    limits.payload.saturating_add(MAX_OVERHEAD)
 }
 
 const UNIT: u8 = 0;
@@ -59,11 +59,11 @@ const PUSH: u8 = 3;
 const BEGIN: u8 = 4;
 const RANGES: u8 = 5;
 const STAGED: u8 = 7;
-const SHORT: u8 = 8;
+const COMPACT_PUSH: u8 = 8;
 const FEED: u8 = 9;
-const NAMED_FEED: u8 = 10;
+const LISTED_FEED: u8 = 10;
 const REGIONAL: u8 = 11;
-const NAMED_REGIONAL: u8 = 12;
+const LISTED_REGIONAL: u8 = 12;
 
 /// A sync message. See the module documentation for the variants.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub(crate) enum Message {
     Part(ComparisonPart),
     Ranges {
         context: Context,
-        ranges: Vec<(Range, Print)>,
+        ranges: Vec<(Range, RangeFingerprint)>,
     },
     End {
         floor: VersionVector,
@@ -92,8 +92,8 @@ pub(crate) enum Message {
 /// The metadata in the last message of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PushEnd {
-    pub(crate) news: News,
-    pub(crate) brought: Brought,
+    pub(crate) news: SeenEvents,
+    pub(crate) carried: CarriedOrigins,
     /// A hash of the sender's whole context.
     pub(crate) hash: u64,
     /// The entries of the sender's floor that have increased.
@@ -102,7 +102,7 @@ pub(crate) struct PushEnd {
 
 /// The origins whose events a push carries. Events from other origins are only listed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Brought {
+pub(crate) enum CarriedOrigins {
     /// Only the sender.
     Own,
     All,
@@ -112,18 +112,18 @@ pub(crate) enum Brought {
 
 /// The events that the sender of a push has seen since its previous sync.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum News {
-    Named(Context),
+pub(crate) enum SeenEvents {
+    Listed(Context),
     /// Encoded as per-origin increments over the context at the end of that sync.
     Moved(Moved),
 }
 
 /// Initial capacity of the encoding buffer in bytes. Most messages carry only a few writes.
-const ROOM: usize = 256;
+const INITIAL_CAPACITY: usize = 256;
 
 impl Message {
     pub(crate) fn encode(&self) -> Bytes {
-        let mut w = Writer::with_room(ROOM);
+        let mut w = Writer::with_room(INITIAL_CAPACITY);
         match self {
             Message::Begin { floor } => {
                 w.byte(BEGIN);
@@ -153,19 +153,19 @@ impl Message {
                 context.encode(&mut w);
             }
             Message::Push { end, unit } => {
-                w.byte(match (&end.news, &end.brought) {
-                    (News::Named(_), Brought::Own) => PUSH,
-                    (News::Moved(_), Brought::Own) => SHORT,
-                    (News::Named(_), Brought::All) => NAMED_FEED,
-                    (News::Moved(_), Brought::All) => FEED,
-                    (News::Named(_), Brought::Some(_)) => NAMED_REGIONAL,
-                    (News::Moved(_), Brought::Some(_)) => REGIONAL,
+                w.byte(match (&end.news, &end.carried) {
+                    (SeenEvents::Listed(_), CarriedOrigins::Own) => PUSH,
+                    (SeenEvents::Moved(_), CarriedOrigins::Own) => COMPACT_PUSH,
+                    (SeenEvents::Listed(_), CarriedOrigins::All) => LISTED_FEED,
+                    (SeenEvents::Moved(_), CarriedOrigins::All) => FEED,
+                    (SeenEvents::Listed(_), CarriedOrigins::Some(_)) => LISTED_REGIONAL,
+                    (SeenEvents::Moved(_), CarriedOrigins::Some(_)) => REGIONAL,
                 });
                 match &end.news {
-                    News::Named(news) => news.encode(&mut w),
-                    News::Moved(moved) => moved.encode(&mut w),
+                    SeenEvents::Listed(news) => news.encode(&mut w),
+                    SeenEvents::Moved(moved) => moved.encode(&mut w),
                 }
-                if let Brought::Some(origins) = &end.brought {
+                if let CarriedOrigins::Some(origins) = &end.carried {
                     write_bits(origins, &mut w);
                 }
                 w.raw(&end.hash.to_be_bytes());
@@ -199,17 +199,19 @@ impl Message {
                 floor: VersionVector::decode(&mut r)?,
                 context: Context::decode(&mut r)?,
             },
-            kind @ (PUSH | SHORT | FEED | NAMED_FEED | REGIONAL | NAMED_REGIONAL) => {
+            kind @ (PUSH | COMPACT_PUSH | FEED | LISTED_FEED | REGIONAL | LISTED_REGIONAL) => {
                 let end = PushEnd {
                     news: match kind {
-                        PUSH | NAMED_FEED | NAMED_REGIONAL => News::Named(Context::decode(&mut r)?),
-                        _ => News::Moved(Moved::decode(&mut r)?),
+                        PUSH | LISTED_FEED | LISTED_REGIONAL => {
+                            SeenEvents::Listed(Context::decode(&mut r)?)
+                        }
+                        _ => SeenEvents::Moved(Moved::decode(&mut r)?),
                     },
-                    brought: match kind {
-                        PUSH | SHORT => Brought::Own,
-                        FEED | NAMED_FEED => Brought::All,
+                    carried: match kind {
+                        PUSH | COMPACT_PUSH => CarriedOrigins::Own,
+                        FEED | LISTED_FEED => CarriedOrigins::All,
                         _ => match r.count()? {
-                            count @ ..=MAX_STEPS => Brought::Some(read_bits(count, &mut r)?),
+                            count @ ..=MAX_STEPS => CarriedOrigins::Some(read_bits(count, &mut r)?),
                             _ => return Err(DecodeError::Limit("origins of a push").into()),
                         },
                     },

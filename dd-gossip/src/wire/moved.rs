@@ -14,7 +14,7 @@ use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::{Context, MAX_SEQ, Seqs};
 
 /// Maximum number of new events that fit in the first varint of a step.
-const FEW: u64 = 7;
+const MAX_INLINE: u64 = 7;
 
 /// Maximum number of steps in a push, far more than a cluster has nodes. The limit is needed
 /// because one byte on the wire decodes to 16 bytes in memory.
@@ -28,15 +28,16 @@ pub(crate) struct Moved {
 }
 
 impl Moved {
-    /// Encodes `news` relative to `former`, which must contain none of its events. Returns `None`
-    /// if there are too many origins, or if `news` has seals, which have no sequence numbers.
-    pub(crate) fn of(news: &Context, former: &Context) -> Option<Self> {
-        if !news.seals().is_empty() {
+    /// Encodes `added` relative to `previous`, which must contain none of its events. Returns
+    /// `None` if there are too many origins, or if `added` has seals, which have no sequence
+    /// numbers.
+    pub(crate) fn of(added: &Context, previous: &Context) -> Option<Self> {
+        if !added.seals().is_empty() {
             return None;
         }
         let (mut steps, mut rest) = (Vec::new(), Context::new());
-        let (mut origins, mut skipped) = (former.iter().peekable(), 0);
-        for (origin, seqs) in news.iter() {
+        let (mut origins, mut skipped) = (previous.iter().peekable(), 0);
+        for (origin, seqs) in added.iter() {
             while origins.next_if(|(known, _)| *known < origin).is_some() {
                 skipped += 1;
             }
@@ -58,10 +59,10 @@ impl Moved {
         (steps.len() <= MAX_STEPS).then_some(Self { steps, rest })
     }
 
-    /// Reconstructs the new context by adding these events to `former`, the context that the sender
-    /// used. Returns `None` if the delta is invalid for `former`.
-    pub(crate) fn added_to(&self, former: &Context) -> Option<Context> {
-        let mut context = former.clone();
+    /// Reconstructs the new context by adding these events to `previous`, the context that the
+    /// sender used. Returns `None` if the delta is invalid for `previous`.
+    pub(crate) fn added_to(&self, previous: &Context) -> Option<Context> {
+        let mut context = previous.clone();
         let mut origins = context.iter_mut();
         for (skipped, more) in &self.steps {
             let seqs = origins.nth(usize::try_from(*skipped).ok()?)?;
@@ -77,7 +78,7 @@ impl Moved {
         drop(origins);
         // An origin must not appear in both `steps` and `rest`.
         let mut rest = self.rest.iter();
-        let is_new = |(origin, _): (_, &Seqs)| context.get(origin) == former.get(origin);
+        let is_new = |(origin, _): (_, &Seqs)| context.get(origin) == previous.get(origin);
         rest.all(is_new).then(|| {
             context.union(&self.rest);
             context
@@ -94,8 +95,8 @@ impl Moved {
     pub(crate) fn encode(&self, w: &mut Writer) {
         w.count(self.steps.len());
         for (skipped, more) in &self.steps {
-            w.varint(8 * skipped + (more - 1).min(FEW));
-            if *more > FEW {
+            w.varint(8 * skipped + (more - 1).min(MAX_INLINE));
+            if *more > MAX_INLINE {
                 w.varint(*more);
             }
         }
@@ -111,10 +112,10 @@ impl Moved {
         for _ in 0..count {
             let first = r.varint()?;
             let more = match first % 8 {
-                FEW => r.varint()?,
+                MAX_INLINE => r.varint()?,
                 few => few + 1,
             };
-            if first % 8 == FEW && more <= FEW {
+            if first % 8 == MAX_INLINE && more <= MAX_INLINE {
                 return Err(DecodeError::NotCanonical);
             }
             steps.push((first / 8, more));
@@ -138,29 +139,29 @@ mod tests {
         dots.collect()
     }
 
-    fn both(former: &Context, news: &Context) -> Context {
-        let mut both = former.clone();
-        both.union(news);
+    fn both(previous: &Context, added: &Context) -> Context {
+        let mut both = previous.clone();
+        both.union(added);
         both
     }
 
     #[test]
     fn events_are_the_same_on_the_other_side() {
-        let former = context(&[
+        let previous = context(&[
             (1, &[1, 2]),
             (2, &[1]),
             (3, &[1, 3]),
             (5, &[1]),
             (6, &[1, 2, 3]),
         ]);
-        let news = context(&[
+        let added = context(&[
             (1, &[3]),
             (3, &[2, 4]),
             (4, &[1, 2]),
             (5, &[3]),
             (6, &[4, 5]),
         ]);
-        let moved = Moved::of(&news, &former).unwrap();
+        let moved = Moved::of(&added, &previous).unwrap();
         // The new origin, and origins with a gap before or after, are encoded in full.
         assert_eq!(moved.steps, [(0, 1), (3, 2)]);
         assert_eq!(moved.rest.origins(), 3);
@@ -170,16 +171,16 @@ mod tests {
         let mut r = Reader::new(&bytes);
         let read = Moved::decode(&mut r).unwrap();
         r.finish().unwrap();
-        assert_eq!(read.added_to(&former), Some(both(&former, &news)));
+        assert_eq!(read.added_to(&previous), Some(both(&previous, &added)));
     }
 
     #[test]
     fn a_node_among_many_takes_a_byte() {
         let all = |seq: u64| (1..=500).map(move |node| Dot::new(ReplicaId::new(node, 1), seq));
-        let former: Context = all(1).collect();
-        let news: Context = all(2).collect();
+        let previous: Context = all(1).collect();
+        let added: Context = all(2).collect();
         let mut w = Writer::new();
-        Moved::of(&news, &former).unwrap().encode(&mut w);
+        Moved::of(&added, &previous).unwrap().encode(&mut w);
         assert_eq!(w.len(), 2 + 500 + 1);
         // An origin with more than seven new events takes an extra byte.
         let many = (1..=20).flat_map(|node| {
@@ -188,20 +189,20 @@ mod tests {
         });
         let many: Context = many.collect();
         let mut w = Writer::new();
-        Moved::of(&many, &former).unwrap().encode(&mut w);
+        Moved::of(&many, &previous).unwrap().encode(&mut w);
         assert_eq!(w.len(), 1 + 20 + 13 + 1);
         let bytes = w.finish();
         let read = Moved::decode(&mut Reader::new(&bytes)).unwrap();
-        assert_eq!(read.added_to(&former), Some(both(&former, &many)));
+        assert_eq!(read.added_to(&previous), Some(both(&previous, &many)));
     }
 
     #[test]
     fn a_push_names_no_more_origins_than_it_may() {
         let read = |nodes: usize| {
             let all = |seq| (1..=nodes as u64).map(move |n| Dot::new(ReplicaId::new(n, 1), seq));
-            let (former, news): (Context, Context) = (all(1).collect(), all(2).collect());
+            let (previous, added): (Context, Context) = (all(1).collect(), all(2).collect());
             let mut w = Writer::new();
-            let is_made = Moved::of(&news, &former)
+            let is_made = Moved::of(&added, &previous)
                 .map(|moved| moved.encode(&mut w))
                 .is_some();
             // Build the oversized delta by hand, to test the decoder.
@@ -226,10 +227,10 @@ mod tests {
 
     #[test]
     fn what_no_sender_says_is_refused() {
-        let former = context(&[(1, &[1]), (2, &[1])]);
+        let previous = context(&[(1, &[1]), (2, &[1])]);
         let events = |steps: &[(u64, u64)], rest: Context| {
             let steps = steps.to_vec();
-            Moved { steps, rest }.added_to(&former)
+            Moved { steps, rest }.added_to(&previous)
         };
         assert!(events(&[(1, 1)], Context::new()).is_some());
         for steps in [&[(2, 1)][..], &[(0, 0)], &[(u64::MAX, 1)], &[(0, u64::MAX)]] {

@@ -23,7 +23,7 @@ fn tickets() -> Budget {
 /// A cluster whose nodes sell units from a shared budget.
 struct Shop {
     net: Net,
-    hands: BTreeMap<&'static str, Lease>,
+    leases: BTreeMap<&'static str, Lease>,
 }
 
 impl Shop {
@@ -34,19 +34,21 @@ impl Shop {
             net[name].set_wall(now, WALL);
         }
         net.run(Duration::from_secs(20));
-        let hands = NAMES.map(|name| (name, Lease::new(budget.clone())));
+        let leases = NAMES.map(|name| (name, Lease::new(budget.clone())));
         Self {
             net,
-            hands: hands.into(),
+            leases: leases.into(),
         }
     }
 
     fn run(&mut self, span: Duration) {
         let end = self.net.now + span;
         while self.net.now < end {
-            for (name, hand) in &mut self.hands {
+            for (name, lease) in &mut self.leases {
                 let now = self.net.now;
-                hand.poll(&mut self.net[*name], now, WALL).expect("a write");
+                lease
+                    .poll(&mut self.net[*name], now, WALL)
+                    .expect("a write");
             }
             self.net.run(STEP);
         }
@@ -75,16 +77,16 @@ impl Shop {
     fn buy_one(&mut self, name: &'static str) -> bool {
         for _ in 0..100 {
             let now = self.net.now;
-            let hand = self.hands.get_mut(name).expect("a node");
+            let lease = self.leases.get_mut(name).expect("a node");
             let replica = &mut self.net[name];
-            if hand.spend(replica, now, 1) {
+            if lease.spend(replica, now, 1) {
                 return true;
             }
-            let (before, _) = hand.ended();
-            if !hand.claim(replica, now, WALL, 1).expect("a write") {
+            let (before, _) = lease.ended();
+            if !lease.claim(replica, now, WALL, 1).expect("a write") {
                 return false;
             }
-            let ended = |shop: &Self| shop.hands[name].ended();
+            let ended = |shop: &Self| shop.leases[name].ended();
             while ended(self).0 == before {
                 self.run(STEP);
             }
@@ -171,19 +173,19 @@ fn each_window_has_as_many_units() {
 fn of_two_that_hear_only_a_third_one_gets_the_last_ticket() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 1);
-    shop.net.hold_up("a", "b");
-    shop.net.hold_up("b", "a");
+    shop.net.pause_link("a", "b");
+    shop.net.pause_link("b", "a");
     let now = shop.net.now;
     for name in ["a", "b"] {
-        let hand = shop.hands.get_mut(name).expect("a node");
-        let claimed = hand.claim(&mut shop.net[name], now, WALL, 1);
+        let lease = shop.leases.get_mut(name).expect("a node");
+        let claimed = lease.claim(&mut shop.net[name], now, WALL, 1);
         assert_eq!(claimed, Ok(true));
     }
     shop.run(Duration::from_millis(40));
     let sold = ["a", "b"].map(|name| {
         let now = shop.net.now;
-        let hand = shop.hands.get_mut(name).expect("a node");
-        u64::from(hand.spend(&shop.net[name], now, 1))
+        let lease = shop.leases.get_mut(name).expect("a node");
+        u64::from(lease.spend(&shop.net[name], now, 1))
     });
     assert!(sold[0] + sold[1] <= 1, "{sold:?}");
 }
@@ -194,7 +196,7 @@ fn units_that_others_need_are_given_back() {
     shop.count("a", 60);
     assert_eq!(shop.buy("a", 13), 13);
     let now = shop.net.now;
-    assert!(shop.hands["a"].units(&shop.net["a"], now) > 0);
+    assert!(shop.leases["a"].units(&shop.net["a"], now) > 0);
     assert_eq!(shop.buy("b", 60), 47);
 }
 
@@ -218,12 +220,12 @@ fn a_replica_that_is_made_anew_has_nothing_in_hand() {
     assert_eq!(shop.buy("a", 13), 13);
     let now = shop.net.now;
     let former = shop.net.take("a");
-    assert!(shop.hands["a"].units(&former, now) > 0);
+    assert!(shop.leases["a"].units(&former, now) > 0);
     shop.net.put(former.reset(incarnation("a", 2), 9, now));
     shop.net.connect_all();
     shop.net.run(Duration::from_secs(1));
     let now = shop.net.now;
-    assert_eq!(shop.hands["a"].units(&shop.net["a"], now), 0);
+    assert_eq!(shop.leases["a"].units(&shop.net["a"], now), 0);
 }
 
 #[test]
@@ -276,13 +278,13 @@ fn a_node_that_is_cut_off_keeps_its_hand_when_a_claim_fails() {
     shop.net.disconnect("a", "b");
     shop.net.disconnect("a", "c");
     let now = shop.net.now;
-    let hand = shop.hands.get_mut("a").expect("a node");
-    let before = hand.units(&shop.net["a"], now);
-    let claimed = hand.claim(&mut shop.net["a"], now, WALL, before + 1);
+    let lease = shop.leases.get_mut("a").expect("a node");
+    let before = lease.units(&shop.net["a"], now);
+    let claimed = lease.claim(&mut shop.net["a"], now, WALL, before + 1);
     assert_eq!(claimed, Ok(true));
     shop.run(Duration::from_secs(4));
-    let (hand, now) = (&shop.hands["a"], shop.net.now);
-    assert_eq!(hand.ended().1, Some(ClaimOutcome::CutOff));
+    let (lease, now) = (&shop.leases["a"], shop.net.now);
+    assert_eq!(lease.ended().1, Some(ClaimOutcome::CutOff));
     assert!(before > 0);
-    assert_eq!(hand.units(&shop.net["a"], now), before);
+    assert_eq!(lease.units(&shop.net["a"], now), before);
 }

@@ -192,8 +192,8 @@ fn a_minority_with_wrong_clocks_deletes_nothing() {
 fn frames_that_waited_during_a_pause_are_not_taken_for_clock_readings() {
     let mut net = cluster(&["a", "b", "c"]);
     let mut waiting = Vec::new();
-    net.hold_up("b", "a");
-    net.hold_up("c", "a");
+    net.pause_link("b", "a");
+    net.pause_link("c", "a");
     for _ in 0..120 {
         net.run_millis(SECOND);
         for from in ["b", "c"] {

@@ -24,7 +24,10 @@ fn has(net: &Net, name: &str, key: &str, element: &str) -> bool {
 /// Delivers exactly `frames` frames.
 fn carry(net: &mut Net, frames: usize) {
     for _ in 0..frames {
-        assert!(net.carry_one().is_some(), "it takes more frames than that");
+        assert!(
+            net.deliver_one().is_some(),
+            "it takes more frames than that"
+        );
     }
 }
 

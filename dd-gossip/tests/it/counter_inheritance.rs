@@ -40,7 +40,7 @@ fn restart(net: &mut Net, name: &str, n: u64) {
 }
 
 /// Creates a cluster in which c counted 10, restarted, and is now allowed to inherit that count.
-fn with_an_heir() -> Net {
+fn with_inheritance() -> Net {
     let mut net = Net::mesh(&NAMES);
     count(&mut net, "a", 100);
     count(&mut net, "c", 10);
@@ -94,7 +94,7 @@ fn a_node_that_is_alone_inherits_too() {
 #[test]
 fn what_was_removed_while_it_was_taken_over_stays_removed() {
     for first in ["a", "b"] {
-        let mut net = with_an_heir();
+        let mut net = with_inheritance();
         net.disconnect("b", "c");
         net.disconnect("b", "a");
         count(&mut net, "c", 3);
@@ -145,7 +145,7 @@ fn nothing_is_taken_over_beside_a_node_that_does_not_know_of_it() {
     net.connect("a", "b");
     net.connect("a", "c");
     net.connect("b", "c");
-    net.hold_up("b", "c");
+    net.pause_link("b", "c");
     let passed_over = run_without(&mut net, SEALED, |frame| frame[1] == 13);
     assert_eq!(passed_over, 1);
     count(&mut net, "c", 3);
@@ -192,7 +192,7 @@ fn nothing_is_taken_over_while_others_have_what_is_not_here() {
             net.write::<PnCounter>("b", "other", |other| other.add(1));
         }
         net.connect("b", "c");
-        net.hold_up("b", "c");
+        net.pause_link("b", "c");
         run_without(&mut net, 20_000, carries_data);
         count(&mut net, "c", 3);
         assert_eq!(runs(&net, "c"), if writes { 2 } else { 1 });
@@ -203,17 +203,17 @@ fn nothing_is_taken_over_while_others_have_what_is_not_here() {
 /// Acknowledgements overtake data from the same sender.
 #[test]
 fn a_removal_is_known_until_what_was_taken_over_without_it_has_come() {
-    let mut net = with_an_heir();
-    net.hold_up("c", "a");
-    net.hold_up("c", "b");
+    let mut net = with_inheritance();
+    net.pause_link("c", "a");
+    net.pause_link("c", "b");
     count(&mut net, "c", 3);
     net.run_millis(10);
-    let mut held = carry_small(&mut net);
+    let mut held = deliver_control_frames(&mut net);
     assert_eq!(held.len(), 2, "a push to each");
     assert!(net.delete("a", "hits"));
     for _ in 0..20 {
         net.run_millis(100);
-        held.extend(carry_small(&mut net));
+        held.extend(deliver_control_frames(&mut net));
     }
     for (to, frame) in held {
         net.deliver("c", to, &frame);
@@ -227,7 +227,7 @@ fn a_removal_is_known_until_what_was_taken_over_without_it_has_come() {
 
 #[test]
 fn a_removal_by_a_node_that_was_away_for_longer_than_a_day_takes_what_it_saw() {
-    let mut net = with_an_heir();
+    let mut net = with_inheritance();
     net.disconnect("a", "b");
     net.disconnect("b", "c");
     count(&mut net, "c", 3);
@@ -241,7 +241,7 @@ fn a_removal_by_a_node_that_was_away_for_longer_than_a_day_takes_what_it_saw() {
 /// The old disk has the original runs, but not the tombstone that refers to them.
 #[test]
 fn a_removal_by_a_process_from_an_older_disk_takes_what_it_saw() {
-    let mut net = with_an_heir();
+    let mut net = with_inheritance();
     let disk = net["b"].state();
     count(&mut net, "c", 3);
     net.run(Duration::from_secs(10 * 60));
@@ -254,7 +254,7 @@ fn a_removal_by_a_process_from_an_older_disk_takes_what_it_saw() {
 }
 
 /// Delivers c's control frames, and returns its data frames with their recipients.
-fn carry_small(net: &mut Net) -> Vec<(&'static str, Bytes)> {
+fn deliver_control_frames(net: &mut Net) -> Vec<(&'static str, Bytes)> {
     let mut held = Vec::new();
     for to in ["a", "b"] {
         while let Some(frame) = net.poll("c", to) {

@@ -47,7 +47,7 @@ fn run(choices: u64, seed: u64) -> (Vec<Sent>, Vec<u128>) {
             _ => net.run_millis(rng.below(4_000) as u64),
         }
         if rng.below(2) == 0 {
-            net.carry_one();
+            net.deliver_one();
         } else {
             net.settle();
         }

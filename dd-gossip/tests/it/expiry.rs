@@ -489,7 +489,7 @@ fn a_statement_that_waited_does_not_make_a_clock_slow() {
     // Digests from both peers queue up while a runs a long script.
     for from in ["b", "c"] {
         net[from].push_now(Time::ZERO);
-        net.hold_up(from, "a");
+        net.pause_link(from, "a");
     }
     net.run_millis(2 * MINUTE);
     let mut waited = Vec::new();
@@ -589,10 +589,10 @@ fn a_key_that_ends_after_the_others_were_asked_waits() {
     }
     net.run_millis(20 * SECOND + SECOND);
     // The peers are polled about the first key two seconds after it expires.
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     net.run_millis(2 * SECOND);
     for other in ["a", "b"] {
-        net.hold_up("c", other);
+        net.pause_link("c", other);
     }
     let later = wall(&net) + 3_600 * SECOND;
     assert!(expire(&mut net, "c", "second", Some(later)));
@@ -619,8 +619,8 @@ fn who_hears_nothing_for_a_while_deletes_no_idle_key() {
     net.run_millis(SECOND);
     // Node a still appears connected: it is paused, or its connections have not timed out yet.
     for other in ["b", "c"] {
-        net.hold_up(other, "a");
-        net.hold_up("a", other);
+        net.pause_link(other, "a");
+        net.pause_link("a", other);
     }
     for _ in 0..8 {
         net.run_millis(3 * SECOND);
@@ -700,7 +700,7 @@ fn a_process_that_was_paused_asks_anew() {
     net.write::<PnCounter>("b", "cart", |cart| cart.add(100));
     net.run_millis(15 * SECOND + SECOND / 2);
     assert!(has(&net, "a", "cart"), "the others have just been asked");
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     net.now = net.now + Duration::from_secs(18);
     net.write::<PnCounter>("b", "cart", |cart| cart.add(1));
     // Node a's timers fire before it reads the queued frames.
@@ -748,7 +748,7 @@ fn begin_session(net: &mut Net, key: &str, ahead: i64) {
     assert_eq!(began, Ok(true));
 }
 
-fn lasts_half_an_hour(net: &mut Net, what: &str) {
+fn assert_lasts_half_an_hour(net: &mut Net, what: &str) {
     net.run_millis(28 * MINUTE);
     assert!(NAMES.iter().all(|name| has(net, name, "session")), "{what}");
     net.run_millis(4 * MINUTE);
@@ -770,7 +770,7 @@ fn sessions_last_while_a_wrong_clock_is_set_right() {
         let (now, right) = (net.now, wall(&net));
         net["a"].set_wall(now, right);
         net.connect_all();
-        lasts_half_an_hour(&mut net, &format!("{heard_others}"));
+        assert_lasts_half_an_hour(&mut net, &format!("{heard_others}"));
     }
 }
 
@@ -787,7 +787,7 @@ fn a_session_of_a_node_with_a_wrong_clock_lasts_while_others_leave_and_return() 
         net.run_millis(MINUTE);
         begin_session(&mut net, "session", behind);
         net.connect_all();
-        lasts_half_an_hour(&mut net, &format!("{behind}"));
+        assert_lasts_half_an_hour(&mut net, &format!("{behind}"));
     }
 }
 
@@ -802,7 +802,7 @@ fn a_session_lasts_that_began_beside_one_other_clock_that_is_wrong() {
     // After the restart, the process that wrote the deadline is no longer there to rewrite it.
     restart(&mut net, "a", 0);
     net.connect_all();
-    lasts_half_an_hour(&mut net, "one wrong clock");
+    assert_lasts_half_an_hour(&mut net, "one wrong clock");
 }
 
 #[test]
@@ -815,7 +815,7 @@ fn a_session_lasts_that_began_after_its_node_had_heard_only_one_other_clock() {
     net.disconnect("a", "b");
     begin_session(&mut net, "session", behind);
     net.connect_all();
-    lasts_half_an_hour(&mut net, "one other clock");
+    assert_lasts_half_an_hour(&mut net, "one other clock");
 }
 
 #[test]
@@ -932,7 +932,7 @@ fn a_session_of_which_reads_show_nothing_is_not_deleted() {
     let delete = |tx: &mut Transaction<'_>| Ok::<_, UpdateError>(tx.delete(b"session"));
     assert_eq!(net["a"].update_keys(now, late, delete), Ok(false));
     net.connect_all();
-    lasts_half_an_hour(&mut net, "deleted by a node that did not see it");
+    assert_lasts_half_an_hour(&mut net, "deleted by a node that did not see it");
 }
 
 #[test]
@@ -948,7 +948,7 @@ fn a_session_that_begins_just_after_a_machine_slept_lasts() {
     net.disconnect("a", "c");
     begin_session(&mut net, "session", slept as i64);
     net.connect_all();
-    lasts_half_an_hour(&mut net, "slept");
+    assert_lasts_half_an_hour(&mut net, "slept");
 }
 
 #[test]

@@ -6,9 +6,9 @@ use std::time::Duration;
 use crdt_core::{Context, LwwRegister, OrSet, PnCounter};
 use dd_gossip::{Config, MIN_CHUNK, Replica, Time, Timing};
 
-use crate::support::craft::{ASIDE, Stranger};
+use crate::support::craft::{INTERLEAVED, ScriptedPeer};
 use crate::support::recording::{Recording, comparison, sync_and_push};
-use crate::support::{assert_sound, config, craft, hex, incarnation, node, unhex, write};
+use crate::support::{assert_invariants, config, craft, hex, incarnation, node, unhex, write};
 
 /// The frames sent to a replica that is synced, receives a push and then goes idle.
 const SYNC: &[(&str, &str)] = &[
@@ -130,7 +130,8 @@ const RANGES: &[(&str, &str)] = &[
 
 /// Returns a name for the kind of `frame`, including the message kind for data frames.
 fn name(frame: &[u8]) -> &'static str {
-    let message = craft::data_frame(frame).map(|data| (data.flags & (3 | ASIDE), data.chunk[0]));
+    let message =
+        craft::data_frame(frame).map(|data| (data.flags & (3 | INTERLEAVED), data.chunk[0]));
     match (craft::kind(frame), message) {
         (craft::HELLO, _) => "hello",
         (craft::DIGEST, _) => "digest",
@@ -139,15 +140,15 @@ fn name(frame: &[u8]) -> &'static str {
         (craft::ACK, _) => "ack",
         (craft::QUERY, _) => "query",
         (craft::ANSWER, _) => "answer",
-        (craft::SEAL_ASK, _) => "seal-ask",
-        (craft::SEAL_ANSWER, _) => "seal-answer",
+        (craft::SEAL_REQUEST, _) => "seal-ask",
+        (craft::SEAL_RESPONSE, _) => "seal-answer",
         (craft::DIFFERS, _) => "differs",
         (_, Some((craft::COMPARISON, 5))) => "ranges of a comparison",
         (_, Some((craft::SYNC, 0))) => "unit of an exchange",
         (_, Some((craft::SYNC, 2))) => "end of an exchange",
         (_, Some((craft::SYNC, 6))) => "end of a share",
         (_, Some((craft::SYNC, 7))) => "part of a unit",
-        (_, Some((ASIDE, 0))) => "unit aside",
+        (_, Some((INTERLEAVED, 0))) => "unit aside",
         (_, Some((craft::PUSH, 3))) => "flush",
         (_, Some((craft::COMPARISON, 1))) => "part of a comparison",
         (_, Some((craft::COMPARISON, 2))) => "end of a comparison",
@@ -258,11 +259,11 @@ fn bytes_of_parts_and_what_goes_between_them() {
         set.insert("apple");
         set.insert("pear");
     });
-    let stranger = Stranger::meet("a", &mut b, nonce);
-    let ask = stranger.want(true, &Context::new());
-    assert_eq!(stranger.say(&mut b, &ask), Ok(()));
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
+    let ask = scripted.want(true, &Context::new());
+    assert_eq!(scripted.send(&mut b, &ask), Ok(()));
     let mut heard = Vec::new();
-    while let Some(frame) = b.poll_transmit(Time::ZERO, &stranger.node) {
+    while let Some(frame) = b.poll_transmit(Time::ZERO, &scripted.node) {
         if craft::kind(&frame) != craft::DATA {
             continue;
         }
@@ -279,12 +280,12 @@ fn bytes_of_answers() {
     let config = config("b", &["a"]);
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
     let mut answers = Vec::new();
     for number in [1, 300] {
-        let question = stranger.question(number, &Context::new());
-        assert_eq!(stranger.say(&mut b, &question), Ok(()));
-        answers.extend(stranger.hear(&mut b).iter().map(|f| (name(f), hex(f))));
+        let question = scripted.query(number, &Context::new());
+        assert_eq!(scripted.send(&mut b, &question), Ok(()));
+        answers.extend(scripted.receive(&mut b).iter().map(|f| (name(f), hex(f))));
         write::<OrSet<String>>(&mut b, Time::ZERO, "set", |set| {
             set.insert("x");
         });
@@ -297,13 +298,13 @@ fn bytes_of_what_is_sealed_and_of_a_stated_clock() {
     let config = config("b", &["a"]);
     let (nonce, wait) = (config.nonce, config.timing.seal * 2);
     let mut b = Replica::new(config, Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
     let gone = incarnation("c", 1);
     b.set_wall(Time::ZERO, 1_700_000_000_123);
-    let question = stranger.seal_question(7, &[gone, incarnation("b", 1)]);
-    assert_eq!(stranger.say(&mut b, &question), Ok(()));
+    let question = scripted.seal_request(7, &[gone, incarnation("b", 1)]);
+    assert_eq!(scripted.send(&mut b, &question), Ok(()));
     b.handle_timeout(Time::ZERO + wait);
-    let heard = stranger.hear(&mut b);
+    let heard = scripted.receive(&mut b);
     let found: Vec<_> = heard.iter().map(|f| (name(f), hex(f))).collect();
     assert_eq!(found, owned(SEALS));
 }
@@ -344,7 +345,7 @@ fn golden_frames_of_a_sync_and_a_push_are_understood() {
     let recording = sync_and_push();
     let mut b = recording.receiver();
     for (at, (name, bytes)) in SYNC.iter().enumerate() {
-        let result = recording.hand(&mut b, at, &unhex(bytes));
+        let result = recording.deliver(&mut b, at, &unhex(bytes));
         assert_eq!(result, Ok(()), "{name}");
     }
     assert_eq!(b.counts().exchanges_received, 1);
@@ -353,7 +354,7 @@ fn golden_frames_of_a_sync_and_a_push_are_understood() {
     assert_eq!(fruit, ["plum"]);
     assert_eq!(b.view::<PnCounter>(b"hits").value(), -4);
     assert_eq!(b.view::<LwwRegister<u64>>(b"port").get(), Ok(Some(443)));
-    assert_sound(&mut b);
+    assert_invariants(&mut b);
 }
 
 #[test]
@@ -361,11 +362,11 @@ fn golden_frames_of_a_full_comparison_are_understood() {
     let recording = comparison();
     let mut c = recording.receiver();
     for (at, (name, bytes)) in COMPARISON.iter().enumerate() {
-        let result = recording.hand(&mut c, at, &unhex(bytes));
+        let result = recording.deliver(&mut c, at, &unhex(bytes));
         assert_eq!(result, Ok(()), "{name}");
     }
     assert_eq!(c.counts().comparisons_received, 1);
     let fruit: Vec<String> = c.view::<OrSet<String>>(b"fruit").iter().collect();
     assert_eq!(fruit, ["fig"]);
-    assert_sound(&mut c);
+    assert_invariants(&mut c);
 }

@@ -9,17 +9,17 @@ use crdt_core::codec::{DecodeError, Writer};
 use crdt_core::{Context, Dot, OrSet};
 use dd_gossip::{Event, FRAME_VERSION, FrameError, MAX_FRAME, Replica, Time};
 
-use crate::support::craft::{self, Stranger};
+use crate::support::craft::{self, ScriptedPeer};
 use crate::support::recording::{Recording, comparison, sync_and_push};
-use crate::support::{Rng, assert_sound, config, node, replica_id, visible};
+use crate::support::{Rng, assert_invariants, config, node, replica_id, visible};
 
 /// Delivers `frame` in place of frame `at` of `recording`. Checks that a rejection is counted and
 /// changes nothing, and that the replica stays consistent through the remaining frames.
-fn hand_damaged(recording: &Recording, at: usize, frame: &Bytes) -> Result<(), FrameError> {
+fn deliver_damaged(recording: &Recording, at: usize, frame: &Bytes) -> Result<(), FrameError> {
     let mut replica = recording.played(at);
     let before = visible(&mut replica);
     let refused = replica.counts().frames_refused;
-    let result = recording.hand(&mut replica, at, frame);
+    let result = recording.deliver(&mut replica, at, frame);
     if result.is_err() {
         assert_eq!(replica.counts().frames_refused, refused + 1);
         assert_eq!(
@@ -28,11 +28,11 @@ fn hand_damaged(recording: &Recording, at: usize, frame: &Bytes) -> Result<(), F
             "refused, and changed something"
         );
     }
-    assert_sound(&mut replica);
+    assert_invariants(&mut replica);
     for (n, (_, frame)) in recording.frames.iter().enumerate().skip(at + 1) {
-        let _ = recording.hand(&mut replica, n, frame);
+        let _ = recording.deliver(&mut replica, n, frame);
     }
-    assert_sound(&mut replica);
+    assert_invariants(&mut replica);
     result
 }
 
@@ -53,7 +53,7 @@ fn every_frame_that_is_cut_off_is_refused() {
     for recording in recordings() {
         for (at, (_, frame)) in recording.frames.iter().enumerate() {
             for len in 0..frame.len() {
-                let result = hand_damaged(&recording, at, &frame.slice(..len));
+                let result = deliver_damaged(&recording, at, &frame.slice(..len));
                 assert_eq!(result, Err(DecodeError::Truncated.into()));
             }
         }
@@ -68,7 +68,10 @@ fn every_body_that_is_cut_off_is_refused() {
             with_body(frame, |body| len = body.len());
             for shorter in 0..len {
                 let frame = with_body(frame, |body| body.truncate(shorter));
-                assert!(hand_damaged(&recording, at, &frame).is_err(), "{frame:?}");
+                assert!(
+                    deliver_damaged(&recording, at, &frame).is_err(),
+                    "{frame:?}"
+                );
             }
         }
     }
@@ -81,7 +84,7 @@ fn bytes_behind_a_frame_or_a_body_are_refused() {
             let behind: Bytes = [&frame[..], &[0]].concat().into();
             let inside = with_body(frame, |body| body.push(0));
             for frame in [behind, inside] {
-                let result = hand_damaged(&recording, at, &frame);
+                let result = deliver_damaged(&recording, at, &frame);
                 assert_eq!(result, Err(DecodeError::TrailingBytes.into()), "{frame:?}");
             }
         }
@@ -109,7 +112,7 @@ fn no_single_byte_that_is_changed_does_harm() {
             for mask in (1..=255).skip(position % 5).step_by(5) {
                 let mut damaged = frame.to_vec();
                 damaged[*position] ^= mask;
-                let count = match hand_damaged(recording, *at, &damaged.into()) {
+                let count = match deliver_damaged(recording, *at, &damaged.into()) {
                     Ok(()) => &accepted,
                     Err(_) => &refused,
                 };
@@ -140,7 +143,7 @@ fn random_bytes_change_nothing() {
     for _ in 0..50_000 {
         let len = rng.below(200);
         let bytes = rng.bytes(len);
-        let _ = recording.hand(&mut replica, 4, &bytes.into());
+        let _ = recording.deliver(&mut replica, 4, &bytes.into());
     }
     assert_eq!(visible(&mut replica), before);
     assert!(replica.counts().frames_refused > 49_000);
@@ -151,18 +154,18 @@ fn random_bodies_of_every_kind_change_nothing() {
     let mut rng = Rng(2);
     for _ in 0..20 {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-        let stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+        let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
         let before = visible(&mut b);
         for _ in 0..2_000 {
             let len = rng.below(80);
             let body = rng.bytes(len);
             let kind = 1 + rng.below(7) as u8;
             let frame = if rng.below(2) == 0 {
-                stranger.bound(kind, &body)
+                scripted.bound(kind, &body)
             } else {
                 craft::frame(kind, &body)
             };
-            let _ = stranger.say(&mut b, &frame);
+            let _ = scripted.send(&mut b, &frame);
         }
         assert_eq!(visible(&mut b), before);
         assert!(b.counts().frames_refused > 500);
@@ -175,17 +178,17 @@ fn random_messages_leave_a_sound_replica() {
     let (mut refused, mut changed) = (0, 0);
     for _ in 0..10_000 {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-        let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+        let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
         for _ in 0..4 {
             // Use small byte values so that some messages decode.
             let len = rng.below(60);
             let mut message: Vec<u8> = (0..len).map(|_| rng.below(4) as u8).collect();
             message.insert(0, rng.below(4) as u8);
-            for frame in stranger.sync(rng.below(3) as u8, &[message]) {
-                let _ = stranger.say(&mut b, &frame);
+            for frame in scripted.sync(rng.below(3) as u8, &[message]) {
+                let _ = scripted.send(&mut b, &frame);
             }
         }
-        assert_sound(&mut b);
+        assert_invariants(&mut b);
         refused += b.counts().frames_refused;
         changed += u64::from(!b.state().context().is_empty());
     }
@@ -195,14 +198,14 @@ fn random_messages_leave_a_sound_replica() {
 #[test]
 fn a_length_that_can_not_be_true_is_refused() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     for length in [1, 1_000, u64::from(u32::MAX), u64::MAX] {
         for kind in 1..=7 {
             let mut w = Writer::new();
             w.byte(FRAME_VERSION);
             w.byte(kind);
             w.varint(length);
-            let result = stranger.say(&mut b, &w.finish().into());
+            let result = scripted.send(&mut b, &w.finish().into());
             assert_eq!(result, Err(DecodeError::Truncated.into()));
         }
     }
@@ -210,20 +213,20 @@ fn a_length_that_can_not_be_true_is_refused() {
     let mut w = Writer::new();
     w.byte(1);
     w.varint(u64::MAX);
-    let frame = stranger.bound(craft::WANT, &w.finish());
-    let result = stranger.say(&mut b, &frame);
+    let frame = scripted.bound(craft::WANT, &w.finish());
+    let result = scripted.send(&mut b, &frame);
     assert_eq!(result, Err(DecodeError::Truncated.into()));
 }
 
 #[test]
 fn a_frame_may_be_as_long_as_the_limit_and_no_longer() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let unknown = craft::frame(200, &vec![0; MAX_FRAME - 5]);
     assert_eq!(unknown.len(), MAX_FRAME);
-    assert_eq!(stranger.say(&mut b, &unknown), Ok(()));
+    assert_eq!(scripted.send(&mut b, &unknown), Ok(()));
     let longer = craft::frame(200, &vec![0; MAX_FRAME - 4]);
-    let result = stranger.say(&mut b, &longer);
+    let result = scripted.send(&mut b, &longer);
     assert_eq!(result, Err(FrameError::TooLong(MAX_FRAME + 1)));
 }
 
@@ -233,7 +236,7 @@ fn another_version_is_refused_and_named() {
     for version in (0..=255).filter(|version| *version != FRAME_VERSION) {
         let mut frame = recording.frames[1].1.to_vec();
         frame[0] = version;
-        let result = hand_damaged(&recording, 1, &frame.into());
+        let result = deliver_damaged(&recording, 1, &frame.into());
         assert_eq!(result, Err(FrameError::Version(version)));
     }
     let message = FrameError::Version(9).to_string();
@@ -246,17 +249,17 @@ fn another_version_is_refused_and_named() {
 #[test]
 fn a_kind_from_a_later_version_is_passed_over() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let before = visible(&mut b);
     let received = b.counts().frames_received;
     let known = [1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 12, 13, 14, 17, 18, 19];
     for kind in (0..=255).filter(|kind| !known.contains(kind)) {
         let frame = craft::frame(kind, b"from the future");
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
     assert_eq!(b.counts().frames_received, received + 240);
     assert_eq!(visible(&mut b), before);
-    assert_eq!(stranger.hear(&mut b), Vec::<Bytes>::new());
+    assert_eq!(scripted.receive(&mut b), Vec::<Bytes>::new());
 }
 
 #[test]
@@ -264,7 +267,7 @@ fn who_is_not_connected_is_not_heard() {
     let recording = sync_and_push();
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     for (at, (_, frame)) in recording.frames.iter().enumerate() {
-        let result = recording.hand(&mut b, at, frame);
+        let result = recording.deliver(&mut b, at, frame);
         assert_eq!(result, Err(FrameError::NotConnected));
     }
     assert_eq!(b.counts().frames_refused, recording.frames.len() as u64);
@@ -278,7 +281,7 @@ fn who_has_not_greeted_is_answered_with_a_hello() {
     let hello = b.poll_transmit(Time::ZERO, &node("a")).expect("a hello");
     let before = visible(&mut b);
     for (at, (_, frame)) in recording.frames.iter().enumerate().skip(1) {
-        assert_eq!(recording.hand(&mut b, at, frame), Ok(()));
+        assert_eq!(recording.deliver(&mut b, at, frame), Ok(()));
     }
     assert_eq!(visible(&mut b), before);
     // The hello appears to have been lost, so it is resent.
@@ -312,7 +315,7 @@ fn frames_for_or_from_another_process_are_passed_over() {
     b.handle_connected(Time::ZERO, &node("a"));
     let before = visible(&mut b);
     for (at, (_, frame)) in recording.frames.iter().enumerate() {
-        assert_eq!(recording.hand(&mut b, at, frame), Ok(()));
+        assert_eq!(recording.deliver(&mut b, at, frame), Ok(()));
     }
     assert_eq!(visible(&mut b), before);
     assert_eq!(b.poll_event(), Some(Event::PeerUp(node("a"))));
@@ -320,8 +323,8 @@ fn frames_for_or_from_another_process_are_passed_over() {
 }
 
 /// Returns the frames of a sync with `padding` empty units, three real units and an end.
-fn exchange(stranger: &mut Stranger, padding: usize) -> Vec<Bytes> {
-    let a = stranger.replica;
+fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
+    let a = scripted.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
     // Enough empty units in front make the sync long, so that it is applied piece by piece.
     let mut messages = vec![craft::unit(&Default::default()); padding];
@@ -332,35 +335,35 @@ fn exchange(stranger: &mut Stranger, padding: usize) -> Vec<Bytes> {
     let mut context = Context::new();
     context.insert_range(a, 1, 5);
     messages.push(craft::end(&Default::default(), &context));
-    stranger.sync(craft::SYNC, &messages)
+    scripted.sync(craft::SYNC, &messages)
 }
 
 #[test]
 fn repeated_frames_are_passed_over() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-    let frames = exchange(&mut stranger, 0);
+    let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
+    let frames = exchange(&mut scripted, 0);
     for at in 0..frames.len() {
         for repeated in frames[..=at].iter().rev() {
-            assert_eq!(stranger.say(&mut b, repeated), Ok(()));
+            assert_eq!(scripted.send(&mut b, repeated), Ok(()));
         }
         for repeated in &frames[..=at] {
-            assert_eq!(stranger.say(&mut b, repeated), Ok(()));
+            assert_eq!(scripted.send(&mut b, repeated), Ok(()));
         }
     }
     assert_eq!(b.counts().exchanges_received, 1);
     assert_eq!(b.counts().sessions_broken, 0);
     assert_eq!(b.view::<OrSet<String>>(b"key").len(), 3);
     assert_eq!(b.state().context().len(), 5);
-    assert_sound(&mut b);
+    assert_invariants(&mut b);
 }
 
 #[test]
 fn repeated_parts_of_a_message_are_passed_over() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let path = craft::path(&[b"key", b"or_set<str>", b"element"]);
-    let unit = craft::unit(&craft::add(&path, Dot::new(stranger.replica, 1)));
+    let unit = craft::unit(&craft::add(&path, Dot::new(scripted.replica, 1)));
     let last = unit.len() as u64 - 1;
     let frames: Vec<Bytes> = (0..)
         .zip(unit.chunks(1))
@@ -370,12 +373,12 @@ fn repeated_parts_of_a_message_are_passed_over() {
             } else {
                 0
             };
-            stranger.data(1, number, craft::SYNC | ends, chunk)
+            scripted.data(1, number, craft::SYNC | ends, chunk)
         })
         .collect();
     for at in 0..frames.len() {
         for frame in [&frames[at], &frames[at], &frames[0], &frames[at / 2]] {
-            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+            assert_eq!(scripted.send(&mut b, frame), Ok(()));
         }
     }
     assert_eq!(b.counts().sessions_broken, 0);
@@ -387,11 +390,11 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
     let cases = [0, craft::SHORT_SYNC_FRAMES].map(|padding| [0, 1, 2].map(|lost| (padding, lost)));
     for (padding, lost) in cases.into_iter().flatten() {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-        let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-        let mut frames = exchange(&mut stranger, padding);
+        let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
+        let mut frames = exchange(&mut scripted, padding);
         let late = frames.remove(padding + lost);
         for frame in frames.iter().chain([&late]) {
-            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+            assert_eq!(scripted.send(&mut b, frame), Ok(()));
         }
         assert_eq!(b.counts().sessions_broken, 1);
         assert_eq!(b.counts().exchanges_received, 0);
@@ -399,8 +402,8 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
         let applied = if padding > 0 { lost } else { 0 };
         assert_eq!(b.view::<OrSet<String>>(b"key").len(), applied);
         assert_eq!(b.state().context().len(), applied as u64);
-        let kinds: Vec<u8> = stranger
-            .hear(&mut b)
+        let kinds: Vec<u8> = scripted
+            .receive(&mut b)
             .iter()
             .map(|f| craft::kind(f))
             .collect();
@@ -409,7 +412,7 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
             _ => &[craft::FEATURES, craft::WANT],
         };
         assert_eq!(kinds, expected, "it asks anew");
-        assert_sound(&mut b);
+        assert_invariants(&mut b);
     }
 }
 
@@ -417,18 +420,18 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
 fn an_end_without_its_sync_is_not_taken_over() {
     for (padding, applied) in [(0, 0), (craft::SHORT_SYNC_FRAMES, 1)] {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
-        let mut stranger = Stranger::meet("a", &mut b, config("b", &[]).nonce);
-        let old = exchange(&mut stranger, padding);
-        let new = exchange(&mut stranger, padding);
+        let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
+        let old = exchange(&mut scripted, padding);
+        let new = exchange(&mut scripted, padding);
         for frame in old[..=padding].iter().chain(&new[..=padding]) {
-            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+            assert_eq!(scripted.send(&mut b, frame), Ok(()));
         }
         // The last frame of the older sync comes late.
-        assert_eq!(stranger.say(&mut b, &old[padding + 3]), Ok(()));
+        assert_eq!(scripted.send(&mut b, &old[padding + 3]), Ok(()));
         assert_eq!(b.counts().exchanges_received, 0);
         assert_eq!(b.state().context().len(), applied);
         for frame in &new[padding + 1..] {
-            assert_eq!(stranger.say(&mut b, frame), Ok(()));
+            assert_eq!(scripted.send(&mut b, frame), Ok(()));
         }
         assert_eq!(b.counts().exchanges_received, 1);
         assert_eq!(b.state().context().len(), 5);

@@ -66,11 +66,11 @@ fn full(keys: usize, away: Duration) -> Net {
     net
 }
 
-const FOR_EVER: Duration = Duration::from_secs(1 << 30);
+const FOREVER: Duration = Duration::from_secs(1 << 30);
 const KEYS: usize = 1_500;
 
 fn join(net: &mut Net, with: &[&str]) -> usize {
-    net.put(Replica::new(small_frames("d", FOR_EVER), net.now));
+    net.put(Replica::new(small_frames("d", FOREVER), net.now));
     let since = net.sent.len();
     for name in with {
         net.connect(name, "d");
@@ -101,7 +101,7 @@ fn all_data(net: &Net, since: usize) -> (usize, usize) {
 
 /// Returns the number of frames and bytes needed to join from a single source.
 fn alone(keys: usize) -> (usize, usize) {
-    let mut net = full(keys, FOR_EVER);
+    let mut net = full(keys, FOREVER);
     let since = join(&mut net, &["a"]);
     net.settle();
     assert!(is_here(&mut net));
@@ -111,7 +111,7 @@ fn alone(keys: usize) -> (usize, usize) {
 /// Runs until a node starts the full sync to the joining node, and returns its name.
 fn source(net: &mut Net, since: usize) -> &'static str {
     loop {
-        assert!(net.carry_one().is_some());
+        assert!(net.deliver_one().is_some());
         if let Some(name) = FULL.into_iter().find(|name| data(net, since, name).0 > 1) {
             return name;
         }
@@ -120,7 +120,7 @@ fn source(net: &mut Net, since: usize) -> &'static str {
 
 #[test]
 fn one_member_sends_everything_and_nothing_comes_twice() {
-    let mut net = full(KEYS, FOR_EVER);
+    let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &FULL);
     net.settle();
     assert!(is_here(&mut net));
@@ -150,28 +150,28 @@ fn one_member_sends_everything_and_nothing_comes_twice() {
 
 #[test]
 fn of_who_fails_in_the_middle_another_sends_the_rest() {
-    let (_, most) = alone(KEYS);
+    let (_, max) = alone(KEYS);
     for frames in [10, 60, 140] {
-        let mut net = full(KEYS, FOR_EVER);
+        let mut net = full(KEYS, FOREVER);
         let since = join(&mut net, &FULL);
         let source = source(&mut net, since);
         while data(&net, since, source).0 < frames {
-            assert!(net.carry_one().is_some());
+            assert!(net.deliver_one().is_some());
         }
         net.disconnect(source, "d");
         net.settle();
         assert!(is_here(&mut net), "{frames}");
         let bytes = all_data(&net, since).1;
-        assert!(bytes <= most * 23 / 20, "{bytes} for {most} after {frames}");
+        assert!(bytes <= max * 23 / 20, "{bytes} for {max} after {frames}");
     }
 }
 
 #[test]
 fn of_who_falls_silent_another_sends_the_rest() {
-    let mut net = full(KEYS, FOR_EVER);
+    let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &FULL);
     let source = source(&mut net, since);
-    net.hold_up(source, "d");
+    net.pause_link(source, "d");
     net.run_millis(20_000);
     assert!(is_here(&mut net));
     net.release(source, "d");
@@ -188,7 +188,7 @@ fn where_removals_were_forgotten_nothing_shows_before_all_is_here() {
     );
     let since = join(&mut net, &FULL);
     while !is_here(&mut net) {
-        assert!(net.carry_one().is_some());
+        assert!(net.deliver_one().is_some());
         let keys = net["d"].keys(b"", None, 1);
         assert!(
             keys.is_empty() || net["d"].is_caught_up(),
@@ -200,8 +200,8 @@ fn where_removals_were_forgotten_nothing_shows_before_all_is_here() {
         (counts.comparisons_received, counts.exchanges_received),
         (1, 0)
     );
-    let (all, most) = (all_data(&net, since).1, alone(KEYS).1 * 11 / 10);
-    assert!(all <= most, "{all}, at most {most}");
+    let (all, max) = (all_data(&net, since).1, alone(KEYS).1 * 11 / 10);
+    assert!(all <= max, "{all}, at most {max}");
     net.run_millis(10_000);
     net.assert_equal();
     let sent = FULL.map(|name| net[name].counts().comparisons_sent);
@@ -214,7 +214,7 @@ fn what_who_joins_writes_meanwhile_and_what_becomes_of_it_stays() {
         let mut net = full(KEYS, Duration::ZERO);
         join(&mut net, &FULL);
         let (mut carried, mut written) = (0, 0);
-        while !is_here(&mut net) && net.carry_one().is_some() {
+        while !is_here(&mut net) && net.deliver_one().is_some() {
             carried += 1;
             if net["d"].is_caught_up() || carried % every > 0 {
                 continue;
@@ -254,7 +254,7 @@ fn of_who_fails_in_the_middle_of_a_reconciliation_another_begins_anew() {
     for frames in [1, 40, 150] {
         let mut net = full(KEYS, Duration::ZERO);
         let since = join(&mut net, &FULL);
-        while all_data(&net, since).0 < frames && net.carry_one().is_some() {}
+        while all_data(&net, since).0 < frames && net.deliver_one().is_some() {}
         let sent = |name: &&str| data(&net, since, name).0;
         let source = FULL.into_iter().max_by_key(sent).expect("there are some");
         net.disconnect(source, "d");
@@ -263,9 +263,9 @@ fn of_who_fails_in_the_middle_of_a_reconciliation_another_begins_anew() {
         net.run_millis(10_000);
         net.assert_equal();
         assert_eq!(net["d"].counts().comparisons_received, 1, "{frames}");
-        let most = alone(KEYS).1 * 2;
+        let max = alone(KEYS).1 * 2;
         let all = all_data(&net, since).1;
-        assert!(all <= most, "{all}, at most {most}, after {frames}");
+        assert!(all <= max, "{all}, at most {max}, after {frames}");
     }
 }
 
@@ -275,7 +275,7 @@ fn two_that_join_together_are_not_taken_for_caught_up() {
     let names = ["a", "b", "c", "d", "e"];
     let joiner = |name: &str| Config {
         peers: names.map(|name| name.parse().unwrap()).to_vec(),
-        ..small_frames(name, FOR_EVER)
+        ..small_frames(name, FOREVER)
     };
     for met in [1, 60, 140] {
         let mut net = full(KEYS, Duration::ZERO);
@@ -285,16 +285,16 @@ fn two_that_join_together_are_not_taken_for_caught_up() {
         }
         FULL.iter().for_each(|name| net.connect(name, "d"));
         while all_data(&net, since).0 < met {
-            assert!(net.carry_one().is_some());
+            assert!(net.deliver_one().is_some());
         }
         assert!(!net["d"].is_caught_up());
         net.connect("d", "e");
         while !net["d"].is_caught_up() {
-            assert!(net.carry_one().is_some());
+            assert!(net.deliver_one().is_some());
         }
         assert!(is_here(&mut net), "{met}");
-        let most = alone(KEYS).1 * 11 / 10;
-        assert!(all_data(&net, since).1 <= most);
+        let max = alone(KEYS).1 * 11 / 10;
+        assert!(all_data(&net, since).1 <= max);
         net.run_millis(10_000);
         net.assert_equal();
     }
@@ -302,7 +302,7 @@ fn two_that_join_together_are_not_taken_for_caught_up() {
 
 #[test]
 fn who_was_caught_up_asks_one() {
-    let mut net = full(300, FOR_EVER);
+    let mut net = full(300, FOREVER);
     join(&mut net, &["a"]);
     net.settle();
     assert!(is_here(&mut net));
@@ -325,11 +325,11 @@ fn who_was_caught_up_asks_one() {
 /// A process that starts from a saved state is not sent that state again, even if it has gaps.
 #[test]
 fn what_was_kept_is_not_sent_again() {
-    let mut net = full(KEYS, FOR_EVER);
+    let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &["a"]);
     let frames = alone(KEYS).0;
     while data(&net, since, "a").0 * 2 < frames {
-        assert!(net.carry_one().is_some());
+        assert!(net.deliver_one().is_some());
     }
     let half = net.take("d");
     assert!(!half.is_caught_up());

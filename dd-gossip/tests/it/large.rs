@@ -4,9 +4,9 @@ use crdt_core::kernel::{Entry, Unit, Value};
 use crdt_core::{Dot, Limits, MvRegister, OrSet};
 use dd_gossip::{Config, FrameError, MAX_FRAME, Replica, Time, max_message, max_staged_bytes};
 
-use crate::support::craft::{self, ENDS_MESSAGE, ENDS_SESSION, PUSH, SYNC, Stranger};
+use crate::support::craft::{self, ENDS_MESSAGE, ENDS_SYNC, PUSH, SYNC, ScriptedPeer};
 use crate::support::net::Net;
-use crate::support::{assert_sound, config, replica_id};
+use crate::support::{assert_invariants, config, replica_id};
 
 const MIB: usize = 1024 * 1024;
 
@@ -39,7 +39,7 @@ fn concurrent_writes_larger_than_a_message_come_as_one() {
     let since = net.sent.len();
     net.connect("c", "d");
     let mut seen = Vec::new();
-    while net.carry_one().is_some() {
+    while net.deliver_one().is_some() {
         let register = net["d"].view::<MvRegister<String>>(b"large");
         let now = (register.is_empty(), register.conflicts());
         if seen.last() != Some(&now) {
@@ -52,7 +52,7 @@ fn concurrent_writes_larger_than_a_message_come_as_one() {
     let large: Vec<usize> = large.into_iter().filter(|size| *size > MIB).collect();
     assert_eq!(large.len(), 3, "{large:?}");
     assert!(large.iter().all(|size| *size < 6 * MIB), "{large:?}");
-    assert_sound(&mut net["d"]);
+    assert_invariants(&mut net["d"]);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn a_payload_may_be_as_large_as_the_nodes_are_told() {
 
 /// Creates a replica with a low payload limit, and a scripted peer that agrees with it on the empty
 /// context.
-fn scene() -> (Replica, Stranger, Limits) {
+fn setup() -> (Replica, ScriptedPeer, Limits) {
     let limits = Limits {
         payload: MIB,
         ..Limits::default()
@@ -90,10 +90,10 @@ fn scene() -> (Replica, Stranger, Limits) {
     };
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, nonce);
-    stranger.agree_on(&mut b, &Default::default());
-    stranger.hear(&mut b);
-    (b, stranger, limits)
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
+    scripted.agree_on(&mut b, &Default::default());
+    scripted.receive(&mut b);
+    (b, scripted, limits)
 }
 
 fn payload(seq: u64) -> Unit {
@@ -108,7 +108,7 @@ fn payload(seq: u64) -> Unit {
 
 #[test]
 fn a_unit_in_parts_is_bounded() {
-    let (mut b, stranger, limits) = scene();
+    let (mut b, scripted, limits) = setup();
     assert_eq!(max_message(&limits), 65 * MIB);
     let most = max_staged_bytes(&limits);
     assert_eq!(most, 32 * 9 * MIB);
@@ -120,9 +120,9 @@ fn a_unit_in_parts_is_bounded() {
         for (at, chunk) in chunks.enumerate() {
             bytes += chunk.len();
             let ends = if at == last { ENDS_MESSAGE } else { 0 };
-            let frame = stranger.data(1, number, SYNC | ends, chunk);
+            let frame = scripted.data(1, number, SYNC | ends, chunk);
             number += 1;
-            let said = stranger.say(&mut b, &frame);
+            let said = scripted.send(&mut b, &frame);
             if bytes > most {
                 assert_eq!(said, Err(FrameError::Limit("bytes of a unit")));
                 assert!(b.state().context().is_empty());
@@ -136,46 +136,46 @@ fn a_unit_in_parts_is_bounded() {
 #[test]
 fn parts_without_the_rest_of_their_unit_are_nothing() {
     for kind in [SYNC, PUSH] {
-        let (mut b, stranger, _) = scene();
+        let (mut b, scripted, _) = setup();
         let first = craft::staged(&craft::add(&path_of("x"), Dot::new(replica_id("a"), 1)));
-        let frame = stranger.data(1, 0, kind | ENDS_MESSAGE, &first);
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        let frame = scripted.data(1, 0, kind | ENDS_MESSAGE, &first);
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
         assert!(b.state().context().is_empty());
         // A part cannot end a sync, regardless of its flags.
-        let frame = stranger.data(1, 1, kind | ENDS_SESSION, &first);
+        let frame = scripted.data(1, 1, kind | ENDS_SYNC, &first);
         let error = FrameError::Untrue("a message that does not belong into its sync");
-        assert_eq!(stranger.say(&mut b, &frame), Err(error));
+        assert_eq!(scripted.send(&mut b, &frame), Err(error));
         assert!(b.state().context().is_empty());
         // A sync also cannot end while a unit is missing its last part.
-        let (mut b, stranger, _) = scene();
+        let (mut b, scripted, _) = setup();
         let end = craft::end(
             &Default::default(),
             &craft::dots(&[Dot::new(replica_id("a"), 1)]),
         );
-        let begin = stranger.data(1, 0, SYNC | ENDS_MESSAGE, &first);
-        assert_eq!(stranger.say(&mut b, &begin), Ok(()));
-        let end = stranger.data(1, 1, SYNC | ENDS_SESSION, &end);
+        let begin = scripted.data(1, 0, SYNC | ENDS_MESSAGE, &first);
+        assert_eq!(scripted.send(&mut b, &begin), Ok(()));
+        let end = scripted.data(1, 1, SYNC | ENDS_SYNC, &end);
         let error = FrameError::Untrue("a unit without its last part");
-        assert_eq!(stranger.say(&mut b, &end), Err(error));
+        assert_eq!(scripted.send(&mut b, &end), Err(error));
         assert!(b.state().context().is_empty());
         // An incomplete unit is not carried over to the next sync.
-        let (mut b, mut stranger, _) = scene();
+        let (mut b, mut scripted, _) = setup();
         assert_eq!(
-            stranger.say(&mut b, &frame_of(&stranger, kind, &first)),
+            scripted.send(&mut b, &frame_of(&scripted, kind, &first)),
             Ok(())
         );
-        let _ = stranger.sync(kind, &[first]);
+        let _ = scripted.sync(kind, &[first]);
         let second = craft::add(&path_of("y"), Dot::new(replica_id("a"), 2));
-        for frame in stranger.sync(SYNC, &[craft::unit(&second)]) {
-            let _ = stranger.say(&mut b, &frame);
+        for frame in scripted.sync(SYNC, &[craft::unit(&second)]) {
+            let _ = scripted.send(&mut b, &frame);
         }
         let set = b.view::<OrSet<String>>(b"key");
         assert!(!set.contains("x"));
     }
 }
 
-fn frame_of(stranger: &Stranger, kind: u8, message: &[u8]) -> bytes::Bytes {
-    stranger.data(1, 0, kind | ENDS_MESSAGE, message)
+fn frame_of(scripted: &ScriptedPeer, kind: u8, message: &[u8]) -> bytes::Bytes {
+    scripted.data(1, 0, kind | ENDS_MESSAGE, message)
 }
 
 fn path_of(element: &str) -> crdt_core::Path {

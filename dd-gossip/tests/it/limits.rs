@@ -11,9 +11,9 @@ use dd_gossip::{
     max_held_bytes, max_message,
 };
 
-use crate::support::craft::{self, ENDS_MESSAGE, PUSH, SYNC, Stranger};
+use crate::support::craft::{self, ENDS_MESSAGE, PUSH, SYNC, ScriptedPeer};
 use crate::support::net::Net;
-use crate::support::{assert_sound, config, incarnation, node, replica_id, visible, write};
+use crate::support::{assert_invariants, config, incarnation, node, replica_id, visible, write};
 
 fn theirs(seq: u64) -> Dot {
     Dot::new(replica_id("a"), seq)
@@ -112,38 +112,38 @@ fn a_context_that_fits_no_frame_is_stated_in_parts() {
 }
 
 /// Creates a replica, and a scripted peer that agrees with it on the empty context.
-fn scene() -> (Replica, Stranger) {
+fn setup() -> (Replica, ScriptedPeer) {
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
-    let stranger = Stranger::meet("a", &mut b, nonce);
-    stranger.agree_on(&mut b, &Context::new());
-    stranger.hear(&mut b);
-    (b, stranger)
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
+    scripted.agree_on(&mut b, &Context::new());
+    scripted.receive(&mut b);
+    (b, scripted)
 }
 
 #[test]
 fn a_message_has_at_most_128_mib() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     let chunk = vec![0; MAX_FRAME - 64];
     let most = max_message(&Limits::default());
     assert_eq!(most, 128 * 1024 * 1024);
     let whole = (most / chunk.len()) as u64;
     for number in 0..whole {
-        let frame = stranger.data(1, number, SYNC, &chunk);
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        let frame = scripted.data(1, number, SYNC, &chunk);
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
     let rest = most % chunk.len();
-    let frame = stranger.data(1, whole, SYNC, &chunk[..rest]);
-    assert_eq!(stranger.say(&mut b, &frame), Ok(()));
-    let frame = stranger.data(1, whole + 1, SYNC, &[0]);
+    let frame = scripted.data(1, whole, SYNC, &chunk[..rest]);
+    assert_eq!(scripted.send(&mut b, &frame), Ok(()));
+    let frame = scripted.data(1, whole + 1, SYNC, &[0]);
     let error = FrameError::Limit("bytes of a message");
-    assert_eq!(stranger.say(&mut b, &frame), Err(error));
+    assert_eq!(scripted.send(&mut b, &frame), Err(error));
     assert!(b.state().context().is_empty());
 }
 
 /// Builds a peer's `n`-th push, which depends on an event from z that only c has.
-fn needing(stranger: &mut Stranger, n: u64) -> Vec<Bytes> {
+fn dependent_push(scripted: &mut ScriptedPeer, n: u64) -> Vec<Bytes> {
     let z = Dot::new(replica_id("z"), 1);
     let mut news = craft::dots(&[theirs(n)]);
     let mut context = craft::dots(&[z]);
@@ -152,39 +152,39 @@ fn needing(stranger: &mut Stranger, n: u64) -> Vec<Bytes> {
         news.insert(z);
     }
     let unit = craft::add(&element(&n.to_be_bytes()), theirs(n));
-    stranger.sync(PUSH, &[craft::push(&news, &context, &unit)])
+    scripted.sync(PUSH, &[craft::push(&news, &context, &unit)])
 }
 
 #[test]
 fn at_most_256_pushes_are_held() {
     for extra in [0, 1] {
-        let (mut b, mut stranger) = scene();
+        let (mut b, mut scripted) = setup();
         let held = MAX_HELD as u64;
         for n in 1..=held + extra {
-            for frame in needing(&mut stranger, n) {
-                assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+            for frame in dependent_push(&mut scripted, n) {
+                assert_eq!(scripted.send(&mut b, &frame), Ok(()));
             }
         }
         assert!(b.keys(b"", None, 1).is_empty(), "all wait");
         assert_eq!(b.counts().sessions_broken, extra);
         // Another peer delivers the event that the buffered pushes depend on.
-        let mut other = Stranger::meet("c", &mut b, config("b", &[]).nonce);
+        let mut other = ScriptedPeer::connect("c", &mut b, config("b", &[]).nonce);
         let z = Dot::new(replica_id("z"), 1);
         let unit = craft::unit(&craft::add(&element(b"z"), z));
         let end = craft::end(&Default::default(), &craft::dots(&[z]));
         for frame in other.sync(SYNC, &[unit, end]) {
-            assert_eq!(other.say(&mut b, &frame), Ok(()));
+            assert_eq!(other.send(&mut b, &frame), Ok(()));
         }
         let size = b.view::<OrSet<String>>(b"key").len();
         // One push over the limit drops all buffered pushes, which must then be requested again.
         assert_eq!(size as u64, if extra == 0 { held + 1 } else { 1 });
-        assert_sound(&mut b);
+        assert_invariants(&mut b);
     }
 }
 
 #[test]
 fn at_most_256_mib_of_pushes_are_held() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     // Send a push that never ends, with a large payload in each unit.
     let payload = 60 * 1024 * 1024;
     let most = max_held_bytes(&Limits::default());
@@ -211,14 +211,14 @@ fn at_most_256_mib_of_pushes_are_held() {
             } else {
                 PUSH
             };
-            let frame = stranger.data(1, number, flags, chunk);
-            assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+            let frame = scripted.data(1, number, flags, chunk);
+            assert_eq!(scripted.send(&mut b, &frame), Ok(()));
             number += 1;
             let broken = u64::from(bytes > most);
             assert_eq!(b.counts().sessions_broken, broken, "after {bytes} bytes");
             if broken > 0 {
-                let kinds: Vec<u8> = stranger
-                    .hear(&mut b)
+                let kinds: Vec<u8> = scripted
+                    .receive(&mut b)
                     .iter()
                     .map(|f| craft::kind(f))
                     .collect();
@@ -235,7 +235,7 @@ fn at_most_64_pushes_are_unacknowledged() {
     let mut net = Net::mesh(&["a", "b"]);
     net.run_millis(5_000);
     let since = net.sent.len();
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     let write = |net: &mut Net| {
         net.write::<PnCounter>("a", "count", |count| count.add(1));
         net.run_millis(2);
@@ -337,7 +337,7 @@ fn too_many_changed_keys_are_all_keys() {
 }
 
 /// The time by which eligible tombstones are collected.
-const FORGET: Time = Time::from_start(Duration::from_millis(250));
+const GC_DELAY: Time = Time::from_start(Duration::from_millis(250));
 
 /// Creates a store with `count` removed elements, each of which still has its tombstone.
 fn with_tombstones(count: usize) -> DotStore {
@@ -359,17 +359,17 @@ fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
     let mut b = Replica::restore(config, store, Time::ZERO);
-    let stranger = Stranger::meet_as("a", incarnation("a", 2), &mut b, nonce);
-    stranger.agree_on(&mut b, &context);
-    stranger.hear(&mut b);
+    let scripted = ScriptedPeer::connect_as("a", incarnation("a", 2), &mut b, nonce);
+    scripted.agree_on(&mut b, &context);
+    scripted.receive(&mut b);
     let key = "key-of-its-own";
     write::<OrSet<String>>(&mut b, Time::ZERO, key, |set| {
         set.insert("x");
     });
-    b.handle_timeout(FORGET);
+    b.handle_timeout(GC_DELAY);
     assert_eq!(b.state().tombstones().count(), MAX_TOMBSTONES);
     assert_eq!(b.delete(Time::ZERO, key.as_bytes()), Ok(true));
-    let mut now = FORGET + FORGET.since_start();
+    let mut now = GC_DELAY + GC_DELAY.since_start();
     b.handle_timeout(now);
     // Later removals are still in flight to the peers, so their tombstones are kept.
     write::<OrSet<String>>(&mut b, now, "zz", |set| {
@@ -386,7 +386,7 @@ fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
     }
     assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64 + 1);
     // Node a is missing collected tombstones, so it gets a reconciliation instead of a push.
-    let heard = stranger.hear(&mut b);
+    let heard = scripted.receive(&mut b);
     let data = heard.iter().find_map(|frame| craft::data_frame(frame));
     let kind = data.expect("own events are due").flags & 3;
     assert_eq!(kind, craft::COMPARISON);
@@ -399,14 +399,17 @@ fn tombstones_are_forgotten_some_at_a_time_and_what_was_heard_meanwhile_counts()
     let config = config("b", &["a"]);
     let nonce = config.nonce;
     let mut b = Replica::restore(config, store, Time::ZERO);
-    let stranger = Stranger::meet_as("a", incarnation("a", 2), &mut b, nonce);
+    let scripted = ScriptedPeer::connect_as("a", incarnation("a", 2), &mut b, nonce);
     // The first event is not yet known to have reached all members.
     let mut others = all.clone();
     others.set(theirs(1).replica, Seqs::default());
     (2..=3_000).for_each(|n| others.insert(theirs(n)));
-    assert_eq!(stranger.say(&mut b, &stranger.want(false, &others)), Ok(()));
+    assert_eq!(
+        scripted.send(&mut b, &scripted.want(false, &others)),
+        Ok(())
+    );
     let mut steps = 0;
-    let mut now = FORGET;
+    let mut now = GC_DELAY;
     while b.state().tombstone_count() > 1 {
         let before = b.state().tombstone_count();
         b.handle_timeout(now);
@@ -414,11 +417,11 @@ fn tombstones_are_forgotten_some_at_a_time_and_what_was_heard_meanwhile_counts()
         assert!((1..=128).contains(&gone), "{gone} at one time");
         (now, steps) = (now + Duration::from_millis(1), steps + 1);
         if steps == 2 {
-            assert_eq!(stranger.say(&mut b, &stranger.want(false, &all)), Ok(()));
+            assert_eq!(scripted.send(&mut b, &scripted.want(false, &all)), Ok(()));
         }
     }
     assert!(steps > 20);
-    b.handle_timeout(now + FORGET.since_start());
+    b.handle_timeout(now + GC_DELAY.since_start());
     assert_eq!(
         b.state().tombstone_count(),
         0,

@@ -11,24 +11,26 @@ use crdt_core::{
 };
 use dd_gossip::{Config, FrameError, MAX_KEY, Replica, Time};
 
-use crate::support::craft::{self, ASIDE, COMPARISON, PUSH, SYNC, Stranger};
-use crate::support::{assert_sound, config, incarnation, replica_id, restarted, visible, write};
+use crate::support::craft::{self, COMPARISON, INTERLEAVED, PUSH, SYNC, ScriptedPeer};
+use crate::support::{
+    assert_invariants, config, incarnation, replica_id, restarted, visible, write,
+};
 
 /// Returns a replica with one local event, and a scripted peer.
-fn scene() -> (Replica, Stranger) {
-    scene_of(config("b", &["a", "c"]))
+fn setup() -> (Replica, ScriptedPeer) {
+    setup_with(config("b", &["a", "c"]))
 }
 
-fn scene_of(config: Config) -> (Replica, Stranger) {
+fn setup_with(config: Config) -> (Replica, ScriptedPeer) {
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
     write::<OrSet<String>>(&mut b, Time::ZERO, "own", |set| {
         set.insert("own");
     });
-    let stranger = Stranger::meet("a", &mut b, nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
     let agreed = craft::dots(&[Dot::new(replica_id("b"), 1)]);
-    stranger.agree_on(&mut b, &agreed);
-    (b, stranger)
+    scripted.agree_on(&mut b, &agreed);
+    (b, scripted)
 }
 
 /// Returns the dot of the peer's event `seq`.
@@ -48,87 +50,87 @@ fn element() -> Path {
 
 /// Asserts that only the last frame is rejected, and that it changes nothing even if another peer
 /// syncs before the connection is closed.
-fn assert_refused(b: &mut Replica, stranger: &Stranger, frames: &[Bytes], error: &FrameError) {
+fn assert_rejected(b: &mut Replica, scripted: &ScriptedPeer, frames: &[Bytes], error: &FrameError) {
     let (last, others) = frames.split_last().expect("frames");
     for frame in others {
-        assert_eq!(stranger.say(b, frame), Ok(()));
+        assert_eq!(scripted.send(b, frame), Ok(()));
     }
     let before = visible(b);
     let refused = b.counts().frames_refused;
-    assert_eq!(stranger.say(b, last).as_ref(), Err(error));
+    assert_eq!(scripted.send(b, last).as_ref(), Err(error));
     assert_eq!(b.counts().frames_refused, refused + 1);
     assert_eq!(visible(b), before);
-    let mut other = Stranger::meet("c", b, config("b", &[]).nonce);
+    let mut other = ScriptedPeer::connect("c", b, config("b", &[]).nonce);
     let nothing = craft::end(&VersionVector::new(), &Context::new());
     for frame in other.sync(SYNC, &[nothing]) {
-        assert_eq!(other.say(b, &frame), Ok(()));
+        assert_eq!(other.send(b, &frame), Ok(()));
     }
     assert_eq!(visible(b), before, "it took effect after all");
-    b.handle_disconnected(Time::ZERO, &stranger.node);
+    b.handle_disconnected(Time::ZERO, &scripted.node);
     assert_eq!(visible(b), before);
-    assert_sound(b);
+    assert_invariants(b);
 }
 
 /// Asserts that `unit` is rejected with `error` in every kind of sync.
-fn assert_unit_refused(unit: &Unit, error: &FrameError) {
+fn assert_unit_rejected(unit: &Unit, error: &FrameError) {
     let everything: Context = unit.dots().collect();
-    let (mut b, mut stranger) = scene();
-    let frames = stranger.sync(SYNC, &[craft::unit(unit), vec![]]);
-    assert_refused(&mut b, &stranger, &frames[..1], error);
+    let (mut b, mut scripted) = setup();
+    let frames = scripted.sync(SYNC, &[craft::unit(unit), vec![]]);
+    assert_rejected(&mut b, &scripted, &frames[..1], error);
 
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let mut after = b.state().context().clone();
     after.union(&everything);
     let message = craft::push(&everything, &after, unit);
-    let frames = stranger.sync(PUSH, &[message]);
-    assert_refused(&mut b, &stranger, &frames, error);
+    let frames = scripted.sync(PUSH, &[message]);
+    assert_rejected(&mut b, &scripted, &frames, error);
 
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let part = craft::part(&Context::new(), unit);
     let end = craft::end(&VersionVector::new(), &everything);
-    let frames = stranger.sync(COMPARISON, &[part, end]);
-    assert_refused(&mut b, &stranger, &frames, error);
+    let frames = scripted.sync(COMPARISON, &[part, end]);
+    assert_rejected(&mut b, &scripted, &frames, error);
 }
 
 #[test]
 fn events_of_this_replica_that_it_never_made() {
     let error = FrameError::Untrue("an event of this replica that it never made");
     let never = FrameError::Untrue("events of this replica that it never made");
-    let refused = |frame: &dyn Fn(&mut Stranger) -> Vec<Bytes>| {
-        let (mut b, mut stranger) = scene();
-        let frames = frame(&mut stranger);
-        assert_refused(&mut b, &stranger, &frames, &never);
+    let refused = |frame: &dyn Fn(&mut ScriptedPeer) -> Vec<Bytes>| {
+        let (mut b, mut scripted) = setup();
+        let frames = frame(&mut scripted);
+        assert_rejected(&mut b, &scripted, &frames, &never);
     };
     let made_up = craft::dots(&[own(2)]);
-    refused(&|stranger| vec![stranger.want(true, &made_up)]);
-    refused(&|stranger| vec![stranger.want(false, &made_up)]);
+    refused(&|scripted| vec![scripted.want(true, &made_up)]);
+    refused(&|scripted| vec![scripted.want(false, &made_up)]);
     let end = craft::end(&VersionVector::new(), &made_up);
-    refused(&|stranger| stranger.sync(SYNC, std::slice::from_ref(&end)));
-    refused(&|stranger| stranger.sync(COMPARISON, std::slice::from_ref(&end)));
+    refused(&|scripted| scripted.sync(SYNC, std::slice::from_ref(&end)));
+    refused(&|scripted| scripted.sync(COMPARISON, std::slice::from_ref(&end)));
     let after = craft::dots(&[own(1), own(2)]);
     let flush = craft::push(&made_up, &after, &Unit::default());
-    refused(&|stranger| stranger.sync(PUSH, std::slice::from_ref(&flush)));
+    refused(&|scripted| scripted.sync(PUSH, std::slice::from_ref(&flush)));
 
     for unit in [
         craft::add(&element(), own(2)),
         craft::removal(&element(), own(2), Context::new()),
     ] {
-        let (mut b, mut stranger) = scene();
-        let frames = stranger.sync(SYNC, &[craft::unit(&unit)]);
+        let (mut b, mut scripted) = setup();
+        let frames = scripted.sync(SYNC, &[craft::unit(&unit)]);
         // Rebuild the frame so that it does not end the sync.
         let data = craft::data_frame(&frames[0]).expect("data");
-        let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &data.chunk);
-        assert_refused(&mut b, &stranger, &[frame], &error);
-        let (mut b, mut stranger) = scene();
+        let frame = scripted.data(1, 0, craft::ENDS_MESSAGE, &data.chunk);
+        assert_rejected(&mut b, &scripted, &[frame], &error);
+        let (mut b, mut scripted) = setup();
         let part = craft::part(&Context::new(), &unit);
         let end = craft::end(&VersionVector::new(), &craft::dots(&[own(1)]));
-        let frames = stranger.sync(COMPARISON, &[part, end]);
-        assert_refused(&mut b, &stranger, &frames, &error);
-        let (mut b, mut stranger) = scene();
+        let frames = scripted.sync(COMPARISON, &[part, end]);
+        assert_rejected(&mut b, &scripted, &frames, &error);
+        let (mut b, mut scripted) = setup();
         let news = craft::dots(&[theirs(1)]);
         let flush = craft::push(&news, &craft::dots(&[own(1), theirs(1)]), &unit);
-        let frames = stranger.sync(PUSH, &[flush]);
-        assert_refused(&mut b, &stranger, &frames, &error);
+        let frames = scripted.sync(PUSH, &[flush]);
+        assert_rejected(&mut b, &scripted, &frames, &error);
     }
 }
 
@@ -137,7 +139,7 @@ fn a_removal_that_saw_what_this_replica_never_made() {
     // Such a removal would delete this replica's next write on all other replicas.
     let error = FrameError::Untrue("an event of this replica that it never made");
     let saw = craft::dots(&[own(1), own(2)]);
-    assert_unit_refused(&craft::removal(&element(), theirs(1), saw), &error);
+    assert_unit_rejected(&craft::removal(&element(), theirs(1), saw), &error);
     let counter = Shape::of::<GCounter>();
     let path = craft::path(&[b"key", counter.name().as_bytes()]);
     let mut unit = craft::removal(&path, theirs(1), Context::new());
@@ -151,7 +153,7 @@ fn a_removal_that_saw_what_this_replica_never_made() {
         total: 1,
     };
     unit.tombstones[0].1.cuts = [(key, cut)].into_iter().collect();
-    assert_unit_refused(&unit, &error);
+    assert_unit_rejected(&unit, &error);
 }
 
 #[test]
@@ -161,31 +163,31 @@ fn a_floor_beyond_the_context() {
     floor.raise(replica_id("a"), 2);
     let end = craft::end(&floor, &craft::dots(&[theirs(1)]));
     for kind in [SYNC, COMPARISON] {
-        let (mut b, mut stranger) = scene();
-        let frames = stranger.sync(kind, std::slice::from_ref(&end));
-        assert_refused(&mut b, &stranger, &frames, &error);
+        let (mut b, mut scripted) = setup();
+        let frames = scripted.sync(kind, std::slice::from_ref(&end));
+        assert_rejected(&mut b, &scripted, &frames, &error);
     }
 }
 
 #[test]
 fn forgotten_removals_of_this_replica_that_it_never_made() {
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let error = FrameError::Untrue("forgotten removals of this replica that it never made");
     let mut floor = VersionVector::new();
     floor.raise(b.replica_id(), 1 << 40);
     let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
-    let frames = stranger.sync(SYNC, &[craft::begin(&floor), end]);
-    assert_refused(&mut b, &stranger, &frames[..1], &error);
+    let frames = scripted.sync(SYNC, &[craft::begin(&floor), end]);
+    assert_rejected(&mut b, &scripted, &frames[..1], &error);
 }
 
 #[test]
 fn an_acknowledgement_of_what_was_not_sent() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     let error = FrameError::Untrue("it acknowledges what was not sent");
-    let ack = stranger.ack(1);
-    assert_refused(&mut b, &stranger, &[ack], &error);
-    let (mut b, stranger) = scene();
-    assert_eq!(stranger.say(&mut b, &stranger.ack(0)), Ok(()));
+    let ack = scripted.ack(1);
+    assert_rejected(&mut b, &scripted, &[ack], &error);
+    let (mut b, scripted) = setup();
+    assert_eq!(scripted.send(&mut b, &scripted.ack(0)), Ok(()));
 }
 
 #[test]
@@ -195,11 +197,11 @@ fn paths_without_a_proper_key() {
     let shape = set.name().as_bytes();
     let long = vec![b'k'; MAX_KEY + 1];
     for names in [&[][..], &[&b"key"[..]], &[b"", shape], &[&long, shape]] {
-        assert_unit_refused(&craft::add(&craft::path(names), theirs(1)), &error);
+        assert_unit_rejected(&craft::add(&craft::path(names), theirs(1)), &error);
     }
     for names in [&[][..], &[&b""[..]], &[&long[..], shape]] {
         let removal = craft::removal(&craft::path(names), theirs(1), Context::new());
-        assert_unit_refused(&removal, &error);
+        assert_unit_rejected(&removal, &error);
     }
 }
 
@@ -215,9 +217,9 @@ fn paths_without_a_proper_shape() {
         b"\xff",
     ] {
         let path = craft::path(&[b"key", shape]);
-        assert_unit_refused(&craft::add(&path, theirs(1)), &error);
+        assert_unit_rejected(&craft::add(&path, theirs(1)), &error);
         let removal = craft::removal(&path, theirs(1), Context::new());
-        assert_unit_refused(&removal, &error);
+        assert_unit_rejected(&removal, &error);
     }
 }
 
@@ -228,18 +230,18 @@ fn one_event_at_two_places() {
     let mut unit = craft::add(&other, theirs(1));
     unit.extend(craft::add(&element(), theirs(1)));
     unit.normalize();
-    assert_unit_refused(&unit, &error);
+    assert_unit_rejected(&unit, &error);
     // The same event in two parts of a reconciliation, at different paths or the same path.
     for path in [other, element()] {
-        let (mut b, mut stranger) = scene();
+        let (mut b, mut scripted) = setup();
         let parts = [&element(), &path].map(|path| {
             let unit = craft::add(path, theirs(1));
             craft::part(&Context::new(), &unit)
         });
         let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
         let [first, second] = parts;
-        let frames = stranger.sync(COMPARISON, &[first, second, end]);
-        assert_refused(&mut b, &stranger, &frames, &error);
+        let frames = scripted.sync(COMPARISON, &[first, second, end]);
+        assert_rejected(&mut b, &scripted, &frames, &error);
     }
 }
 
@@ -250,11 +252,11 @@ fn a_comparison_that_brings_what_its_sender_has_not_seen() {
         craft::add(&element(), theirs(2)),
         craft::removal(&element(), theirs(2), Context::new()),
     ] {
-        let (mut b, mut stranger) = scene();
+        let (mut b, mut scripted) = setup();
         let part = craft::part(&Context::new(), &unit);
         let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
-        let frames = stranger.sync(COMPARISON, &[part, end]);
-        assert_refused(&mut b, &stranger, &frames, &error);
+        let frames = scripted.sync(COMPARISON, &[part, end]);
+        assert_rejected(&mut b, &scripted, &frames, &error);
     }
 }
 
@@ -278,17 +280,17 @@ fn messages_that_do_not_belong_into_their_sync() {
     for kind in [SYNC, PUSH, COMPARISON] {
         for (which, message) in &messages {
             for ends in [false, true] {
-                let (mut b, stranger) = scene();
+                let (mut b, scripted) = setup();
                 let flag = if ends {
-                    craft::ENDS_SESSION
+                    craft::ENDS_SYNC
                 } else {
                     craft::ENDS_MESSAGE
                 };
-                let frame = stranger.data(1, 0, kind | flag, message);
+                let frame = scripted.data(1, 0, kind | flag, message);
                 if fit.contains(&(kind, *which, ends)) {
-                    assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+                    assert_eq!(scripted.send(&mut b, &frame), Ok(()));
                 } else {
-                    assert_refused(&mut b, &stranger, &[frame], &error);
+                    assert_rejected(&mut b, &scripted, &[frame], &error);
                 }
             }
         }
@@ -298,15 +300,15 @@ fn messages_that_do_not_belong_into_their_sync() {
 #[test]
 fn flags_that_mean_nothing() {
     for flags in [3, 8, 9, 20, 24, 28, 32, 33, 40, 64, 128, 255] {
-        let (mut b, stranger) = scene();
-        let frame = stranger.data(1, 0, flags, &[0]);
+        let (mut b, scripted) = setup();
+        let frame = scripted.data(1, 0, flags, &[0]);
         let what = if flags & 3 == 3 {
             "kind of a sync"
         } else {
             "flags of a data frame"
         };
         let error = DecodeError::Invalid(what).into();
-        assert_refused(&mut b, &stranger, &[frame], &error);
+        assert_rejected(&mut b, &scripted, &[frame], &error);
     }
 }
 
@@ -321,21 +323,21 @@ fn what_goes_aside_is_a_unit_or_a_floor_of_a_sync() {
         (PUSH, &unit),
         (COMPARISON, &unit),
     ] {
-        let (mut b, stranger) = scene();
-        let first = stranger.data(1, 0, kind, &[0]);
-        let aside = stranger.data(1, 1, kind | ASIDE, message);
-        assert_refused(&mut b, &stranger, &[first, aside], &error);
+        let (mut b, scripted) = setup();
+        let first = scripted.data(1, 0, kind, &[0]);
+        let aside = scripted.data(1, 1, kind | INTERLEAVED, message);
+        assert_rejected(&mut b, &scripted, &[first, aside], &error);
     }
     // An interleaved message is not applied if it is truncated or follows a gap.
-    let (mut b, stranger) = scene();
-    let first = stranger.data(1, 0, SYNC, &[0]);
-    let cut = stranger.data(1, 1, SYNC | ASIDE, &unit[..unit.len() - 1]);
+    let (mut b, scripted) = setup();
+    let first = scripted.data(1, 0, SYNC, &[0]);
+    let cut = scripted.data(1, 1, SYNC | INTERLEAVED, &unit[..unit.len() - 1]);
     let error = DecodeError::Truncated.into();
-    assert_refused(&mut b, &stranger, &[first.clone(), cut], &error);
-    let (mut b, stranger) = scene();
-    let late = stranger.data(1, 2, SYNC | ASIDE, &unit);
+    assert_rejected(&mut b, &scripted, &[first.clone(), cut], &error);
+    let (mut b, scripted) = setup();
+    let late = scripted.data(1, 2, SYNC | INTERLEAVED, &unit);
     for frame in [first, late] {
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
     assert!(!b.state().context().contains(theirs(1)));
 }
@@ -364,9 +366,9 @@ fn values_beyond_the_limits() {
     // The end claims no events, so only an applied unit adds one to the context.
     let end = craft::end(&VersionVector::new(), &Context::new());
     for message in within {
-        let (mut b, mut stranger) = scene_of(config.clone());
-        for frame in stranger.sync(SYNC, &[message, end.clone()]) {
-            assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        let (mut b, mut scripted) = setup_with(config.clone());
+        for frame in scripted.sync(SYNC, &[message, end.clone()]) {
+            assert_eq!(scripted.send(&mut b, &frame), Ok(()));
         }
         assert!(b.state().context().contains(theirs(1)));
     }
@@ -376,10 +378,10 @@ fn values_beyond_the_limits() {
         (at(&[], 51), "length of a payload"),
     ];
     for (message, what) in beyond {
-        let (mut b, stranger) = scene_of(config.clone());
-        let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &message);
+        let (mut b, scripted) = setup_with(config.clone());
+        let frame = scripted.data(1, 0, craft::ENDS_MESSAGE, &message);
         let error = DecodeError::Limit(what).into();
-        assert_refused(&mut b, &stranger, &[frame], &error);
+        assert_rejected(&mut b, &scripted, &[frame], &error);
     }
     // The limits for values from peers may be higher than for local writes.
     let accepted = crdt_core::Limits {
@@ -396,22 +398,22 @@ fn values_beyond_the_limits() {
         (at(&names(64), 0), true),
         (at(&names(65), 0), false),
     ] {
-        let (mut b, stranger) = scene_of(config.clone());
+        let (mut b, scripted) = setup_with(config.clone());
         b.accept_values(accepted);
         let mut b = b.reset(incarnation("b", 2), config.nonce, Time::ZERO);
-        let stranger = Stranger::meet(stranger.node.as_str(), &mut b, config.nonce);
-        let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &message);
-        assert_eq!(stranger.say(&mut b, &frame).is_ok(), taken);
-        let frame = stranger.data(1, 1, craft::ENDS_SESSION, &end);
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+        let scripted = ScriptedPeer::connect(scripted.node.as_str(), &mut b, config.nonce);
+        let frame = scripted.data(1, 0, craft::ENDS_MESSAGE, &message);
+        assert_eq!(scripted.send(&mut b, &frame).is_ok(), taken);
+        let frame = scripted.data(1, 1, craft::ENDS_SYNC, &end);
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
         assert_eq!(b.state().context().contains(theirs(1)), taken);
-        assert_sound(&mut b);
+        assert_invariants(&mut b);
     }
 }
 
 #[test]
 fn contexts_with_too_many_ranges() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     let want = |ranges: usize| {
         let mut w = Writer::new();
         w.byte(1);
@@ -424,8 +426,8 @@ fn contexts_with_too_many_ranges() {
         body
     };
     // Any number of ranges that fits in one frame is accepted.
-    let frame = stranger.bound(craft::WANT, &want(32_000));
-    assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+    let frame = scripted.bound(craft::WANT, &want(32_000));
+    assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     // A message that spans several frames can exceed the limit.
     let mut context = want(crdt_core::MAX_RANGES + 1).split_off(1);
     let mut end = vec![2, 0];
@@ -433,26 +435,26 @@ fn contexts_with_too_many_ranges() {
     let mut frames = Vec::new();
     for (number, chunk) in end.chunks(60_000).enumerate() {
         let last = (number + 1) * 60_000 >= end.len();
-        let flags = if last { craft::ENDS_SESSION } else { 0 };
-        frames.push(stranger.data(1, number as u64, SYNC | flags, chunk));
+        let flags = if last { craft::ENDS_SYNC } else { 0 };
+        frames.push(scripted.data(1, number as u64, SYNC | flags, chunk));
     }
     let error = DecodeError::Limit("ranges of an origin").into();
-    assert_refused(&mut b, &stranger, &frames, &error);
+    assert_rejected(&mut b, &scripted, &frames, &error);
 }
 
 #[test]
 fn parts_that_there_are_not() {
     for ask in [&[2, 2, 2][..], &[2, 0, 0], &[6]] {
-        let (mut b, stranger) = scene();
+        let (mut b, scripted) = setup();
         let what = if ask[0] == 2 {
             "number of a part"
         } else {
             "what is wanted"
         };
-        let frame = stranger.ask(ask, &Context::new());
-        assert_refused(
+        let frame = scripted.ask(ask, &Context::new());
+        assert_rejected(
             &mut b,
-            &stranger,
+            &scripted,
             &[frame],
             &DecodeError::Invalid(what).into(),
         );
@@ -469,13 +471,13 @@ fn what_older_versions_ask_for() {
         (&[4], false),
         (&[5], false),
     ] {
-        let (mut b, stranger) = scene();
+        let (mut b, scripted) = setup();
         assert_eq!(
-            stranger.say(&mut b, &stranger.ask(ask, &Context::new())),
+            scripted.send(&mut b, &scripted.ask(ask, &Context::new())),
             Ok(())
         );
         let now = Time::ZERO;
-        let frames = std::iter::from_fn(|| b.poll_transmit(now, &stranger.node));
+        let frames = std::iter::from_fn(|| b.poll_transmit(now, &scripted.node));
         let data = frames
             .filter(|frame| craft::kind(frame) == craft::DATA)
             .count();
@@ -485,12 +487,12 @@ fn what_older_versions_ask_for() {
 
 #[test]
 fn numbers_beyond_what_a_replica_can_make() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     let mut context = Context::new();
     context.insert_range(replica_id("z"), 1, crdt_core::MAX_SEQ + 1);
-    let want = stranger.want(true, &context);
+    let want = scripted.want(true, &context);
     let error = DecodeError::Limit("sequence number").into();
-    assert_refused(&mut b, &stranger, &[want], &error);
+    assert_rejected(&mut b, &scripted, &[want], &error);
     let run = Run {
         start: 2,
         total: 1,
@@ -506,26 +508,26 @@ fn numbers_beyond_what_a_replica_can_make() {
         adds: vec![(path, vec![entry])],
         ..Unit::default()
     };
-    let (mut b, stranger) = scene();
-    let frame = stranger.data(1, 0, craft::ENDS_MESSAGE, &craft::unit(&unit));
+    let (mut b, scripted) = setup();
+    let frame = scripted.data(1, 0, craft::ENDS_MESSAGE, &craft::unit(&unit));
     let error = DecodeError::Invalid("run of a counter").into();
-    assert_refused(&mut b, &stranger, &[frame], &error);
+    assert_rejected(&mut b, &scripted, &[frame], &error);
 }
 
 #[test]
 fn a_push_that_builds_on_something_else_is_asked_for_anew() {
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let news = craft::dots(&[theirs(1)]);
     let unit = craft::add(&element(), theirs(1));
     // The hashed context omits the receiver's event, which is in the agreed base context.
-    let frames = stranger.sync(PUSH, &[craft::push(&news, &news, &unit)]);
+    let frames = scripted.sync(PUSH, &[craft::push(&news, &news, &unit)]);
     let before = visible(&mut b);
-    stranger.hear(&mut b);
-    assert_eq!(stranger.say(&mut b, &frames[0]), Ok(()));
+    scripted.receive(&mut b);
+    assert_eq!(scripted.send(&mut b, &frames[0]), Ok(()));
     assert_eq!(visible(&mut b), before);
     assert_eq!(b.counts().sessions_broken, 1);
-    let kinds: Vec<u8> = stranger
-        .hear(&mut b)
+    let kinds: Vec<u8> = scripted
+        .receive(&mut b)
         .iter()
         .map(|f| craft::kind(f))
         .collect();
@@ -534,20 +536,20 @@ fn a_push_that_builds_on_something_else_is_asked_for_anew() {
 
 #[test]
 fn an_answer_to_a_question_that_was_not_asked() {
-    let (mut b, stranger) = scene();
+    let (mut b, scripted) = setup();
     // Query 1 was issued when the two sides agreed on a context, so use number 2.
-    let frames = [stranger.answer(2, true, &Context::new())];
+    let frames = [scripted.answer(2, true, &Context::new())];
     let error = FrameError::Untrue("an answer to what was not asked");
-    assert_refused(&mut b, &stranger, &frames, &error);
+    assert_rejected(&mut b, &scripted, &frames, &error);
 }
 
 #[test]
 fn an_answer_with_events_of_the_receiver_that_it_never_made() {
-    let (mut b, stranger) = scene();
-    stranger.hear(&mut b); // includes the query
-    let frames = [stranger.answer(1, true, &craft::dots(&[own(2)]))];
+    let (mut b, scripted) = setup();
+    scripted.receive(&mut b); // includes the query
+    let frames = [scripted.answer(1, true, &craft::dots(&[own(2)]))];
     let error = FrameError::Untrue("events of this replica that it never made");
-    assert_refused(&mut b, &stranger, &frames, &error);
+    assert_rejected(&mut b, &scripted, &frames, &error);
 }
 
 #[test]
@@ -559,51 +561,63 @@ fn answers_about_seals_that_fit_no_question() {
     let again = restarted("a", 2, &["b"]);
     let (nonce, gone) = (again.nonce, former.replica_id());
     let mut a = Replica::restore(again, former.state(), Time::ZERO);
-    let stranger = Stranger::meet("b", &mut a, nonce);
+    let scripted = ScriptedPeer::connect("b", &mut a, nonce);
     let ask = |a: &mut Replica, minutes: u64| {
         a.handle_timeout(Time::from_start(Duration::from_secs(60 * minutes)));
-        let heard = stranger.hear(a);
+        let heard = scripted.receive(a);
         assert!(
             heard
                 .iter()
-                .any(|frame| craft::kind(frame) == craft::SEAL_ASK)
+                .any(|frame| craft::kind(frame) == craft::SEAL_REQUEST)
         );
     };
     ask(&mut a, 2);
     let before = visible(&mut a);
-    let two = stranger.seal_answer(1, &[Some(1), Some(2)]);
+    let two = scripted.seal_response(1, &[Some(1), Some(2)]);
     let refused = Err(FrameError::Untrue("an answer to another question"));
-    assert_eq!(stranger.say(&mut a, &two), refused);
+    assert_eq!(scripted.send(&mut a, &two), refused);
     let many = vec![None; dd_gossip::MAX_SEALS + 1];
-    let many = stranger.seal_answer(1, &many);
+    let many = scripted.seal_response(1, &many);
     assert!(matches!(
-        stranger.say(&mut a, &many),
+        scripted.send(&mut a, &many),
         Err(FrameError::Limit(_))
     ));
     let many = vec![gone; dd_gossip::MAX_SEALS + 1];
-    let many = stranger.seal_question(1, &many);
+    let many = scripted.seal_request(1, &many);
     assert!(matches!(
-        stranger.say(&mut a, &many),
+        scripted.send(&mut a, &many),
         Err(FrameError::Limit(_))
     ));
     // Nothing is sealed by an unsolicited response, a mismatched digest or an abstention.
     for (number, digest) in [(9, Some(1)), (1, Some(1)), (1, None)] {
-        let answer = stranger.seal_answer(number, &[digest]);
-        assert_eq!(stranger.say(&mut a, &answer), Ok(()));
+        let answer = scripted.seal_response(number, &[digest]);
+        assert_eq!(scripted.send(&mut a, &answer), Ok(()));
     }
     assert_eq!(visible(&mut a), before);
     // Nor by the correct digest, if it comes from a different process than the one asked.
     let digest = Some(a.context().digest_up_to(gone));
     ask(&mut a, 4);
-    a.handle_disconnected(Time::ZERO, &stranger.node);
-    let other = Stranger::meet_as("b", incarnation("b", 2), &mut a, nonce);
-    assert_eq!(other.say(&mut a, &other.seal_answer(2, &[digest])), Ok(()));
-    assert_eq!(other.say(&mut a, &other.seal_answer(3, &[digest])), Ok(()));
+    a.handle_disconnected(Time::ZERO, &scripted.node);
+    let other = ScriptedPeer::connect_as("b", incarnation("b", 2), &mut a, nonce);
+    assert_eq!(
+        other.send(&mut a, &other.seal_response(2, &[digest])),
+        Ok(())
+    );
+    assert_eq!(
+        other.send(&mut a, &other.seal_response(3, &[digest])),
+        Ok(())
+    );
     assert!(!a.context().is_sealed(gone));
     // The correct digest from the process that was asked seals, after two rounds.
     ask(&mut a, 6);
-    assert_eq!(other.say(&mut a, &other.seal_answer(3, &[digest])), Ok(()));
+    assert_eq!(
+        other.send(&mut a, &other.seal_response(3, &[digest])),
+        Ok(())
+    );
     assert!(!a.context().is_sealed(gone));
-    assert_eq!(other.say(&mut a, &other.seal_answer(4, &[digest])), Ok(()));
+    assert_eq!(
+        other.send(&mut a, &other.seal_response(4, &[digest])),
+        Ok(())
+    );
     assert!(a.context().is_sealed(gone));
 }

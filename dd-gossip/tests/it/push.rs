@@ -20,7 +20,7 @@ fn has(net: &Net, name: &str, key: &str) -> bool {
     !net[name].view::<OrSet<String>>(key.as_bytes()).is_empty()
 }
 
-fn flushes(net: &Net, since: usize, from: &str, to: &str) -> usize {
+fn pushes(net: &Net, since: usize, from: &str, to: &str) -> usize {
     let frames = net.frames(since, from, to);
     let data = frames.iter().filter_map(|frame| craft::data_frame(frame));
     data.filter(|data| data.flags & 3 == craft::PUSH).count()
@@ -36,25 +36,21 @@ fn the_first_write_goes_at_once_and_later_ones_are_collected() {
     insert(&mut net, "a", "first", "x");
     net.settle();
     assert!(has(&net, "b", "first"), "no time has passed");
-    assert_eq!(flushes(&net, since, "a", "b"), 1);
+    assert_eq!(pushes(&net, since, "a", "b"), 1);
     for n in 0..10 {
         insert(&mut net, "a", &format!("more-{n}"), "x");
         net.run_millis(1);
     }
-    assert_eq!(
-        flushes(&net, since, "a", "b"),
-        1,
-        "the interval is not over"
-    );
+    assert_eq!(pushes(&net, since, "a", "b"), 1, "the interval is not over");
     net.run_millis(10);
-    assert_eq!(flushes(&net, since, "a", "b"), 2, "ten writes, one flush");
+    assert_eq!(pushes(&net, since, "a", "b"), 2, "ten writes, one flush");
     assert!((0..10).all(|n| has(&net, "b", &format!("more-{n}"))));
     // After an idle period, the next write is pushed immediately again.
     net.run_millis(100);
     insert(&mut net, "a", "later", "x");
     net.settle();
     assert!(has(&net, "b", "later"));
-    assert_eq!(flushes(&net, since, "a", "b"), 3);
+    assert_eq!(pushes(&net, since, "a", "b"), 3);
     assert_eq!(net["a"].counts().flushes_sent, 3);
     assert_eq!(net["b"].counts().flushes_received, 3);
 }
@@ -114,7 +110,7 @@ fn long_pushes() -> [Net; 2] {
 fn what_one_push_carries_becomes_visible_at_once() {
     for mut net in long_pushes() {
         let mut frames = 0;
-        while net.carry_one().is_some() {
+        while net.deliver_one().is_some() {
             frames += 1;
             let keys = net["b"].keys(b"", None, 100).len();
             assert!(keys == 0 || keys == 20, "{keys} keys are visible");
@@ -130,7 +126,7 @@ fn a_push_that_is_cut_shows_nothing() {
     for mut net in long_pushes() {
         let before = visible(&mut net["b"]);
         for _ in 0..15 {
-            net.carry_one().expect("frames are left");
+            net.deliver_one().expect("frames are left");
         }
         net.disconnect("a", "b");
         assert_eq!(visible(&mut net["b"]), before);
@@ -195,7 +191,7 @@ fn a_push_that_has_waited_too_long_is_asked_for() {
 fn two_pushes_that_wait_for_each_other_are_asked_for() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(5_000);
-    net.hold_up("c", "b");
+    net.pause_link("c", "b");
     insert(&mut net, "c", "question", "x");
     net.settle();
     insert(&mut net, "a", "answer", "x");
@@ -235,14 +231,14 @@ fn nobody_sees_an_effect_without_its_cause() {
         let mut net = Net::mesh(&names);
         net.run_millis(5_000);
         if let Some((from, to)) = held {
-            net.hold_up(from, to);
+            net.pause_link(from, to);
         }
         insert(&mut net, "a", "link-00", "x");
         for link in 1..30 {
             let name = names[link % 3];
             let (cause, effect) = (format!("link-{:02}", link - 1), format!("link-{link:02}"));
             while !has(&net, name, &cause) {
-                if net.carry_one().is_none() {
+                if net.deliver_one().is_none() {
                     net.run_millis(1);
                 }
                 for seen in names {
@@ -369,7 +365,7 @@ fn status_tells_how_far_a_peer_is_behind() {
         let peer = peers.into_iter().find(|peer| peer.node == node("b"));
         peer.and_then(|peer| peer.behind)
     };
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "key", "x");
     insert(&mut net, "a", "key", "y");
     net.settle();
@@ -507,7 +503,7 @@ fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
         for from in ["a", "b"] {
             match n % 5 {
                 0 => net.release(from, "c"),
-                _ => net.hold_up(from, "c"),
+                _ => net.pause_link(from, "c"),
             }
         }
         net.settle();
@@ -592,7 +588,7 @@ fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
                     net.connect("b", "c");
                 }
                 6 => net.run_millis(300),
-                _ => _ = net.carry_one(),
+                _ => _ = net.deliver_one(),
             }
         }
         assert!(begun > 0, "{seed}");

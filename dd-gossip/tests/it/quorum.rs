@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crdt_core::OrSet;
 use dd_gossip::{Config, Consistency, MAX_BARRIERS, NodeId, Replica, Time, TooManyBarriers};
 
-use crate::support::craft::Stranger;
+use crate::support::craft::ScriptedPeer;
 use crate::support::net::Net;
 use crate::support::{config, craft, restarted, write};
 
@@ -61,8 +61,8 @@ fn levels_are_numbers_of_nodes() {
 #[test]
 fn a_write_is_confirmed_by_the_nodes_that_said_they_have_it() {
     let mut net = Net::mesh(&NAMES);
-    net.hold_up("a", "c");
-    net.hold_up("c", "b");
+    net.pause_link("a", "c");
+    net.pause_link("c", "b");
     insert(&mut net, "a", "x");
     assert_eq!(confirmed(&mut net, "a"), "a", "nobody was told yet");
     net.settle();
@@ -97,7 +97,7 @@ fn a_write_that_is_waited_for_goes_when_the_one_before_is_acknowledged() {
     assert_eq!(elements(&net, "b").concat(), "xy");
     assert!(net["a"].confirmed_by(barrier).len() >= 2);
     // While a push is in flight, the next one waits only for its acknowledgement.
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     insert(&mut net, "a", "z");
     let second = net["a"].begin_confirm(2).expect("the second");
     net.settle();
@@ -120,7 +120,7 @@ fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
     const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
     let mut net = Net::mesh(&FIVE);
     for other in ["c", "d", "e"] {
-        net.hold_up("a", other);
+        net.pause_link("a", other);
     }
     insert(&mut net, "a", "x");
     let barrier = net["a"].begin_confirm(3).expect("the first");
@@ -128,8 +128,8 @@ fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
     assert_eq!(names(&net["a"].confirmed_by(barrier)), "ab");
 
     // Node a hears nothing more from b until it learns of the restart.
-    net.hold_up("b", "a");
-    net.hold_up("a", "b");
+    net.pause_link("b", "a");
+    net.pause_link("a", "b");
     net.release("a", "c");
     net.settle();
     assert_eq!(
@@ -210,7 +210,7 @@ fn s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted()
 #[test]
 fn a_read_waits_until_what_others_have_is_here() {
     let mut net = Net::mesh(&["a", "b"]);
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "x");
     let refresh = net["b"].begin_refresh().expect("the first");
     net.settle();
@@ -221,7 +221,7 @@ fn a_read_waits_until_what_others_have_is_here() {
     );
     net.release("a", "b");
     let mut counted_at = None;
-    while net.carry_one().is_some() {
+    while net.deliver_one().is_some() {
         let heard = names(&net["b"].refreshed_by(refresh));
         if heard == "ba" {
             counted_at.get_or_insert(elements(&net, "b"));
@@ -255,7 +255,7 @@ fn a_question_that_was_lost_is_asked_again() {
 
     // The lost query arrives late. Its response is ignored and causes no false confirmation.
     insert(&mut net, "b", "z");
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     net.deliver("b", "a", &lost);
     net.settle();
     assert_eq!(confirmed(&mut net, "b"), "b", "a has not got z");
@@ -271,7 +271,7 @@ fn an_answer_does_not_count_for_reads_that_began_after_the_question() {
     net.deliver("b", "a", &question);
     let answer = net.poll("a", "b").expect("an answer");
     assert_eq!(craft::kind(&answer), craft::ANSWER);
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "x");
     let later = net["b"].begin_refresh().expect("the second");
     net.deliver("a", "b", &answer);
@@ -332,29 +332,32 @@ fn an_answer_to_a_former_question_confirms_nothing() {
     let own = config("a", &["b", "c", "d", "e"]);
     let nonce = own.nonce;
     let mut a = Replica::new(own, Time::ZERO);
-    let [b, c, d] = ["b", "c", "d"].map(|name| Stranger::meet(name, &mut a, nonce));
+    let [b, c, d] = ["b", "c", "d"].map(|name| ScriptedPeer::connect(name, &mut a, nonce));
     write::<OrSet<String>>(&mut a, Time::ZERO, "key", |set| {
         set.insert("x");
     });
     let barrier = a.begin_confirm(3).expect("the first");
     let context = a.context().clone();
-    for stranger in [&b, &c, &d] {
-        let features = stranger.bound(craft::FEATURES, &[16]);
-        assert_eq!(stranger.say(&mut a, &features), Ok(()));
+    for scripted in [&b, &c, &d] {
+        let features = scripted.bound(craft::FEATURES, &[16]);
+        assert_eq!(scripted.send(&mut a, &features), Ok(()));
     }
-    let has = |stranger: &Stranger, a: &mut Replica| {
-        assert_eq!(stranger.say(a, &stranger.want(false, &context)), Ok(()));
+    let has = |scripted: &ScriptedPeer, a: &mut Replica| {
+        assert_eq!(scripted.send(a, &scripted.want(false, &context)), Ok(()));
     };
-    let asked = |stranger: &Stranger, a: &mut Replica| {
-        let frames = stranger.hear(a);
+    let asked = |scripted: &ScriptedPeer, a: &mut Replica| {
+        let frames = scripted.receive(a);
         let question = frames
             .iter()
             .find(|frame| craft::kind(frame) == craft::CONFIRM);
         craft::number(question.expect("a question"))
     };
-    let answer = |stranger: &Stranger, a: &mut Replica, number: u64| {
+    let answer = |scripted: &ScriptedPeer, a: &mut Replica, number: u64| {
         let yes = [number as u8, 1, 0];
-        assert_eq!(stranger.say(a, &stranger.bound(craft::REPLY, &yes)), Ok(()));
+        assert_eq!(
+            scripted.send(a, &scripted.bound(craft::REPLY, &yes)),
+            Ok(())
+        );
         names(&a.confirmed_by(barrier))
     };
     has(&b, &mut a);
@@ -393,7 +396,7 @@ fn a_read_is_answered_with_what_moved() {
             net.run_millis(100);
         }
     }
-    net.hold_up("a", "c");
+    net.pause_link("a", "c");
     insert(&mut net, "a", "later");
     net.settle();
     let since = net.sent.len();

@@ -91,7 +91,7 @@ fn nobody_waits_for_a_reader_to_forget() {
         insert(&mut net, "a", &format!("key {n}"), "x");
     }
     net.settle();
-    net.hold_up("a", "r");
+    net.pause_link("a", "r");
     for n in 0..10 {
         net.delete("b", &format!("key {n}"));
     }
@@ -117,7 +117,7 @@ fn a_reader_takes_nothing_from_a_node_that_lacks_what_it_has() {
     count(&mut net, "c", 5);
     net.run_millis(5_000);
     let cut = [("a", "b"), ("a", "c"), ("b", "a"), ("c", "a")];
-    cut.iter().for_each(|(from, to)| net.hold_up(from, to));
+    cut.iter().for_each(|(from, to)| net.pause_link(from, to));
     net.delete("a", "counter");
     net.run_millis(1_000);
     count(&mut net, "c", 2);
@@ -139,7 +139,7 @@ fn a_reader_with_what_nobody_has_any_more_begins_anew() {
     let mut net = with_reader(&["a", "b"]);
     insert(&mut net, "a", "kept", "x");
     net.run_millis(5_000);
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "lost", "x");
     net.delete("a", "kept");
     net.run_millis(100);
@@ -162,7 +162,7 @@ fn a_reader_with_what_nobody_has_any_more_begins_anew() {
     let now = net.now;
     let reborn = net["r"].reset(incarnation("r", 2), 99, now);
     assert!(reborn.is_reader());
-    net.make_anew(reborn);
+    net.reset_to(reborn);
     feed(&mut net, "b", "r");
     net.run_millis(10_000);
     net.assert_equal();
@@ -226,7 +226,7 @@ fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
     net.run_millis(5_000);
     let now = net.now;
     net.put(Replica::new(restarted("a", 2, &names), now));
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     net.connect("a", "b");
     feed(&mut net, "a", "r");
     net.run(Duration::from_secs(200));
@@ -242,7 +242,7 @@ fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
 #[test]
 fn a_reader_without_a_source_keeps_what_it_has() {
     let mut net = with_reader(&["a", "b"]);
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "key", "x");
     net.run_millis(100);
     net.disconnect("a", "r");
@@ -283,7 +283,7 @@ fn a_reader_under_the_name_of_a_member_confirms_nothing() {
     let reader = Replica::reader(restarted("c", 2, &[]), None, now);
     net.put(reader);
     feed(&mut net, "a", "c");
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "key", "x");
     let confirm = net["a"].begin_confirm(2).unwrap();
     net.run_millis(5_000);
@@ -303,7 +303,7 @@ fn what_a_former_source_had_sent_is_passed_over() {
     net.put(second);
     feed(&mut net, "r", "s");
     net.run_millis(10_000);
-    net.hold_up("r", "s");
+    net.pause_link("r", "s");
     insert(&mut net, "a", "key", "x");
     net.run_millis(10);
     let on_their_way: Vec<_> = std::iter::from_fn(|| net.poll("r", "s")).collect();
@@ -382,7 +382,7 @@ fn a_reader_is_not_ready_before_its_source() {
         net.run_millis(5_000);
         let now = net.now;
         net.put(Replica::new(restarted(source, 2, &names), now));
-        net.hold_up("b", source);
+        net.pause_link("b", source);
         net.connect(source, "b");
         net.put(Replica::reader(config("r", &[]), None, now));
         feed(&mut net, source, "r");
@@ -438,7 +438,7 @@ fn a_reader_with_a_removal_that_was_sealed_away_begins_anew_at_once() {
     insert(&mut net, "b", "kept", "x");
     insert(&mut net, "a", "other", "x");
     net.run_millis(5_000);
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     net.delete("a", "kept");
     net.run_millis(100);
     net.disconnect("a", "r");

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crdt_core::{LwwRegister, OrSet, PnCounter};
 use dd_gossip::{Config, Transaction, UpdateError};
 
-use crate::support::assert_sound;
+use crate::support::assert_invariants;
 use crate::support::config;
-use crate::support::craft::{self, ASIDE, ENDS_MESSAGE};
+use crate::support::craft::{self, ENDS_MESSAGE, INTERLEAVED};
 use crate::support::net::Net;
 
 const MIB: usize = 1024 * 1024;
@@ -40,7 +40,7 @@ fn catching_up_in(names: &[&str]) -> Net {
     net.connect("a", "b");
     // The first frames carry no data, because `a` is still finding the events that `b` is missing.
     for _ in 0..20 {
-        net.carry_one().expect("it is far from the end");
+        net.deliver_one().expect("it is far from the end");
     }
     net.sent.clear();
     net
@@ -82,21 +82,21 @@ fn large(net: &Net) -> Option<char> {
 }
 
 /// Delivers frames until the counter on `b` equals `value`. Returns the number of frames.
-fn carry_until(net: &mut Net, value: i128) -> usize {
+fn deliver_until(net: &mut Net, value: i128) -> usize {
     let frames = (0..10_000).find(|_| {
-        net.carry_one();
+        net.deliver_one();
         counted(net) == value
     });
     frames.expect("it never comes") + 1
 }
 
 /// Counts the sent frames that were interleaved with another message.
-fn asides(net: &Net) -> usize {
+fn interleaved_frames(net: &Net) -> usize {
     let data = net
         .sent
         .iter()
         .filter_map(|sent| craft::data_frame(&sent.frame));
-    data.filter(|data| data.flags & ASIDE != 0).count()
+    data.filter(|data| data.flags & INTERLEAVED != 0).count()
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_small_update_overtakes_what_is_old() {
     let updates = 12;
     for n in 1..=updates {
         count(&mut net);
-        assert!(carry_until(&mut net, n.into()) < 4, "the {n}-th");
+        assert!(deliver_until(&mut net, n.into()) < 4, "the {n}-th");
     }
     assert_eq!(large(&net), None, "while the rest is on its way");
     let many = net["b"].view::<OrSet<u64>>(b"many").len();
@@ -120,7 +120,7 @@ fn a_small_update_overtakes_what_is_old() {
     assert_eq!(net["a"].counts().exchanges_sent, 1);
     let known = net["b"].counts().events_known;
     assert_eq!(known, 0, "nothing came twice");
-    assert_sound(&mut net["b"]);
+    assert_invariants(&mut net["b"]);
 }
 
 #[test]
@@ -130,10 +130,10 @@ fn a_small_update_overtakes_a_large_value_that_is_under_way() {
         let data = craft::data_frame(frame);
         data.is_some_and(|data| data.flags & ENDS_MESSAGE == 0)
     };
-    while !is_amidst(&net.carry_one().expect("the large value comes last").frame) {}
+    while !is_amidst(&net.deliver_one().expect("the large value comes last").frame) {}
     count(&mut net);
-    assert!(carry_until(&mut net, 1) < 4);
-    assert_eq!((asides(&net), large(&net)), (1, None));
+    assert!(deliver_until(&mut net, 1) < 4);
+    assert_eq!((interleaved_frames(&net), large(&net)), (1, None));
     // An update too large to interleave waits for the end of the large value, and only delays other
     // updates until it has arrived.
     let names: Vec<String> = (0..2000).map(|n| format!("element {n}")).collect();
@@ -153,7 +153,7 @@ fn so_does_what_others_write() {
     net.now = net.now + Duration::from_millis(1);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
     // `c` also has to catch up with `a`.
-    let frames = carry_until(&mut net, 1);
+    let frames = deliver_until(&mut net, 1);
     assert_eq!(large(&net), None, "after {frames} frames");
     net.settle();
     net.assert_equal();
@@ -172,7 +172,7 @@ fn what_is_under_way_may_be_overwritten_and_deleted() {
                 count(&mut net);
             }
             net.now = net.now + Duration::from_millis(1);
-            net.carry_one();
+            net.deliver_one();
         }
         net.settle();
         net.assert_equal();
@@ -180,7 +180,7 @@ fn what_is_under_way_may_be_overwritten_and_deleted() {
         let many = net["b"].view::<OrSet<u64>>(b"many").len();
         assert_eq!(many, if deleted { 0 } else { 20_000 });
         assert!(net["a"].counts().exchanges_renewed > 0);
-        assert_sound(&mut net["b"]);
+        assert_invariants(&mut net["b"]);
     }
 }
 
@@ -192,7 +192,7 @@ fn what_is_new_leaves_half_of_the_frames_to_what_is_old() {
         frames += 1;
         assert!(frames < 3_000, "it is starved");
         count(&mut net);
-        net.carry_one();
+        net.deliver_one();
     }
     net.settle();
     net.assert_equal();
@@ -211,13 +211,13 @@ fn a_sync_ends_though_something_is_written_between_all_frames() {
         );
         count(&mut net);
         count(&mut net);
-        net.carry_one();
+        net.deliver_one();
     }
     assert_eq!(large(&net), Some('x'));
     assert!(net["a"].counts().exchanges_renewed > 100);
     let flushes = net["a"].counts().flushes_sent;
     for _ in 0..20 {
-        net.carry_one();
+        net.deliver_one();
     }
     assert!(net["a"].counts().flushes_sent > flushes, "as before");
     net.settle();
@@ -229,20 +229,20 @@ fn the_longer_a_sync_takes_the_less_often_it_is_renewed() {
     let mut net = catching_up();
     // After 1024 s of syncing, renewals must be at least one second apart.
     count(&mut net);
-    net.carry_one();
+    net.deliver_one();
     net.now = net.now + Duration::from_secs(1024);
     count(&mut net);
-    assert!(carry_until(&mut net, 2) < 4);
+    assert!(deliver_until(&mut net, 2) < 4);
     let before = net["a"].counts().exchanges_renewed;
     for _ in 0..100 {
         net.now = net.now + Duration::from_millis(8);
         count(&mut net);
-        net.carry_one();
+        net.deliver_one();
     }
     assert_eq!(net["a"].counts().exchanges_renewed, before);
     net.now = net.now + Duration::from_secs(1);
     count(&mut net);
-    assert!(carry_until(&mut net, 103) < 4);
+    assert!(deliver_until(&mut net, 103) < 4);
     assert_eq!(net["a"].counts().exchanges_renewed, before + 1);
     assert_eq!(large(&net), None);
 }
@@ -256,7 +256,7 @@ fn where_transactions_tie_much_together_what_is_new_waits() {
     });
     for n in 0..50 {
         count(&mut net);
-        net.carry_one();
+        net.deliver_one();
         assert_eq!(counted(&net), 0, "{n}");
     }
     assert_eq!(net["a"].counts().exchanges_renewed, 0);
@@ -274,7 +274,7 @@ fn transactions_among_what_is_new_come_whole() {
     });
     while counted(&net) == 0 {
         assert_eq!(large(&net), None);
-        net.carry_one().expect("it has not come yet");
+        net.deliver_one().expect("it has not come yet");
     }
     assert_eq!(large(&net), Some('z'), "both at once");
     net.settle();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crdt_core::{Context, LwwRegister, OrSet, VersionVector};
 use dd_gossip::{Config, FrameError, Replica, Time, Timing};
 
-use crate::support::craft::{self, Stranger};
+use crate::support::craft::{self, ScriptedPeer};
 use crate::support::net::Net;
 use crate::support::{config, node, replica_id, visible, write};
 
@@ -15,7 +15,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Returns a configuration that soon stops waiting for absent peers, and sends little unrequested
 /// state.
-fn impatient(name: &str) -> Config {
+fn short_absence_config(name: &str) -> Config {
     let timing = Timing {
         away: Duration::from_secs(60),
         ..Timing::default()
@@ -34,7 +34,7 @@ fn put(net: &mut Net, name: &str, key: &str, value: &str) {
 /// Creates two replicas with `keys` keys whose live events have gaps throughout. They are then
 /// disconnected, and a changes a few keys and collects the tombstones.
 fn apart(keys: usize) -> Net {
-    let mut net = Net::with(["a", "c"].map(impatient).to_vec());
+    let mut net = Net::with(["a", "c"].map(short_absence_config).to_vec());
     net.connect("a", "c");
     for n in 0..keys {
         put(&mut net, "a", &format!("key {n}"), "first");
@@ -106,7 +106,7 @@ fn a_full_comparison_costs_what_differs() {
 /// range does not need to be split.
 #[test]
 fn two_that_were_removed_side_by_side_are_told_by_one_fingerprint() {
-    let mut net = Net::with(["a", "c"].map(impatient).to_vec());
+    let mut net = Net::with(["a", "c"].map(short_absence_config).to_vec());
     net.connect("a", "c");
     for n in 0..1_000 {
         put(&mut net, "a", &format!("key {n}"), "once");
@@ -136,7 +136,7 @@ fn two_that_were_removed_side_by_side_are_told_by_one_fingerprint() {
 fn an_answer_that_is_lost_costs_a_new_comparison() {
     let mut net = apart(1_000);
     net.connect("a", "c");
-    net.hold_up("c", "a");
+    net.pause_link("c", "a");
     let mut lost = 0;
     for _ in 0..20 {
         net.settle();
@@ -166,7 +166,7 @@ fn little_is_sent_ahead_of_an_answer() {
         put(&mut net, "a", &format!("large {n}"), &"x".repeat(50_000));
     }
     net.connect("a", "c");
-    net.hold_up("c", "a");
+    net.pause_link("c", "a");
     let since = net.sent.len();
     let mut asked = false;
     for _ in 0..20 {
@@ -193,13 +193,13 @@ fn a_comparison_that_is_not_gone_on_with_is_given_up() {
     let own = config("a", &["c"]);
     let (nonce, retry) = (own.nonce, own.timing.retry);
     let mut a = Replica::new(own, Time::ZERO);
-    let mut stranger = Stranger::meet("c", &mut a, nonce);
+    let mut scripted = ScriptedPeer::connect("c", &mut a, nonce);
     let end = craft::end(&VersionVector::new(), &Context::new());
-    let frames = stranger.sync(
+    let frames = scripted.sync(
         craft::COMPARISON,
         &[craft::ranges(&Context::new(), &[(5, 9)]), end],
     );
-    assert_eq!(stranger.say(&mut a, &frames[0]), Ok(()));
+    assert_eq!(scripted.send(&mut a, &frames[0]), Ok(()));
     a.handle_timeout(Time::ZERO + retry * 4);
     assert_eq!(a.counts().comparisons_cut, 0);
     a.handle_timeout(Time::ZERO + retry * 5);
@@ -210,7 +210,7 @@ fn a_comparison_that_is_not_gone_on_with_is_given_up() {
 /// range. It stays live only if the sender includes it.
 #[test]
 fn what_comes_in_between_and_was_removed_does_not_stay() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     for n in 0..500 {
         put(&mut net, "a", &format!("key {n}"), "first");
@@ -220,7 +220,7 @@ fn what_comes_in_between_and_was_removed_does_not_stay() {
     }
     net.converge();
     net.disconnect("a", "c");
-    net.hold_up("b", "c");
+    net.pause_link("b", "c");
     net.write::<OrSet<String>>("b", "gone", |set| {
         set.insert("x");
     });
@@ -235,7 +235,7 @@ fn what_comes_in_between_and_was_removed_does_not_stay() {
 
     net.connect("a", "c");
     while net["c"].counts().ranges_compared == 0 {
-        net.carry_one().expect("a question");
+        net.deliver_one().expect("a question");
     }
     while !net["c"].view::<OrSet<String>>(b"gone").contains("x") {
         let frame = net.poll("b", "c").expect("what was held up");
@@ -251,10 +251,10 @@ fn what_comes_in_between_and_was_removed_does_not_stay() {
 }
 
 /// Creates a replica with a scripted peer that needs a reconciliation.
-fn asked() -> (Replica, Stranger) {
+fn asked() -> (Replica, ScriptedPeer) {
     let config = Config {
         peers: vec![node("z")],
-        ..impatient("a")
+        ..short_absence_config("a")
     };
     let nonce = config.nonce;
     let mut a = Replica::new(config, Time::ZERO);
@@ -275,12 +275,12 @@ fn asked() -> (Replica, Stranger) {
         a.handle_timeout(later + Duration::from_millis(1_000 + n));
     }
     assert_eq!(a.status().records, 0);
-    let stranger = Stranger::meet("c", &mut a, nonce);
-    assert_eq!(stranger.say(&mut a, &stranger.want(true, &seen)), Ok(()));
-    let heard = stranger.hear(&mut a);
+    let scripted = ScriptedPeer::connect("c", &mut a, nonce);
+    assert_eq!(scripted.send(&mut a, &scripted.want(true, &seen)), Ok(()));
+    let heard = scripted.receive(&mut a);
     let questions = heard.iter().filter(|frame| is_of_comparison(frame));
     assert_eq!(questions.count(), 2, "a question, and what is lacking");
-    (a, stranger)
+    (a, scripted)
 }
 
 #[test]
@@ -292,15 +292,15 @@ fn an_answer_that_can_not_be_is_refused() {
         (2, 16, untrue),
         (0, 3, Ok(())),
     ] {
-        let (mut a, stranger) = asked();
-        let result = stranger.say(&mut a, &stranger.differs(1, number, &vec![true; bits]));
+        let (mut a, scripted) = asked();
+        let result = scripted.send(&mut a, &scripted.differs(1, number, &vec![true; bits]));
         assert_eq!(result, expected, "number {number}, {bits} bits");
     }
-    let (mut a, stranger) = asked();
-    let other = stranger.say(&mut a, &stranger.differs(9, 1, &[true]));
+    let (mut a, scripted) = asked();
+    let other = scripted.send(&mut a, &scripted.differs(9, 1, &[true]));
     assert_eq!(other, Ok(()), "of a session that is over");
     let most = vec![false; 4097];
-    let result = stranger.say(&mut a, &stranger.differs(1, 1, &most));
+    let result = scripted.send(&mut a, &scripted.differs(1, 1, &most));
     assert_eq!(result, Err(FrameError::Limit("ranges of a question")));
 }
 
@@ -312,11 +312,11 @@ fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
     write::<OrSet<u64>>(&mut a, Time::ZERO, "k", |set| {
         set.insert(&1);
     });
-    let mut stranger = Stranger::meet("c", &mut a, nonce);
+    let mut scripted = ScriptedPeer::connect("c", &mut a, nonce);
     let before = visible(&mut a);
     let mut made_up = Context::new();
     made_up.insert_range(replica_id("a"), 1, 5);
-    let frames = stranger.sync(
+    let frames = scripted.sync(
         craft::COMPARISON,
         &[
             craft::ranges(&made_up, &[]),
@@ -326,25 +326,25 @@ fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
     let untrue = Err(FrameError::Untrue(
         "events of this replica that it never made",
     ));
-    assert_eq!(stranger.say(&mut a, &frames[0]), untrue);
+    assert_eq!(scripted.send(&mut a, &frames[0]), untrue);
     assert_eq!(visible(&mut a), before);
 
     // Two different end contexts. The receiver would treat its events as dead based on a context
     // other than the one it responded to.
     let mut a = Replica::new(config("a", &["c"]), Time::ZERO);
-    let mut stranger = Stranger::meet("c", &mut a, nonce);
+    let mut scripted = ScriptedPeer::connect("c", &mut a, nonce);
     let mut other = Context::new();
     other.insert_range(replica_id("b"), 1, 5);
-    let frames = stranger.sync(
+    let frames = scripted.sync(
         craft::COMPARISON,
         &[
             craft::ranges(&Context::new(), &[]),
             craft::end(&VersionVector::new(), &other),
         ],
     );
-    assert_eq!(stranger.say(&mut a, &frames[0]), Ok(()));
+    assert_eq!(scripted.send(&mut a, &frames[0]), Ok(()));
     let untrue = Err(FrameError::Untrue("a comparison with two ends"));
-    assert_eq!(stranger.say(&mut a, &frames[1]), untrue);
+    assert_eq!(scripted.send(&mut a, &frames[1]), untrue);
     assert!(a.status().context.is_empty());
 
     // Ranges in descending order are rejected.
@@ -352,9 +352,9 @@ fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
     let backwards = craft::ranges(&Context::new(), &[(9, 12), (5, 9)]);
     for (question, fits) in [(ascending, true), (backwards, false)] {
         let mut a = Replica::new(config("a", &["c"]), Time::ZERO);
-        let mut stranger = Stranger::meet("c", &mut a, nonce);
+        let mut scripted = ScriptedPeer::connect("c", &mut a, nonce);
         let last = craft::end(&VersionVector::new(), &Context::new());
-        let frames = stranger.sync(craft::COMPARISON, &[question, last]);
-        assert_eq!(stranger.say(&mut a, &frames[0]).is_ok(), fits);
+        let frames = scripted.sync(craft::COMPARISON, &[question, last]);
+        assert_eq!(scripted.send(&mut a, &frames[0]).is_ok(), fits);
     }
 }

@@ -19,11 +19,11 @@ fn region(name: &str) -> &'static str {
     }
 }
 
-fn tell_members(net: &mut Net, names: &[&str]) {
-    tell_states(net, names, |_| MemberState::Up);
+fn set_members(net: &mut Net, names: &[&str]) {
+    set_member_states(net, names, |_| MemberState::Up);
 }
 
-fn tell_states(net: &mut Net, names: &[&str], state: impl Fn(&str) -> MemberState) {
+fn set_member_states(net: &mut Net, names: &[&str], state: impl Fn(&str) -> MemberState) {
     let now = net.now;
     let member = |name: &&str| {
         let member = Member::new(node(name), String::new(), 1, state(name));
@@ -45,7 +45,7 @@ fn in_regions(names: &[&str], timing: Timing) -> Net {
         ..config(name, names)
     });
     let mut net = Net::with(configs.collect());
-    tell_members(&mut net, names);
+    set_members(&mut net, names);
     net.connect_all();
     net.run_millis(30_000);
     net.assert_equal();
@@ -67,7 +67,7 @@ fn cut(net: &mut Net, pairs: &[(&str, &str)]) {
     pairs.iter().for_each(|(a, b)| net.disconnect(a, b));
 }
 
-fn mend(net: &mut Net, pairs: &[(&str, &str)]) {
+fn heal(net: &mut Net, pairs: &[(&str, &str)]) {
     pairs.iter().for_each(|(a, b)| net.connect(a, b));
 }
 
@@ -165,7 +165,7 @@ fn what_a_gateway_brings_waits_for_what_another_node_has_to_bring() {
         .iter()
         .find(|name| ![gateway, reader].contains(name));
     let asker = *asker.unwrap();
-    net.hold_up(asker, reader);
+    net.pause_link(asker, reader);
     insert(&mut net, asker, "question", "x");
     net.run_millis(5);
     insert(&mut net, far, "answer", "x");
@@ -204,7 +204,7 @@ fn what_a_region_missed_crosses_once_and_not_for_each_member() {
         net.run_millis(3_600_000);
     }
     let since = net.sent.len();
-    mend(&mut net, &between);
+    heal(&mut net, &between);
     net.run_millis(500);
     net.assert_equal();
     net.run_millis(30_000);
@@ -226,11 +226,11 @@ fn count(net: &mut Net, name: &str, by: i64) {
     });
 }
 
-const FAR: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];
+const REMOTE: [&str; 12] = ["n", "o", "p", "q", "r", "s", "t", "u", "v", "w", "x", "y"];
 
 /// Creates regions of two and twelve nodes that compare contexts with each other once per `idle`.
 fn two_and_twelve(idle: Duration) -> (Net, Vec<&'static str>) {
-    let all = [&["a", "b"], &FAR[..]].concat();
+    let all = [&["a", "b"], &REMOTE[..]].concat();
     let timing = Timing {
         exchange_idle: idle,
         ..Timing::default()
@@ -271,13 +271,13 @@ fn tombstones_do_not_wait_for_each_member_of_another_region() {
 #[test]
 fn who_has_counted_in_a_counter_that_was_removed_is_asked_soon() {
     let (mut net, _) = two_and_twelve(Duration::from_secs(8));
-    FAR.iter().for_each(|name| count(&mut net, name, 1));
+    REMOTE.iter().for_each(|name| count(&mut net, name, 1));
     net.run_millis(1_000);
     let since = net.sent.len();
     net.delete("a", "counter");
     net.run_millis(12_000);
     let is_digest = |frame: &Bytes| craft::kind(frame) == craft::DIGEST;
-    let asked = FAR.map(|name| net.frames(since, "a", name).iter().any(is_digest));
+    let asked = REMOTE.map(|name| net.frames(since, "a", name).iter().any(is_digest));
     assert_eq!(asked, [true; 12]);
     net.converge();
     assert_eq!(net["a"].status().records, 0);
@@ -296,7 +296,7 @@ fn who_stops_waits_until_another_region_has_its_writes() {
         .into_iter()
         .find(|name| *name != source)
         .unwrap();
-    net.hold_up(source, gateway);
+    net.pause_link(source, gateway);
     insert(&mut net, writer, "key", "x");
     let far = ["x", "y", "z"];
     let has_sent = |net: &mut Net| far.iter().all(|far| net[writer].has_sent_all(&node(far)));
@@ -318,10 +318,10 @@ fn a_gateway_that_falls_silent_is_replaced_before_its_connections_end() {
     let (source, gateway) = gateways(&mut net)[0];
     let others = || ALL.into_iter().filter(|other| *other != gateway);
     for other in others() {
-        net.hold_up(gateway, other);
-        net.hold_up(other, gateway);
+        net.pause_link(gateway, other);
+        net.pause_link(other, gateway);
     }
-    tell_states(&mut net, &ALL, |name| match name == gateway {
+    set_member_states(&mut net, &ALL, |name| match name == gateway {
         true => MemberState::Suspect,
         false => MemberState::Up,
     });
@@ -346,7 +346,7 @@ fn the_lag_of_a_region_grows_while_nobody_there_answers() {
     cut(&mut net, &pairs(&ALL[..3], &ALL[3..]));
     // The member list is set repeatedly.
     for _ in 0..6 {
-        tell_members(&mut net, &ALL);
+        set_members(&mut net, &ALL);
         net.run_millis(10_000);
     }
     let (up, seconds) = lag(&mut net);
@@ -356,7 +356,7 @@ fn the_lag_of_a_region_grows_while_nobody_there_answers() {
         "west" => MemberState::Left,
         _ => MemberState::Up,
     };
-    tell_states(&mut net, &ALL, left);
+    set_member_states(&mut net, &ALL, left);
     assert_eq!(net["a"].regions(now), []);
 }
 
@@ -375,7 +375,7 @@ fn what_a_region_missed_of_several_others_crosses_once() {
         net.run_millis(10);
     }
     let since = net.sent.len();
-    mend(&mut net, &between);
+    heal(&mut net, &between);
     net.run_millis(5_000);
     net.assert_equal();
     let bytes = between.iter();
@@ -404,7 +404,7 @@ fn members_of_a_region_compare_while_no_other_answers() {
 fn writes_are_confirmed_though_the_next_ones_come_before_the_answers() {
     let mut net = two_regions();
     let far = ["x", "y", "z"];
-    far.iter().for_each(|far| net.hold_up(far, "a"));
+    far.iter().for_each(|far| net.pause_link(far, "a"));
     let (mut under_way, mut open) = (Vec::new(), Vec::new());
     for number in 0..50 {
         insert(&mut net, "a", "key", &number.to_string());
@@ -441,8 +441,8 @@ fn only_the_gateway_fetches_what_takes_long() {
     }
     net.run_millis(10_000);
     let since = net.sent.len();
-    mend(&mut net, &between);
-    far.iter().for_each(|far| net.hold_up(far, gateway));
+    heal(&mut net, &between);
+    far.iter().for_each(|far| net.pause_link(far, gateway));
     for _ in 0..60 {
         net.run_millis(2_000);
         for far in far {
@@ -486,7 +486,7 @@ fn one_member_stands_in_for_a_gateway_until_that_reaches_its_region_again() {
     }
     let others = crossing(&mut net, "2");
     assert!(others.len() == 1 && others != gateway, "{others:?}");
-    mend(&mut net, &links);
+    heal(&mut net, &links);
     for number in 0..60 {
         insert(&mut net, "x", "key", &number.to_string());
         net.run_millis(1_000);
@@ -547,19 +547,19 @@ fn after_a_removal() -> (Net, Vec<Member>) {
         .for_each(|name| net[*name].set_members(now, &removed));
     net.run_millis(200_000);
     let rest = ["a", "b", "c", "x", "y"];
-    tell_members(&mut net, &rest);
+    set_members(&mut net, &rest);
     (net, members(MemberState::Up, &rest))
 }
 
 /// Resets the replica if it has detected a conflict with a seal. Returns whether it was reset.
-fn begins_anew(net: &mut Net, name: &str, number: u64, members: &[Member]) -> bool {
+fn reset_if_needed(net: &mut Net, name: &str, number: u64, members: &[Member]) -> bool {
     let mut events = std::iter::from_fn(|| net[name].poll_event());
     if !events.any(|event| event == Event::Damaged(Damage::Sealed)) {
         return false;
     }
     let (id, now) = (node(name).incarnation(1 + number, 0), net.now);
     let reborn = net[name].reset(id, 100 + number, now);
-    net.make_anew(reborn);
+    net.reset_to(reborn);
     net[name].set_members(now, members);
     true
 }
@@ -569,14 +569,14 @@ fn begins_anew(net: &mut Net, name: &str, number: u64, members: &[Member]) -> bo
 fn who_begins_anew_learns_from_the_node_that_knew_why() {
     let (mut net, members) = after_a_removal();
     let near = &ALL[..3];
-    mend(&mut net, &pairs(near, &["x", "y"]));
+    heal(&mut net, &pairs(near, &["x", "y"]));
     let mut resets = 0;
     for _ in 0..3_000 {
         for name in ["x", "y"] {
-            if begins_anew(&mut net, name, resets + 1, &members) {
+            if reset_if_needed(&mut net, name, resets + 1, &members) {
                 resets += 1;
                 // Simulate the latency to the other region.
-                near.iter().for_each(|far| net.hold_up(far, name));
+                near.iter().for_each(|far| net.pause_link(far, name));
                 net.run_millis(5);
                 near.iter().for_each(|far| net.release(far, name));
             }
@@ -594,9 +594,9 @@ fn who_begins_anew_asks_others_if_that_node_goes() {
     net.disconnect("x", "y");
     net.connect("a", "x");
     net.run_millis(10_000);
-    assert!(begins_anew(&mut net, "x", 1, &members));
+    assert!(reset_if_needed(&mut net, "x", 1, &members));
     net.connect("b", "x");
-    net.hold_up("a", "x");
+    net.pause_link("a", "x");
     net.run_millis(5);
     assert!(net["x"].context().is_empty(), "it waits for a");
     net.disconnect("a", "x");

@@ -46,7 +46,7 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
             }
         }
     }
-    net.hold_up("b", "c");
+    net.pause_link("b", "c");
     assert!(net.delete("a", "key"));
     net.settle();
     // Node c gives up on b and gets everything from a.
@@ -316,7 +316,7 @@ fn a_restart_is_another_incarnation() {
     insert(&mut net, "a", "key", "before");
     net.run_millis(1_000);
     // Frames from the previous process are still in flight when the new one sends its hello.
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "key", "last words");
     let last_words = net.poll("a", "b").expect("a flush");
     let state = net.take("a").state();
@@ -324,7 +324,7 @@ fn a_restart_is_another_incarnation() {
     net.put(Replica::restore(restarted("a", 2, &NAMES), state, net.now));
     net.connect("a", "b");
     for _ in 0..4 {
-        net.carry_one();
+        net.deliver_one();
     }
     let before = net["b"].counts();
     net.deliver("a", "b", &last_words);
@@ -423,8 +423,8 @@ fn a_process_whose_memory_was_set_back_says_what_it_lost_and_goes_on() {
     let mut events = std::iter::from_fn(|| net["b"].poll_event());
     assert!(events.any(|event| event == Event::Damaged(Damage::SetBack)));
     assert_eq!(net["b"].unshared(), 10);
-    let anew = net["b"].reset(incarnation("b", 2), 77, now);
-    net.put(anew);
+    let reset = net["b"].reset(incarnation("b", 2), 77, now);
+    net.put(reset);
     net.connect_all();
     net.converge();
     for name in NAMES {

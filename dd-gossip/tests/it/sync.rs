@@ -7,9 +7,9 @@ use crdt_core::kernel::DotStore;
 use crdt_core::{Context, Dot, LwwRegister, OrSet, PnCounter, ReplicaId, VersionVector};
 use dd_gossip::{Config, Event, MAX_FRAME, Replica, Time, Timing};
 
-use crate::support::craft::Stranger;
+use crate::support::craft::ScriptedPeer;
 use crate::support::net::Net;
-use crate::support::{assert_sound, config, craft, node, replica_id, visible, write};
+use crate::support::{assert_invariants, config, craft, node, replica_id, visible, write};
 
 fn insert(net: &mut Net, name: &str, key: &str, element: &str) {
     net.write::<OrSet<String>>(name, key, |set| {
@@ -166,11 +166,11 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
         let mut net = apart();
         net.connect("a", "b");
         for _ in 0..after {
-            net.carry_one().expect("frames are left");
+            net.deliver_one().expect("frames are left");
         }
         net.disconnect("a", "b");
-        assert_sound(&mut net["a"]);
-        assert_sound(&mut net["b"]);
+        assert_invariants(&mut net["a"]);
+        assert_invariants(&mut net["b"]);
         cut += net["a"].counts().exchanges_cut + net["b"].counts().exchanges_cut;
         // A sync that is cut while it may still be short is discarded, and sent again.
         let mut sent = net.frames(0, "a", "b");
@@ -184,7 +184,8 @@ fn a_sync_that_is_cut_at_any_frame_is_resumed() {
         net.settle();
         net.assert_equal();
         assert_eq!(net["a"].state().root(), state.root(), "cut after {after}");
-        // Received events are not sent again: at most one unit, which is about a frame, and the end.
+        // Received events are not sent again: at most one unit, which is about a frame, and the
+        // end.
         let bytes = craft::data_bytes(&net.frames(0, "a", "b"));
         assert!(
             bytes < bytes_whole + discarded + 1_200,
@@ -252,10 +253,10 @@ fn a_full_comparison_that_is_cut_at_any_frame_shows_nothing() {
         let mut net = behind();
         let before = visible(&mut net["c"]);
         net.connect("a", "c");
-        net.hold_up("c", "b");
+        net.pause_link("c", "b");
         let mut seen = 0;
         while seen < after {
-            let sent = net.carry_one().expect("frames are left");
+            let sent = net.deliver_one().expect("frames are left");
             let comparison = sent.to == node("c") && is_comparison(&&sent.frame);
             seen += usize::from(comparison);
             assert_eq!(visible(&mut net["c"]), before, "visible before the commit");
@@ -328,7 +329,7 @@ fn a_replica_says_when_it_has_caught_up() {
             !net["b"].is_caught_up(),
             "not before the exchange is complete"
         );
-        net.carry_one().expect("frames are left");
+        net.deliver_one().expect("frames are left");
     }
     assert!(net["b"].is_caught_up());
     let events: Vec<Event> = std::iter::from_fn(|| net["b"].poll_event()).collect();
@@ -362,19 +363,19 @@ fn a_context_is_stated_once() {
     let own = config("b", &["a"]);
     let (nonce, retry) = (own.nonce, own.timing.retry);
     let mut b = Replica::new(own, Time::ZERO);
-    let mut stranger = Stranger::meet("a", &mut b, nonce);
+    let mut scripted = ScriptedPeer::connect("a", &mut b, nonce);
     let mut many = Context::new();
     for node in 1..=50 {
         many.insert_range(ReplicaId::new(node, 1), 1, node);
     }
     let end = craft::end(&VersionVector::new(), &many);
-    for frame in stranger.sync(craft::SYNC, &[end]) {
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+    for frame in scripted.sync(craft::SYNC, &[end]) {
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
-    stranger.hear(&mut b);
+    scripted.receive(&mut b);
     let stated = |b: &mut Replica, seen: &Context| {
-        assert_eq!(stranger.say(b, &stranger.digest(seen, 0)), Ok(()));
-        let heard = stranger.hear(b);
+        assert_eq!(scripted.send(b, &scripted.digest(seen, 0)), Ok(()));
+        let heard = scripted.receive(b);
         let wants = heard
             .iter()
             .filter(|frame| craft::kind(frame) == craft::WANT);
@@ -405,12 +406,12 @@ fn who_lacks_everything_is_sent_it_once_though_two_have_it() {
     net.run_millis(20_000);
     // Both digests reach `c` before it responds to either.
     for other in ["a", "b"] {
-        net.hold_up(other, "c");
+        net.pause_link(other, "c");
         net.connect(other, "c");
     }
     net.settle();
     for other in ["a", "b"] {
-        net.hold_up("c", other);
+        net.pause_link("c", other);
         net.release(other, "c");
     }
     net.settle();

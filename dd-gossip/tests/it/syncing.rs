@@ -56,7 +56,7 @@ fn syncing(net: &mut Net, name: &str) -> (bool, u64) {
 /// There must be at least one.
 fn settle_checking(net: &mut Net, name: &str) {
     let mut violations = 0;
-    while net.carry_one().is_some() {
+    while net.deliver_one().is_some() {
         if shows_effect_without_cause(net, name) {
             assert!(syncing(net, name).0);
             violations += 1;
@@ -70,7 +70,7 @@ fn interrupt_sync(net: &mut Net) {
     write_cause_and_effect(net, "a", LONG);
     net.connect("a", "b");
     while !shows_effect_without_cause(net, "b") {
-        net.carry_one().expect("the sync is applied in pieces");
+        net.deliver_one().expect("the sync is applied in pieces");
     }
     net.disconnect("a", "b");
 }
@@ -80,7 +80,7 @@ fn a_short_sync_is_applied_in_one_step() {
     let mut net = partitioned(&["a", "b"]);
     write_cause_and_effect(&mut net, "a", SHORT);
     net.connect("a", "b");
-    while net.carry_one().is_some() {
+    while net.deliver_one().is_some() {
         assert!([0, SHORT + 2].contains(&net["b"].keys(b"", None, 99).len()));
     }
     net.assert_equal();
@@ -94,7 +94,7 @@ fn a_short_sync_on_a_slow_link_is_applied_in_pieces_and_flagged() {
     net.connect("a", "b");
     while !shows_effect_without_cause(&net, "b") {
         net.now = net.now + Duration::from_secs(1);
-        net.carry_one().expect("the sync is applied in pieces");
+        net.deliver_one().expect("the sync is applied in pieces");
     }
     assert_eq!(syncing(&mut net, "b"), (true, 1));
     net.converge();
@@ -108,7 +108,7 @@ fn a_link_that_always_breaks_early_still_delivers_everything() {
     for attempt in 1..=100 {
         net.connect("a", "b");
         for _ in 0..12 {
-            net.carry_one();
+            net.deliver_one();
         }
         net.disconnect("a", "b");
         assert!(!shows_effect_without_cause(&net, "b") || syncing(&mut net, "b").0);
@@ -198,7 +198,7 @@ fn a_node_that_restarts_in_the_middle_of_a_sync_is_flagged_again() {
     write_cause_and_effect(&mut net, "b", LONG);
     net.connect("a", "b");
     while !shows_effect_without_cause(&net, "a") {
-        net.carry_one().expect("the sync is applied in pieces");
+        net.deliver_one().expect("the sync is applied in pieces");
     }
     let disk = FaultyDisk::new();
     open(&disk).log.commit(&net["a"].disk_snapshot()).unwrap();

@@ -12,7 +12,7 @@ use crate::support::{config, craft, node, restarted};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-fn impatient(name: &str) -> Config {
+fn short_absence_config(name: &str) -> Config {
     let mut config = config(name, &NAMES);
     config.timing.away = Duration::from_secs(60);
     config
@@ -54,7 +54,7 @@ fn tombstones_go_when_every_peer_has_the_removal() {
 
 #[test]
 fn it_is_known_whom_tombstones_wait_for() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
@@ -83,8 +83,8 @@ fn tombstones_stay_while_an_acknowledgement_is_missing() {
     let mut net = Net::mesh(&NAMES);
     insert(&mut net, "a", "key", "x");
     net.run_millis(10_000);
-    net.hold_up("c", "a");
-    net.hold_up("c", "b");
+    net.pause_link("c", "a");
+    net.pause_link("c", "b");
     net.delete("a", "key");
     net.run_millis(60_000);
     let forgot = tombstones(&mut net);
@@ -98,7 +98,7 @@ fn tombstones_stay_while_an_acknowledgement_is_missing() {
 
 #[test]
 fn tombstones_stay_while_a_peer_is_away_until_it_is_too_long() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
     net.run_millis(10_000);
@@ -117,7 +117,7 @@ fn tombstones_stay_while_a_peer_is_away_until_it_is_too_long() {
 
 #[test]
 fn who_comes_back_in_time_needs_no_full_comparison() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
     net.run_millis(10_000);
@@ -133,7 +133,7 @@ fn who_comes_back_in_time_needs_no_full_comparison() {
 
 #[test]
 fn a_configured_peer_that_never_came_is_waited_for_too() {
-    let mut net = Net::with(vec![impatient("a"), impatient("b")]);
+    let mut net = Net::with(vec![short_absence_config("a"), short_absence_config("b")]);
     net.connect_all();
     insert(&mut net, "a", "key", "x");
     net.delete("a", "key");
@@ -145,7 +145,7 @@ fn a_configured_peer_that_never_came_is_waited_for_too() {
 
 #[test]
 fn who_was_away_too_long_brings_nothing_back() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     for n in 0..20 {
         insert(&mut net, "a", &format!("key-{n:02}"), "x");
@@ -185,7 +185,7 @@ fn who_was_away_too_long_brings_nothing_back() {
 
 #[test]
 fn s19_who_was_away_while_keys_came_and_went_ends_empty() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.run_millis(1_000);
     net.disconnect("a", "c");
@@ -241,7 +241,7 @@ fn a_newcomer_learns_of_what_was_forgotten() {
 
 #[test]
 fn a_counter_s_removal_waits_for_who_counted_however_long_it_is_away() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
     net.run_millis(10_000);
@@ -275,7 +275,7 @@ fn a_counter_s_removal_waits_for_who_counted_however_long_it_is_away() {
 /// Only b has seen the last increment from c's previous process.
 #[test]
 fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
     net.run_millis(10_000);
@@ -304,7 +304,7 @@ fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
 fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
     let small = |name| Config {
         chunk: MIN_CHUNK,
-        ..impatient(name)
+        ..short_absence_config(name)
     };
     let mut net = Net::with(NAMES.map(small).to_vec());
     net.connect_all();
@@ -343,7 +343,7 @@ fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
 /// Node c has the run but not its partial removal, whose tombstone has been collected.
 #[test]
 fn a_full_comparison_brings_the_cuts_of_runs_that_the_peer_knows() {
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("a", "hits", |hits| hits.add(2));
     net.run_millis(10_000);
@@ -387,7 +387,7 @@ fn the_floor_comes_before_the_first_piece() {
     net.put(Replica::restore(again, image, net.now));
     net.connect("a", "c");
     while !net["c"].view::<OrSet<String>>(b"other").contains("y") {
-        assert!(net.carry_one().is_some(), "it is not sent");
+        assert!(net.deliver_one().is_some(), "it is not sent");
     }
     assert_eq!(*net["c"].state().floor(), floor);
     assert_eq!(net["a"].counts().comparisons_sent, 0);
@@ -416,10 +416,10 @@ fn an_acknowledgement_is_not_enough_to_forget_a_cut() {
     net.run_millis(20_000);
     // Node c increments again. The increment reaches b, which offers it to a, while c's own frames
     // to a are delayed.
-    net.hold_up("c", "a");
+    net.pause_link("c", "a");
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
     net.settle();
-    net.hold_up("b", "a");
+    net.pause_link("b", "a");
     let mut under_way: Vec<Bytes> = Vec::new();
     while under_way.is_empty() {
         net.run_millis(100);
@@ -484,7 +484,7 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
     // Use small frames, so that each piece is sent separately.
     let small = |name| Config {
         chunk: MIN_CHUNK,
-        ..impatient(name)
+        ..short_absence_config(name)
     };
     let mut net = Net::with(NAMES.map(small).to_vec());
     net.connect_all();
@@ -493,7 +493,7 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
     // Node c is disconnected from b and receives nothing from a. Node b inserts x again, replacing
     // a's insert, and collects the tombstone because it no longer waits for c. Node a still waits.
     net.disconnect("b", "c");
-    net.hold_up("a", "c");
+    net.pause_link("a", "c");
     insert(&mut net, "b", "key", "x");
     net.run_millis(70_000);
     assert_eq!(
@@ -501,7 +501,7 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
         (1, 0)
     );
     // Node b deletes the key without having seen a's new insert.
-    net.hold_up("a", "b");
+    net.pause_link("a", "b");
     insert(&mut net, "a", "key", "y");
     assert!(net.delete("b", "key"));
     net.settle();
@@ -509,13 +509,13 @@ fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
     let mut shown = false;
     for _ in 0..400 {
         net.release("a", "c");
-        while net.carry_one().is_some() {
+        while net.deliver_one().is_some() {
             let has_delete = net["c"].state().context().contains(delete);
             let set = net["c"].view::<OrSet<String>>(b"key");
             assert!(!(has_delete && set.contains("x")), "x is back");
             shown |= has_delete && set.contains("y");
         }
-        net.hold_up("a", "c");
+        net.pause_link("a", "c");
         net.run_millis(50);
     }
     assert!(shown, "c has caught up");

@@ -11,9 +11,9 @@ use dd_gossip::{
     Transaction, UpdateError, Values,
 };
 
-use crate::support::craft::{self, COMPARISON, PUSH, SYNC, Stranger};
+use crate::support::craft::{self, COMPARISON, PUSH, SYNC, ScriptedPeer};
 use crate::support::net::Net;
-use crate::support::{WALL, assert_sound, config, hex, replica_id, visible};
+use crate::support::{WALL, assert_invariants, config, hex, replica_id, visible};
 
 type Set = OrSet<String>;
 type Text = LwwRegister<String>;
@@ -71,7 +71,7 @@ fn a_transaction_sees_its_own_writes_and_is_one() {
     assert_eq!(a.keys(b"", None, 9).len(), 1);
     let status = a.status();
     assert_eq!((status.context.len(), status.transactions), (6, 1));
-    assert_sound(&mut a);
+    assert_invariants(&mut a);
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn keys_that_need_not_be_seen_together_have_no_limit_and_no_group() {
         (a.values(WALL).len(), a.status().transactions),
         (keys.len(), 0)
     );
-    assert_sound(&mut a);
+    assert_invariants(&mut a);
 }
 
 #[test]
@@ -204,7 +204,7 @@ fn catch_up_in_parts(mut net: Net, is_whole: impl Fn(&Replica) -> bool) -> Net {
     for frames in 0..400 {
         net.connect("b", "c");
         for _ in 0..frames {
-            if net.carry_one().is_none() {
+            if net.deliver_one().is_none() {
                 break;
             }
             assert!(is_whole(&net["c"]), "after {frames} frames");
@@ -315,13 +315,13 @@ fn transactions_that_share_a_key_are_tied_to_each_other() {
 
 #[test]
 fn a_full_comparison_brings_transactions() {
-    let impatient = |name: &str| {
+    let short_absence_config = |name: &str| {
         let mut config = config(name, &NAMES);
         config.timing.away = Duration::from_secs(60);
         config.chunk = MIN_CHUNK;
         config
     };
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect("a", "b");
     net.write::<Text>("a", "gone", |text| text.set("x"));
     net.delete("a", "gone");
@@ -371,12 +371,12 @@ fn transactions_are_kept_until_every_peer_has_their_events() {
 
 #[test]
 fn who_was_away_too_long_gets_a_full_comparison() {
-    let impatient = |name: &str| {
+    let short_absence_config = |name: &str| {
         let mut config = config(name, &NAMES);
         config.timing.away = Duration::from_secs(60);
         config
     };
-    let mut net = Net::with(NAMES.map(impatient).to_vec());
+    let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect("a", "b");
     at(&mut net, "a", |tx| set_all(tx, &["k", "l"], "x"));
     net.run_millis(40_000);
@@ -459,7 +459,7 @@ fn what_is_too_large_for_one_message_goes_by_a_full_comparison() {
         net.now = net.now + Duration::from_secs(1);
         while net["b"].state().context() != net["a"].state().context() {
             net.run_millis(100);
-            while net.carry_one().is_some() {
+            while net.deliver_one().is_some() {
                 assert!(is_whole(&net["b"]));
             }
         }
@@ -473,7 +473,7 @@ fn what_is_too_large_for_one_message_goes_by_a_full_comparison() {
 // -- frames -------------------------------------------------------------------------------------
 
 /// Creates a replica with one local event, and a scripted peer.
-fn scene() -> (Replica, Stranger) {
+fn setup() -> (Replica, ScriptedPeer) {
     let config = config("b", &["a", "c"]);
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
@@ -481,10 +481,10 @@ fn scene() -> (Replica, Stranger) {
         tx.edit::<Set>(b"own").insert("own");
     })
     .expect("within the limits");
-    let stranger = Stranger::meet("a", &mut b, nonce);
+    let scripted = ScriptedPeer::connect("a", &mut b, nonce);
     let own = craft::dots(&[Dot::new(replica_id("b"), 1)]);
-    stranger.agree_on(&mut b, &own);
-    (b, stranger)
+    scripted.agree_on(&mut b, &own);
+    (b, scripted)
 }
 
 fn group(of: &str, (first, last): (u64, u64), paths: &[&[&[u8]]]) -> Unit {
@@ -502,9 +502,9 @@ fn group(of: &str, (first, last): (u64, u64), paths: &[&[&[u8]]]) -> Unit {
 }
 
 /// Sends `unit` in a sync, a push and a reconciliation, and asserts that each fails with `error`.
-fn refused_everywhere(unit: &Unit, error: &FrameError) {
+fn assert_rejected_in_every_sync(unit: &Unit, error: &FrameError) {
     for kind in [SYNC, PUSH, COMPARISON] {
-        let (mut b, mut stranger) = scene();
+        let (mut b, mut scripted) = setup();
         let context = b.state().context().clone();
         let messages = match kind {
             SYNC => vec![
@@ -518,10 +518,10 @@ fn refused_everywhere(unit: &Unit, error: &FrameError) {
             ],
         };
         let before = visible(&mut b);
-        let frames = stranger.sync(kind, &messages);
+        let frames = scripted.sync(kind, &messages);
         let outcome = frames
             .iter()
-            .try_for_each(|frame| stranger.say(&mut b, frame));
+            .try_for_each(|frame| scripted.send(&mut b, frame));
         assert_eq!(outcome.as_ref(), Err(error), "kind {kind}");
         assert_eq!(visible(&mut b), before);
     }
@@ -530,36 +530,36 @@ fn refused_everywhere(unit: &Unit, error: &FrameError) {
 #[test]
 fn atomic_groups_that_can_not_be_true_are_refused() {
     let own = FrameError::Untrue("a transaction of this replica that it never made");
-    refused_everywhere(&group("b", (1, 2), &[&[b"k"], &[b"l"]]), &own);
-    refused_everywhere(&group("b", (8, 9), &[&[b"k"], &[b"l"]]), &own);
+    assert_rejected_in_every_sync(&group("b", (1, 2), &[&[b"k"], &[b"l"]]), &own);
+    assert_rejected_in_every_sync(&group("b", (8, 9), &[&[b"k"], &[b"l"]]), &own);
     let key = FrameError::Untrue("a path without a proper key");
     let long = [b'k'; MAX_KEY + 1];
-    refused_everywhere(&group("a", (1, 2), &[&[b""], &[b"l"]]), &key);
-    refused_everywhere(&group("a", (1, 2), &[&[b"j"], &[&long]]), &key);
+    assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b""], &[b"l"]]), &key);
+    assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b"j"], &[&long]]), &key);
     let shape = FrameError::Untrue("a path without a proper shape");
-    refused_everywhere(&group("a", (1, 2), &[&[b"k", b"<"], &[b"l"]]), &shape);
+    assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b"k", b"<"], &[b"l"]]), &shape);
 }
 
 #[test]
 fn an_atomic_group_claims_no_event() {
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let before = b.state().context().clone();
     let unit = group("a", (1, 9), &[&[b"k"], &[b"l"]]);
     let end = craft::end(&VersionVector::new(), &before);
-    for frame in stranger.sync(SYNC, &[craft::unit(&unit), end]) {
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+    for frame in scripted.sync(SYNC, &[craft::unit(&unit), end]) {
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
     assert_eq!(*b.state().context(), before);
     assert_eq!(b.status().transactions, 1);
     let later = Time::ZERO + Duration::from_secs(60);
     b.handle_timeout(later);
     assert_eq!(b.status().transactions, 1, "its events have not come");
-    assert_sound(&mut b);
+    assert_invariants(&mut b);
 }
 
 #[test]
 fn more_atomic_groups_than_a_sound_peer_has_are_refused() {
-    let (mut b, mut stranger) = scene();
+    let (mut b, mut scripted) = setup();
     let most = 4 * MAX_TRANSACTIONS as u64;
     let end = craft::end(&VersionVector::new(), b.state().context());
     let events: Vec<u64> = (1..=most).collect();
@@ -571,13 +571,13 @@ fn more_atomic_groups_than_a_sound_peer_has_are_refused() {
         craft::unit(&unit)
     });
     let messages: Vec<Vec<u8>> = units.chain([end.clone()]).collect();
-    for frame in stranger.sync(SYNC, &messages) {
-        assert_eq!(stranger.say(&mut b, &frame), Ok(()));
+    for frame in scripted.sync(SYNC, &messages) {
+        assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     }
     assert_eq!(b.status().transactions as u64, most);
     let one = group("a", (2 * most + 2, 2 * most + 3), &[&[b"k"], &[b"l"]]);
-    let frames = stranger.sync(SYNC, &[craft::unit(&one), end]);
-    let refused = stranger.say(&mut b, &frames[0]);
+    let frames = scripted.sync(SYNC, &[craft::unit(&one), end]);
+    let refused = scripted.send(&mut b, &frames[0]);
     assert_eq!(refused, Err(FrameError::Limit("transactions")));
     assert_eq!(b.status().transactions as u64, most);
 }

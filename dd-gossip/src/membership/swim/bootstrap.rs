@@ -7,15 +7,15 @@ use super::Swim;
 use crate::Time;
 #[cfg(doc)]
 use crate::membership::SwimTiming;
-use crate::membership::roster::{Entry, Gone};
+use crate::membership::roster::{Departure, Entry};
 use crate::membership::{Member, MemberState};
 
 /// How long to wait before bootstrapping once all expected nodes have met. One of them may be just
 /// about to discover an existing cluster.
-const ALL_MET: Duration = Duration::from_secs(1);
+const ALL_PRESENT_DELAY: Duration = Duration::from_secs(1);
 /// How long to wait before bootstrapping if only a majority has met. The missing nodes may belong
 /// to an existing cluster and be slow to respond.
-const MOST_MET: Duration = Duration::from_secs(10);
+const MAJORITY_PRESENT_DELAY: Duration = Duration::from_secs(10);
 
 impl Swim {
     /// Sets the expected cluster size, which must be the same on all nodes. This enables automatic
@@ -47,16 +47,20 @@ impl Swim {
     }
 
     /// Returns when this node will bootstrap the cluster if nothing changes.
-    pub(super) fn begins_at(&self) -> Option<Time> {
-        let looks = !self.joined && !self.left && !self.only_joins;
-        let nodes = self.nodes.filter(|_| looks)?;
-        let mut met = self.states.iter().filter(|(.., state)| state.is_alive());
-        let first = met.next().map(|(node, ..)| node);
-        let met = met.count() + 1;
-        let wait = if met >= nodes { ALL_MET } else { MOST_MET };
-        let begins = first == Some(&self.own) && 2 * met > nodes;
-        let since = self.met_since.map(|since| since + wait);
-        begins.then(|| since.unwrap_or(Time::ZERO))
+    pub(super) fn bootstrap_at(&self) -> Option<Time> {
+        let is_searching = !self.joined && !self.left && !self.only_joins;
+        let nodes = self.nodes.filter(|_| is_searching)?;
+        let mut present = self.states.iter().filter(|(.., state)| state.is_alive());
+        let first = present.next().map(|(node, ..)| node);
+        let present = present.count() + 1;
+        let wait = if present >= nodes {
+            ALL_PRESENT_DELAY
+        } else {
+            MAJORITY_PRESENT_DELAY
+        };
+        let bootstraps = first == Some(&self.local) && 2 * present > nodes;
+        let since = self.stable_since.map(|since| since + wait);
+        bootstraps.then(|| since.unwrap_or(Time::ZERO))
     }
 
     /// Restores the member list from an earlier run. This node counts as joined, and the other
@@ -65,11 +69,11 @@ impl Swim {
     /// Call it immediately after [`new`](Self::new).
     #[must_use]
     pub fn resume(mut self, members: &[Member]) -> Self {
-        for member in members.iter().filter(|member| member.node != self.own) {
+        for member in members.iter().filter(|member| member.node != self.local) {
             let gone = match member.state {
-                MemberState::Removed if member.may_return => Some(Gone::Removed),
+                MemberState::Removed if member.may_return => Some(Departure::Removed),
                 // `Left` has the lowest rank, so a peer's record of the removal will override it.
-                MemberState::Left | MemberState::Removed => Some(Gone::Left),
+                MemberState::Left | MemberState::Removed => Some(Departure::Left),
                 MemberState::Up | MemberState::Suspect | MemberState::Down => None,
             };
             let (generation, address) = (member.generation, member.address.clone());

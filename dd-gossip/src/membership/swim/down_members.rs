@@ -15,18 +15,18 @@ use crdt_core::holds;
 use super::Swim;
 #[cfg(doc)]
 use crate::membership::Member;
-use crate::membership::roster::{Entry, Gone};
+use crate::membership::roster::{Departure, Entry};
 use crate::{NodeId, Time};
 
 /// How long a node must run before it can replace another, in multiples of [`SwimTiming::suspect`]
 /// (one minute by default). A node that fails to start, or is in a crash loop, replaces no member.
 ///
 /// [`SwimTiming::suspect`]: crate::SwimTiming::suspect
-const STEADY: u32 = 12;
+const MIN_UPTIME_FACTOR: u32 = 12;
 
 /// When a member went down, and when that was last logged.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Silence {
+pub(super) struct Downtime {
     pub(super) since: Time,
     pub(super) logged: Time,
 }
@@ -38,7 +38,7 @@ impl Swim {
     /// by the side that has a majority, or exactly half including the first member by name.
     pub(super) fn replaced(&self) -> Vec<(Time, NodeId)> {
         // Fast path: this runs for every packet, and usually no member is down.
-        if self.silent.is_empty() {
+        if self.down_members.is_empty() {
             return Vec::new();
         }
         let members = || self.states.iter().filter(|(.., state)| state.is_member());
@@ -50,7 +50,7 @@ impl Swim {
             return Vec::new();
         }
         // The monotonic clock starts at zero when this process starts.
-        let since = |node: &NodeId| match *node == self.own {
+        let since = |node: &NodeId| match *node == self.local {
             true => Some(Time::ZERO),
             false => self.connected_since.get(node).copied(),
         };
@@ -59,39 +59,40 @@ impl Swim {
         since.sort_unstable();
         let last = since.get(nodes.map_or(0, |nodes| nodes - 1));
         let Some(last) = last else { return Vec::new() };
-        let taken_at = match holds!("replacement-needs-uptime") {
-            true => *last + self.timing.suspect * STEADY,
+        let earliest = match holds!("replacement-needs-uptime") {
+            true => *last + self.timing.suspect * MIN_UPTIME_FACTOR,
             false => Time::ZERO,
         };
         let all = members().count();
         let first = members().map(|(node, ..)| node).min();
-        let has_first = first.is_some_and(|first| !self.silent.contains_key(first));
+        let has_first = first.is_some_and(|first| !self.down_members.contains_key(first));
         // New nodes may have joined the minority side of a partition, so count only the nodes that
         // were members when this one disconnected.
-        let most = |node: &&NodeId| {
-            self.before.get(*node).is_some_and(|before| {
+        let majority_remains = |node: &&NodeId| {
+            self.members_at_disconnect.get(*node).is_some_and(|before| {
                 // Check connections, because an unresponsive node still looks up for a while.
-                let here = |node: &&NodeId| **node == self.own || self.connected.contains(*node);
-                2 * before.iter().filter(here).count() > before.len()
+                let is_connected =
+                    |node: &&NodeId| **node == self.local || self.connected.contains(*node);
+                2 * before.iter().filter(is_connected).count() > before.len()
             })
         };
-        let silent = self.silent.keys().filter(most);
-        let silent = silent.filter(|node| !self.surplus.exempt.contains(*node));
-        let silent = silent.filter(|_| 2 * up > all || 2 * up == all && has_first);
+        let down_members = self.down_members.keys().filter(majority_remains);
+        let down_members = down_members.filter(|node| !self.surplus.exempt.contains(*node));
+        let down_members = down_members.filter(|_| 2 * up > all || 2 * up == all && has_first);
         let replaced_at =
-            |node: &NodeId| Some((self.replaced_at(node)?.max(taken_at), node.clone()));
-        silent.filter_map(replaced_at).collect()
+            |node: &NodeId| Some((self.replaced_at(node)?.max(earliest), node.clone()));
+        down_members.filter_map(replaced_at).collect()
     }
 
     /// Periodically logs members that have been down for a long time, so that an operator can
     /// decide whether to remove them.
-    pub(super) fn log_silent(&mut self, now: Time) {
-        for (member, silence) in &mut self.silent {
-            if now.since(silence.logged) < self.timing.remove_after {
+    pub(super) fn log_down_members(&mut self, now: Time) {
+        for (member, downtime) in &mut self.down_members {
+            if now.since(downtime.logged) < self.timing.remove_after {
                 continue;
             }
-            silence.logged = now;
-            let (node, hours) = (&self.own, now.since(silence.since).as_secs() / 3600);
+            downtime.logged = now;
+            let (node, hours) = (&self.local, now.since(downtime.since).as_secs() / 3600);
             tracing::warn!(%node, %member, hours, "member has been down for a long time but stays in the cluster, because it may \
                  only be partitioned; its writes will be merged when it returns. Remove it if it \
                  is permanently gone: contexts and tombstones grow until then");
@@ -99,10 +100,10 @@ impl Swim {
     }
 
     /// Stops waiting for the writes of members that were removed at or before `then`.
-    pub(super) fn give_up(&mut self, then: Time, now: Time) {
-        for (node, entry) in self.roster.not_returned(then) {
-            let gone = Some(Gone::GivenUp);
-            self.learn(now, &node, Entry { gone, ..entry }, None);
+    pub(super) fn abandon_removed(&mut self, then: Time, now: Time) {
+        for (node, entry) in self.roster.awaited_since(then) {
+            let gone = Some(Departure::Abandoned);
+            self.merge_entry(now, &node, Entry { gone, ..entry }, None);
         }
     }
 }
@@ -123,11 +124,11 @@ mod tests {
             swim.handle_message(
                 Time::ZERO,
                 &reader,
-                &[crate::membership::reader_slots::LOOKS],
+                &[crate::membership::reader_slots::SOURCE_REQUEST],
             )
             .unwrap();
             swim.handle_disconnected(Time::ZERO, &reader);
         }
-        assert!(swim.before.is_empty());
+        assert!(swim.members_at_disconnect.is_empty());
     }
 }

@@ -8,40 +8,40 @@ use crdt_core::holds;
 
 use super::{PACKET, Swim};
 use crate::membership::MemberState;
-use crate::membership::reader_slots::LOOKS;
+use crate::membership::reader_slots::SOURCE_REQUEST;
 use crate::membership::region_message::{self, REGION};
 use crate::{FrameError, NodeId, Region, Time};
 
 /// How long it can take for all members of a partitioned region to be declared down, in suspicion
 /// timeouts.
-const SILENCES: u32 = 6;
+const REGION_TIMEOUT_FACTOR: u32 = 6;
 
 impl Swim {
     /// Sets this node's region. Call it immediately after [`new`](Self::new).
     #[must_use]
     pub fn in_region(mut self, region: Option<Region>) -> Self {
         match region {
-            Some(region) => drop(self.regions.insert(self.own.clone(), region)),
-            None => drop(self.regions.remove(&self.own)),
+            Some(region) => drop(self.regions.insert(self.local.clone(), region)),
+            None => drop(self.regions.remove(&self.local)),
         }
         self
     }
 
     /// Sends our region to a newly connected node as the first message, and expects the same from
     /// it.
-    pub(super) fn tell_region(&mut self, to: &NodeId) {
-        self.untold.insert(to.clone());
-        if let Some(region) = self.regions.get(&self.own) {
+    pub(super) fn send_region(&mut self, to: &NodeId) {
+        self.region_pending.insert(to.clone());
+        if let Some(region) = self.regions.get(&self.local) {
             self.messages.push_back(region_message::message(to, region));
         }
     }
 
     /// Forgets the region of `from` if its first reliable message is not a region announcement.
     /// Lossy messages don't count, because they can overtake the announcement.
-    pub(super) fn note_told(&mut self, from: &NodeId, message: &[u8]) {
+    pub(super) fn check_region_announced(&mut self, from: &NodeId, message: &[u8]) {
         let kind = message.first().copied();
-        let tells = kind.filter(|kind| ![PACKET, LOOKS].contains(kind));
-        if tells.is_some_and(|kind| self.untold.remove(from) && kind != REGION)
+        let reliable = kind.filter(|kind| ![PACKET, SOURCE_REQUEST].contains(kind));
+        if reliable.is_some_and(|kind| self.region_pending.remove(from) && kind != REGION)
             && self.regions.remove(from).is_some()
         {
             self.version += 1;
@@ -50,8 +50,8 @@ impl Swim {
 
     pub(super) fn handle_region(&mut self, from: &NodeId, name: &[u8]) -> Result<(), FrameError> {
         let region = region_message::read(name)?;
-        let former = self.regions.insert(from.clone(), region.clone());
-        self.version += u64::from(former != Some(region));
+        let previous = self.regions.insert(from.clone(), region.clone());
+        self.version += u64::from(previous != Some(region));
         Ok(())
     }
 
@@ -60,7 +60,7 @@ impl Swim {
     /// If it has a region, this allows time for the rest of the region to be declared down too.
     /// Returns `None` if the whole region is down.
     pub(super) fn replaced_at(&self, node: &NodeId) -> Option<Time> {
-        let since = self.silent.get(node)?.since;
+        let since = self.down_members.get(node)?.since;
         // Without the delay, a fully partitioned region would lose its members one by one.
         let Some(region) = self
             .regions
@@ -69,10 +69,10 @@ impl Swim {
         else {
             return Some(since);
         };
-        let answers = |(node, _, state): &(NodeId, u64, MemberState)| {
+        let is_alive_in_region = |(node, _, state): &(NodeId, u64, MemberState)| {
             state.is_alive() && self.regions.get(node) == Some(region)
         };
-        let is_any = self.states.iter().any(answers);
-        is_any.then(|| since + self.timing.suspect * SILENCES)
+        let is_any = self.states.iter().any(is_alive_in_region);
+        is_any.then(|| since + self.timing.suspect * REGION_TIMEOUT_FACTOR)
     }
 }

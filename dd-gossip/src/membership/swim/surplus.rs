@@ -11,7 +11,7 @@ use crate::{NodeId, Time};
 
 /// How long a surplus must last, in suspicion timeouts (15 s by default). A crashed member still
 /// looks up for a few seconds after its replacement has joined, and that must not count.
-const MIN_SURPLUS: u32 = 3;
+const MIN_SURPLUS_FACTOR: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
@@ -23,10 +23,10 @@ pub(super) struct Surplus {
 
 impl Swim {
     /// Updates the exempt members after the member states have changed.
-    pub(super) fn note_surplus(&mut self, now: Time) {
+    pub(super) fn update_surplus(&mut self, now: Time) {
         let Some(nodes) = self.nodes else { return };
         let Surplus { since, exempt } = &mut self.surplus;
-        let minimum = self.timing.suspect * MIN_SURPLUS;
+        let minimum = self.timing.suspect * MIN_SURPLUS_FACTOR;
         let lasted = since.iter().filter(|(_, at)| now.since(**at) >= minimum);
         exempt.extend(lasted.map(|(node, _)| node.clone()));
 

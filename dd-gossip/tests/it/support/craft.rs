@@ -20,8 +20,8 @@ pub(crate) const DATA: u8 = 5;
 pub(crate) const ACK: u8 = 6;
 pub(crate) const QUERY: u8 = 7;
 pub(crate) const ANSWER: u8 = 8;
-pub(crate) const SEAL_ASK: u8 = 10;
-pub(crate) const SEAL_ANSWER: u8 = 11;
+pub(crate) const SEAL_REQUEST: u8 = 10;
+pub(crate) const SEAL_RESPONSE: u8 = 11;
 pub(crate) const DIFFERS: u8 = 12;
 pub(crate) const FEATURES: u8 = 13;
 pub(crate) const CONFIRM: u8 = 17;
@@ -35,9 +35,9 @@ pub(crate) const PUSH: u8 = 1;
 pub(crate) const COMPARISON: u8 = 2;
 pub(crate) const ENDS_MESSAGE: u8 = 4;
 /// Flags a complete message interleaved with the chunks of another.
-pub(crate) const ASIDE: u8 = 16;
+pub(crate) const INTERLEAVED: u8 = 16;
 /// Flags the end of a sync, which is always also the end of a message.
-pub(crate) const ENDS_SESSION: u8 = 8 | ENDS_MESSAGE;
+pub(crate) const ENDS_SYNC: u8 = 8 | ENDS_MESSAGE;
 
 pub(crate) fn frame(kind: u8, body: &[u8]) -> Bytes {
     let mut w = Writer::new();
@@ -236,40 +236,40 @@ pub(crate) fn removal(path: &Path, dot: Dot, seen: Context) -> Unit {
 }
 
 /// A scripted peer that has completed the handshake with a replica and can send it any frame.
-pub(crate) struct Stranger {
+pub(crate) struct ScriptedPeer {
     pub(crate) node: NodeId,
     pub(crate) replica: ReplicaId,
     bind: u64,
     syncs: u64,
 }
 
-impl Stranger {
+impl ScriptedPeer {
     /// Connects to the replica `at`, whose nonce is `nonce`, and performs the handshake.
-    pub(crate) fn meet(name: &str, at: &mut Replica, nonce: u64) -> Self {
-        Self::meet_as(name, replica_id(name), at, nonce)
+    pub(crate) fn connect(name: &str, at: &mut Replica, nonce: u64) -> Self {
+        Self::connect_as(name, replica_id(name), at, nonce)
     }
 
-    pub(crate) fn meet_as(name: &str, replica: ReplicaId, at: &mut Replica, nonce: u64) -> Self {
+    pub(crate) fn connect_as(name: &str, replica: ReplicaId, at: &mut Replica, nonce: u64) -> Self {
         let own = 76 + replica.incarnation();
-        let stranger = Self {
+        let scripted = Self {
             node: node(name),
             replica,
             bind: binding(own, nonce),
             syncs: 0,
         };
-        at.handle_connected(Time::ZERO, &stranger.node);
-        let hello = hello(own, stranger.replica, true);
-        assert_eq!(stranger.say(at, &hello), Ok(()));
-        while at.poll_transmit(Time::ZERO, &stranger.node).is_some() {}
-        stranger
+        at.handle_connected(Time::ZERO, &scripted.node);
+        let hello = hello(own, scripted.replica, true);
+        assert_eq!(scripted.send(at, &hello), Ok(()));
+        while at.poll_transmit(Time::ZERO, &scripted.node).is_some() {}
+        scripted
     }
 
-    pub(crate) fn say(&self, to: &mut Replica, frame: &Bytes) -> Result<(), FrameError> {
+    pub(crate) fn send(&self, to: &mut Replica, frame: &Bytes) -> Result<(), FrameError> {
         to.handle_frame(Time::ZERO, &self.node, frame)
     }
 
     /// Drains the frames that the replica has ready for this peer.
-    pub(crate) fn hear(&self, from: &mut Replica) -> Vec<Bytes> {
+    pub(crate) fn receive(&self, from: &mut Replica) -> Vec<Bytes> {
         let mut heard = Vec::new();
         while let Some(frame) = from.poll_transmit(Time::ZERO, &self.node) {
             heard.push(frame);
@@ -292,16 +292,16 @@ impl Stranger {
     }
 
     /// Builds a request for digests of the events seen from the incarnations in `last`.
-    pub(crate) fn seal_question(&self, number: u64, last: &[ReplicaId]) -> Bytes {
+    pub(crate) fn seal_request(&self, number: u64, last: &[ReplicaId]) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
         w.count(last.len());
         last.iter().for_each(|replica| w.raw(&replica.to_bytes()));
-        self.bound(SEAL_ASK, &w.finish())
+        self.bound(SEAL_REQUEST, &w.finish())
     }
 
     /// Builds a response to a seal request.
-    pub(crate) fn seal_answer(&self, number: u64, digests: &[Option<u64>]) -> Bytes {
+    pub(crate) fn seal_response(&self, number: u64, digests: &[Option<u64>]) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
         w.count(digests.len());
@@ -314,7 +314,7 @@ impl Stranger {
                     .map_or(&[], |d| &d[..]),
             );
         }
-        self.bound(SEAL_ANSWER, &w.finish())
+        self.bound(SEAL_RESPONSE, &w.finish())
     }
 
     /// Builds a response that reports which queried ranges differ.
@@ -349,7 +349,7 @@ impl Stranger {
     }
 
     /// Builds a query for the replica's context.
-    pub(crate) fn question(&self, number: u64, context: &Context) -> Bytes {
+    pub(crate) fn query(&self, number: u64, context: &Context) -> Bytes {
         let mut w = Writer::new();
         w.varint(number);
         w.raw(&context_hash(context).to_be_bytes());
@@ -380,11 +380,7 @@ impl Stranger {
         self.syncs += 1;
         let last = messages.len() - 1;
         let frames = messages.iter().enumerate().map(|(at, message)| {
-            let ends = if at == last {
-                ENDS_SESSION
-            } else {
-                ENDS_MESSAGE
-            };
+            let ends = if at == last { ENDS_SYNC } else { ENDS_MESSAGE };
             self.data(self.syncs, at as u64, kind | ends, message)
         });
         frames.collect()
@@ -394,7 +390,7 @@ impl Stranger {
     pub(crate) fn agree_on(&self, to: &mut Replica, context: &Context) {
         let fingerprint = to.status().fingerprint as u64;
         let digest = self.digest(context, fingerprint);
-        assert_eq!(self.say(to, &digest), Ok(()));
+        assert_eq!(self.send(to, &digest), Ok(()));
         assert_eq!(to.status().context, *context, "they have seen the same");
     }
 }

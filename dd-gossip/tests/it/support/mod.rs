@@ -88,7 +88,7 @@ pub(crate) fn visible(replica: &mut Replica) -> Visible {
 
 /// Asserts the invariants that always hold for a replica: derived state matches the store, the
 /// context contains every live dot, and no dot is live at two leaves.
-pub(crate) fn assert_sound(replica: &mut Replica) {
+pub(crate) fn assert_invariants(replica: &mut Replica) {
     let status = replica.status();
     let state = replica.state();
     assert_eq!(

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use crdt_core::Crdt;
 use dd_gossip::{Config, NodeId, Replica, Time};
 
-use super::{assert_sound, config, node, write};
+use super::{assert_invariants, config, node, write};
 
 /// A delivered frame.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,7 +83,7 @@ impl Net {
     }
 
     /// Replaces the replica of the same name but keeps its connections, as a reset does.
-    pub(crate) fn make_anew(&mut self, replica: Replica) {
+    pub(crate) fn reset_to(&mut self, replica: Replica) {
         let (name, now) = (replica.node().clone(), self.now);
         self.replicas.insert(name.clone(), replica);
         for (_, to) in self.links.iter().filter(|(from, _)| *from == name) {
@@ -121,7 +121,7 @@ impl Net {
     }
 
     /// Pauses sending from `from` to `to` until [`release`](Self::release) is called.
-    pub(crate) fn hold_up(&mut self, from: &str, to: &str) {
+    pub(crate) fn pause_link(&mut self, from: &str, to: &str) {
         self.held_up.insert((node(from), node(to)));
     }
 
@@ -149,7 +149,7 @@ impl Net {
     }
 
     /// Delivers one frame on the next link that has any. Returns `None` if there is none.
-    pub(crate) fn carry_one(&mut self) -> Option<Sent> {
+    pub(crate) fn deliver_one(&mut self) -> Option<Sent> {
         let open: Vec<_> = self.links.difference(&self.held_up).cloned().collect();
         let next = open.partition_point(|link| self.last.as_ref() >= Some(link));
         for (from, to) in open[next..].iter().chain(&open[..next]) {
@@ -165,7 +165,7 @@ impl Net {
     /// Delivers frames until none are left, without advancing time.
     pub(crate) fn settle(&mut self) {
         for _ in 0..1_000_000 {
-            if self.carry_one().is_none() {
+            if self.deliver_one().is_none() {
                 return;
             }
         }
@@ -208,7 +208,7 @@ impl Net {
     pub(crate) fn assert_equal(&mut self) {
         let mut first: Option<(NodeId, _, _)> = None;
         for (name, replica) in &mut self.replicas {
-            assert_sound(replica);
+            assert_invariants(replica);
             let status = replica.status();
             let state = replica.state();
             let found = (status.context, status.fingerprint);

@@ -43,7 +43,7 @@ impl Recording {
     }
 
     /// Delivers `frame` to `to` in place of the `n`-th recorded frame.
-    pub(crate) fn hand(
+    pub(crate) fn deliver(
         &self,
         to: &mut Replica,
         n: usize,
