@@ -237,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_that_never_come_or_come_all_the_time_are_refused() {
+    fn invalid_intervals_are_rejected() {
         let defaults = Timing::default();
         assert_eq!(defaults.validate(), Ok(()));
         let fields: [fn(&mut Timing) -> &mut Duration; 10] = [

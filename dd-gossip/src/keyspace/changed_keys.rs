@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_counted_for_each_key_however_they_come() {
+    fn changes_are_counted_per_key() {
         let mut changes = Changes::default();
         assert!(changes.is_empty());
         // Far more changes than the buffer holds, but only a few distinct keys.
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_all_are_said_to_have_changed_until_that_was_asked() {
+    fn overflow_reports_all_keys_until_taken() {
         let mut changes = Changes::default();
         (0..=MAX_CHANGED).for_each(|n| changes.record(key(n)));
         changes.record(key(0));

@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_cover_a_range_and_equal_prints_mean_the_same() {
+    fn subranges_cover_the_range_and_fingerprints_match_only_if_equal() {
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
             let share = [3, 50, 97][rng.below(3)];
@@ -460,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_differs_in_an_event_or_two_says_which_and_one_that_differs_in_more_does_not() {
+    fn diff_identifies_up_to_two_differing_events() {
         let (mut one, mut two, mut more) = (0, 0, 0);
         for seed in 0..2_000 {
             let mut rng = Rng::new(seed);
@@ -552,7 +552,7 @@ mod tests {
     /// The hash of a cut can equal the hash of a valid sequence number, and for a sealed origin
     /// every sequence number counts as seen.
     #[test]
-    fn a_cut_that_is_not_known_is_no_event_that_is_dead_here() {
+    fn unknown_cut_is_not_mistaken_for_a_dead_event() {
         let replica = ReplicaId::new(1, 7);
         let is_number = |(seq, cut): &(u64, u64)| unmix(mix(mix(*seq) ^ cut)) <= crdt_core::MAX_SEQ;
         let pairs = (1..5_000u64).map(|seq| (seq, seq - 1));
@@ -576,7 +576,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_of_numbers_can_be_undone() {
+    fn sequence_number_hashes_are_invertible() {
         for n in (0..64)
             .map(|bit| 1 << bit)
             .chain(0..1_000)
@@ -590,7 +590,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_of_many_ranges_are_those_of_their_events() {
+    fn summing_by_range_equals_summing_by_event() {
         let replica = ReplicaId::new(1, 7);
         for seed in 0..200 {
             let mut rng = Rng::new(seed);
@@ -619,7 +619,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_changes_a_print() {
+    fn a_cut_changes_the_fingerprint() {
         let dot = Dot::new(ReplicaId::new(1, 7), 9);
         let mut seen = Context::new();
         seen.insert_range(dot.replica, 1, 9);
@@ -631,7 +631,7 @@ mod tests {
     }
 
     #[test]
-    fn the_weight_is_that_of_what_is_rarer_and_of_nothing_for_who_has_nothing() {
+    fn weight_counts_runs_of_origins_that_the_peer_knows() {
         let dots = (1..=1000).filter(|seq| seq % 100 != 0);
         let dots = dots.map(|seq| (Dot::new(ReplicaId::new(1, 7), seq), 0));
         let index = build_index(&dots.collect());
@@ -642,7 +642,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_read_back_and_nothing_else_is() {
+    fn ranges_round_trip_and_only_canonical_encodings_decode() {
         for seed in 0..50 {
             let mut rng = Rng::new(seed);
             let (index, seen) = (build_index(&random_events(&mut rng, 50)), seen(&mut rng));

@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_are_shown_what_was_before_a_long_step_and_no_longer() {
+    fn stale_view_is_available_only_during_a_long_step() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
         let mut keys = KeySpace::restore(DotStore::new(), hashes);
         let [key, shape] = [Name::from("set"), Name::from("or_set<u64>")];
@@ -430,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn of_long_steps_one_within_the_other_readers_see_nothing_but_what_was_before_all() {
+    fn nested_long_steps_keep_the_outermost_view() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
         let mut keys = KeySpace::restore(DotStore::new(), hashes);
         let flush = keys.show();
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_that_comes_in_is_long_if_what_it_removes_is_large() {
+    fn applying_a_large_removal_publishes_a_stale_view() {
         let hashes = Hashes::new(&"shop".parse().unwrap());
         for (elements, shown) in [(LONG_STEP_EVENTS - 1, 0), (LONG_STEP_EVENTS, 1)] {
             let mut keys = KeySpace::restore(DotStore::new(), hashes);

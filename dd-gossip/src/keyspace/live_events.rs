@@ -183,7 +183,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn sums_and_places_are_those_of_the_events_one_by_one() {
+    fn prefix_sums_and_lookups_match_a_linear_scan() {
         for len in [
             0,
             1,

@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_reads_a_view_last_does_not_free_it() {
+    fn retired_views_are_freed_by_sweep_and_not_by_readers() {
         let (stale_views, store) = (StaleViews::default(), DotStore::new());
         let shown = stale_views.show(&store, Moment::default());
         let read = [stale_views.view().unwrap(), stale_views.view().unwrap()];
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn medium_messages_are_shown_for_a_while_after_a_reader_asked() {
+    fn medium_messages_publish_views_only_after_a_reader_asked() {
         let stale_views = StaleViews::default();
         let wanted =
             || [MEDIUM_MESSAGE, LARGE, LARGE + 1].map(|bytes| stale_views.is_wanted(bytes));

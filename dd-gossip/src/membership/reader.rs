@@ -466,7 +466,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_knows_no_readers_is_left() {
+    fn node_without_read_replica_support_is_disconnected() {
         let (mut reader, mut now) = (reader("r"), Time::ZERO);
         reader.handle_connected(now, &node("old"));
         while now < Time::ZERO + SILENCE_TIMEOUT {
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_fed_by_a_node_without_a_store_that_has_caught_up() {
+    fn only_caught_up_nodes_serve_read_replicas() {
         let member = Swim::new(node("m"), "m".to_owned(), 1, true, SwimTiming::default(), 1);
         let mut nodes = Nodes::new();
         nodes.insert(node("m"), Box::new(member));
@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_changes_to_a_source_of_its_region() {
+    fn read_replica_switches_to_a_source_in_its_region() {
         let region = |name: &str| name.parse().ok();
         let member = |name: &str, of| {
             let timing = SwimTiming::default();

@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_feeds_so_many_readers_and_names_others() {
+    fn full_node_rejects_read_replicas_and_suggests_alternatives() {
         let (mut slots, now) = (ReaderSlots::default(), Time::ZERO);
         for n in 0..MAX_READERS {
             assert_eq!(slots.acquire(now, &node(n), b"10.0.0.1:1"), Ok(true));
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_are_read_as_they_were_written_and_bounded() {
+    fn reports_round_trip_and_are_bounded() {
         let mut served: Served = (0..MAX_READERS).map(|n| (node(n), "a:1".into())).collect();
         let read = |served: &Served| decode_report(&encode_report(&node(99), served)[1..]);
         assert_eq!(read(&served), Ok((node(99), served.clone())));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_as_they_were_written() {
+    fn source_responses_round_trip_and_are_bounded() {
         let others = (0..=MAX_ALTERNATIVES).map(|n| (node(n), "a".repeat(MAX_ADDRESS)));
         let mut response = SourceResponse {
             accepted: true,

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_in_which_entries_come_does_not_matter() {
+    fn roster_join_is_order_independent() {
         let node: NodeId = "a".parse().unwrap();
         let entries = [
             entry(1, None),
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn gone_members_are_remembered_up_to_a_limit_and_for_a_time() {
+    fn departed_members_are_bounded_by_count_and_age() {
         let mut roster = Roster::default();
         for n in 0..=MAX_GONE {
             let node = format!("n{n}").parse().unwrap();
@@ -335,7 +335,7 @@ mod tests {
 
     /// The first release encodes `removed` without saying whether the node may return.
     #[test]
-    fn who_is_removed_by_the_first_release_may_return() {
+    fn member_removed_by_the_first_release_may_return() {
         let updates = |gone, is_alive| RosterUpdate {
             node: "a".parse().unwrap(),
             entry: entry(1, gone),

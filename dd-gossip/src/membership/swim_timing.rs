@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_that_membership_can_not_work_with_are_refused() {
+    fn invalid_timings_are_rejected() {
         let defaults = SwimTiming::default();
         assert_eq!(defaults.validate(), Ok(()));
         let millis = Duration::from_millis;

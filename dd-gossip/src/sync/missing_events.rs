@@ -552,7 +552,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_looks_at_so_many_events_at_one_time_and_finds_what_is_behind_them() {
+    fn walk_resumes_after_exhausting_its_budget() {
         let events = 6 * MAX_VISITED as u64;
         let (snapshot, peer) = all_but_the_last(events);
         let last = Dot::new(ReplicaId::new(1, 1), events);
@@ -574,7 +574,7 @@ mod tests {
     }
 
     #[test]
-    fn a_comparison_goes_on_behind_tombstones_that_the_peer_has() {
+    fn reconciliation_skips_tombstones_that_the_peer_has() {
         let cluster = "shop".parse().unwrap();
         let mut keys = KeySpace::restore(DotStore::new(), Hashes::new(&cluster));
         let local = ReplicaId::new(1, 1);

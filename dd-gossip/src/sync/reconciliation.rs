@@ -160,7 +160,7 @@ mod tests {
     use crdt_core::{Dot, ReplicaId};
 
     #[test]
-    fn questions_of_many_ranges_ascend_and_end_in_all_being_stated() {
+    fn large_requests_stay_sorted_and_the_reconciliation_ends() {
         let (replica, mut seen) = (ReplicaId::new(1, 1), Context::new());
         let dots = (1..=700_000).map(|n| (Dot::new(replica, 2 * n), 0));
         let index = live(&dots.collect());

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_statement_fit_a_frame_each_and_are_the_context_together() {
+    fn chunks_fit_in_frames_and_add_up_to_the_context() {
         for (origins, ranges, step) in [
             (1, 100, 2),
             (3, 40_000, 9),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_has_a_most_of_frames_and_says_nothing_that_is_not_so() {
+    fn oversized_context_is_truncated_to_a_subset() {
         let context = sparse(60, 60_000, 1_000);
         let parts = parts(&context, &Context::new());
         assert_eq!(parts.len(), MAX_STATEMENT);

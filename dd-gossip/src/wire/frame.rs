@@ -667,7 +667,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_is_read_whatever_version_asks() {
+    fn want_frames_of_all_versions_decode() {
         let asks: [(&[u8], Ask); 6] = [
             (&[0], Ask::Nothing),
             (&[1], Ask::Everything),

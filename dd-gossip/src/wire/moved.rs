@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn events_are_the_same_on_the_other_side() {
+    fn delta_round_trips() {
         let previous = context(&[
             (1, &[1, 2]),
             (2, &[1]),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_among_many_takes_a_byte() {
+    fn each_origin_takes_one_byte() {
         let all = |seq: u64| (1..=500).map(move |node| Dot::new(ReplicaId::new(node, 1), seq));
         let previous: Context = all(1).collect();
         let added: Context = all(2).collect();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_push_names_no_more_origins_than_it_may() {
+    fn number_of_origins_is_limited() {
         let read = |nodes: usize| {
             let all = |seq| (1..=nodes as u64).map(move |n| Dot::new(ReplicaId::new(n, 1), seq));
             let (previous, added): (Context, Context) = (all(1).collect(), all(2).collect());
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_sender_says_is_refused() {
+    fn invalid_deltas_are_rejected() {
         let previous = context(&[(1, &[1]), (2, &[1])]);
         let events = |steps: &[(u64, u64)], rest: Context| {
             let steps = steps.to_vec();

@@ -137,7 +137,7 @@ fn live() -> usize {
 }
 
 #[test]
-fn what_keys_took_is_given_back_when_they_are_forgotten() {
+fn memory_is_freed_after_deleted_keys_are_collected() {
     let mut three = Three::connected();
     three.churn("warm", 1_000);
     let empty = live();

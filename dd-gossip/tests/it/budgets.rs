@@ -116,7 +116,7 @@ fn three_nodes_sell_every_ticket_once() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_sells_what_it_has_and_no_more() {
+fn partitioned_node_sells_only_its_lease() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 100);
     assert_eq!(shop.buy("c", 10), 10);
@@ -132,7 +132,7 @@ fn a_node_that_is_cut_off_sells_what_it_has_and_no_more() {
 }
 
 #[test]
-fn a_count_voids_what_others_have_in_hand() {
+fn a_count_voids_the_leases_of_other_nodes() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 100);
     assert_eq!(shop.buy("c", 10), 10);
@@ -150,7 +150,7 @@ fn a_count_voids_what_others_have_in_hand() {
 }
 
 #[test]
-fn each_window_has_as_many_units() {
+fn each_window_replenishes_the_limit() {
     let calls = Budget {
         key: b"calls/ann".to_vec(),
         supply: Supply::Every {
@@ -170,7 +170,7 @@ fn each_window_has_as_many_units() {
 }
 
 #[test]
-fn of_two_that_hear_only_a_third_one_gets_the_last_ticket() {
+fn only_one_of_two_indirectly_connected_nodes_gets_the_last_ticket() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 1);
     shop.net.pause_link("a", "b");
@@ -201,7 +201,7 @@ fn units_that_others_need_are_given_back() {
 }
 
 #[test]
-fn hands_that_run_low_are_left_alone_while_nobody_spends() {
+fn low_leases_are_not_topped_up_while_idle() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 60);
     for name in NAMES {
@@ -214,7 +214,7 @@ fn hands_that_run_low_are_left_alone_while_nobody_spends() {
 }
 
 #[test]
-fn a_replica_that_is_made_anew_has_nothing_in_hand() {
+fn reset_replica_loses_its_lease() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 60);
     assert_eq!(shop.buy("a", 13), 13);
@@ -229,7 +229,7 @@ fn a_replica_that_is_made_anew_has_nothing_in_hand() {
 }
 
 #[test]
-fn a_stock_has_to_be_counted_after_most_nodes_lost_their_memory() {
+fn stock_needs_a_recount_after_a_majority_loses_its_state() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 60);
     let left = |shop: &Shop| tickets().left(&shop.net["a"], shop.net.now);
@@ -247,7 +247,7 @@ fn a_stock_has_to_be_counted_after_most_nodes_lost_their_memory() {
 }
 
 #[test]
-fn the_books_wait_for_members_that_are_cut_off_and_for_removed_ones() {
+fn count_waits_for_partitioned_and_removed_members() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 60);
     shop.net.disconnect("a", "c");
@@ -271,7 +271,7 @@ fn the_books_wait_for_members_that_are_cut_off_and_for_removed_ones() {
 }
 
 #[test]
-fn a_node_that_is_cut_off_keeps_its_hand_when_a_claim_fails() {
+fn partitioned_node_keeps_its_lease_when_a_claim_fails() {
     let mut shop = Shop::new(&tickets());
     shop.count("a", 60);
     assert_eq!(shop.buy("a", 13), 13);

@@ -56,7 +56,7 @@ fn assert_large_values(net: &Net, name: &str) {
 }
 
 #[test]
-fn s22_large_values_reach_a_new_node_and_hold_no_small_ones_up() {
+fn s22_large_values_reach_a_new_node_without_delaying_small_ones() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.settle();
@@ -79,7 +79,7 @@ fn s22_large_values_reach_a_new_node_and_hold_no_small_ones_up() {
 }
 
 #[test]
-fn s23_whoever_brings_a_new_node_up_to_date_is_killed() {
+fn s23_sync_source_of_a_new_node_is_killed() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.settle();
@@ -94,7 +94,7 @@ fn s23_whoever_brings_a_new_node_up_to_date_is_killed() {
 }
 
 #[test]
-fn s25_what_the_dead_left_is_cleaned_up_while_a_member_is_away() {
+fn s25_owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     let names = ["a", "b", "c", "d"];
     let mut net = Net::mesh(&names);
     let now = net.now;

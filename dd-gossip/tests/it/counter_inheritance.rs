@@ -51,7 +51,7 @@ fn with_inheritance() -> Net {
 }
 
 #[test]
-fn a_counter_has_a_share_for_each_node_however_often_it_was_restarted() {
+fn counter_keeps_one_run_per_node_across_restarts() {
     let mut net = Net::mesh(&NAMES);
     for n in 2..=12 {
         for name in NAMES {
@@ -76,7 +76,7 @@ fn a_counter_has_a_share_for_each_node_however_often_it_was_restarted() {
 }
 
 #[test]
-fn a_node_that_is_alone_inherits_too() {
+fn single_node_inherits_its_counts() {
     let alone = &NAMES[..1];
     let mut net = Net::mesh(alone);
     count(&mut net, "a", 10);
@@ -92,7 +92,7 @@ fn a_node_that_is_alone_inherits_too() {
 
 /// The removing node has seen the previous incarnation's count, but not the inheritance.
 #[test]
-fn what_was_removed_while_it_was_taken_over_stays_removed() {
+fn removal_concurrent_with_inheritance_stays_effective() {
     for first in ["a", "b"] {
         let mut net = with_inheritance();
         net.disconnect("b", "c");
@@ -113,7 +113,7 @@ fn what_was_removed_while_it_was_taken_over_stays_removed() {
 }
 
 #[test]
-fn of_an_own_share_that_was_taken_over_too_as_much_is_removed_as_was_seen() {
+fn removal_of_an_inherited_local_run_subtracts_only_the_observed_amount() {
     let mut net = Net::mesh(&NAMES);
     count(&mut net, "c", 10);
     net.run_millis(1_000);
@@ -137,7 +137,7 @@ fn of_an_own_share_that_was_taken_over_too_as_much_is_removed_as_was_seen() {
 /// The first release with frame version 1 ignores the frame that advertises capabilities, and never
 /// sends one.
 #[test]
-fn nothing_is_taken_over_beside_a_node_that_does_not_know_of_it() {
+fn inheritance_waits_for_peers_that_lack_support() {
     let mut net = Net::mesh(&NAMES);
     count(&mut net, "c", 10);
     net.run_millis(1_000);
@@ -185,7 +185,7 @@ fn cut_off_from_data() -> Net {
 }
 
 #[test]
-fn nothing_is_taken_over_while_others_have_what_is_not_here() {
+fn inheritance_waits_for_missing_events() {
     for writes in [true, false] {
         let mut net = cut_off_from_data();
         if writes {
@@ -202,7 +202,7 @@ fn nothing_is_taken_over_while_others_have_what_is_not_here() {
 
 /// Acknowledgements overtake data from the same sender.
 #[test]
-fn a_removal_is_known_until_what_was_taken_over_without_it_has_come() {
+fn tombstone_is_kept_until_a_concurrent_inheritance_arrives() {
     let mut net = with_inheritance();
     net.pause_link("c", "a");
     net.pause_link("c", "b");
@@ -226,7 +226,7 @@ fn a_removal_is_known_until_what_was_taken_over_without_it_has_come() {
 }
 
 #[test]
-fn a_removal_by_a_node_that_was_away_for_longer_than_a_day_takes_what_it_saw() {
+fn removal_by_a_long_absent_node_subtracts_the_observed_amount() {
     let mut net = with_inheritance();
     net.disconnect("a", "b");
     net.disconnect("b", "c");
@@ -240,7 +240,7 @@ fn a_removal_by_a_node_that_was_away_for_longer_than_a_day_takes_what_it_saw() {
 
 /// The old disk has the original runs, but not the tombstone that refers to them.
 #[test]
-fn a_removal_by_a_process_from_an_older_disk_takes_what_it_saw() {
+fn removal_after_restoring_an_old_disk_subtracts_the_observed_amount() {
     let mut net = with_inheritance();
     let disk = net["b"].state();
     count(&mut net, "c", 3);

@@ -71,7 +71,7 @@ fn two_runs_of_the_same_inputs_send_the_same_frames() {
 }
 
 #[test]
-fn another_seed_spreads_the_timers_differently() {
+fn a_different_seed_changes_the_timer_jitter() {
     let (first, second) = (run(1, 1), run(1, 3));
     let times = |run: &[Sent]| run.iter().map(|sent| sent.at).collect::<Vec<_>>();
     assert_ne!(times(&first.0), times(&second.0));

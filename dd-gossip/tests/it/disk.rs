@@ -64,7 +64,7 @@ fn work(net: &mut Net, rng: &mut Rng) {
 }
 
 #[test]
-fn every_state_that_is_read_was_written_whatever_the_power_leaves() {
+fn recovery_after_power_loss_yields_a_committed_state() {
     for seed in 0..60 {
         let (mut rng, mut net) = (Rng::new(seed), Net::mesh(&["a", "b"]));
         let disk = FaultyDisk::new();
@@ -98,7 +98,7 @@ fn every_state_that_is_read_was_written_whatever_the_power_leaves() {
 }
 
 #[test]
-fn after_any_call_that_fails_the_next_commit_has_everything() {
+fn next_commit_recovers_from_any_failed_io_call() {
     let mut calls = 1;
     loop {
         let (mut rng, mut net) = (Rng::new(7), Net::mesh(&["a", "b"]));
@@ -133,7 +133,7 @@ fn after_any_call_that_fails_the_next_commit_has_everything() {
 }
 
 #[test]
-fn damaged_files_are_set_aside_and_what_is_whole_before_them_counts() {
+fn damaged_files_are_set_aside_and_their_intact_prefix_is_restored() {
     let mut net = Net::mesh(&["a", "b"]);
     let disk = FaultyDisk::new();
     let mut log = open(&disk).log;
@@ -226,7 +226,7 @@ fn files_of_format_1_are_written_and_read() {
 }
 
 #[test]
-fn files_of_others_are_left_alone() {
+fn files_of_other_nodes_are_not_modified() {
     let net = Net::mesh(&["a", "b"]);
     let disk = FaultyDisk::new();
     open(&disk).log.commit(&net["a"].disk_snapshot()).unwrap();
@@ -247,7 +247,7 @@ fn files_of_others_are_left_alone() {
 const FORMAT_2: &str = "c15c028909000000e3f0b9fe3f0effba010204746573740161c15c0289ffff";
 
 #[test]
-fn a_file_of_a_later_version_is_left_alone() {
+fn file_of_a_newer_format_is_not_modified() {
     let disk = FaultyDisk::new();
     disk.put("00000007.dd", unhex(FORMAT_2).to_vec());
     let before = disk.files();
@@ -290,7 +290,7 @@ fn a_file_with_events_that_a_seal_does_not_cover_is_kept() {
 /// Once a commit returns, its state is durable, even if writing the snapshot fails. The new file
 /// also includes removals made while the snapshot was being written.
 #[test]
-fn commits_go_on_while_a_new_base_is_written() {
+fn commits_continue_during_compaction() {
     let (mut between, mut bases) = (0, 0);
     for seed in 0..80 {
         let (mut net, mut rng) = (Net::mesh(&["a", "b"]), Rng::new(seed));
@@ -338,7 +338,7 @@ fn commits_go_on_while_a_new_base_is_written() {
 /// Covers the case in which there is nothing else to write and the file is already due for
 /// compaction.
 #[test]
-fn what_was_forgotten_is_on_disk_also_if_the_file_is_not_compacted() {
+fn tombstone_collection_is_persisted_without_compaction() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
     let mut log = open(&disk).log;
     log.compact_from(100);
@@ -395,7 +395,7 @@ fn commit(net: &mut Net, disk: &mut NodeDisk) {
 }
 
 #[test]
-fn disks_confirm_a_write_and_vote_after_a_loss_of_power() {
+fn persisted_nodes_confirm_writes_and_vote_after_power_loss() {
     let (mut net, mut disks) = with_disks();
     disks.iter_mut().for_each(|disk| commit(&mut net, disk));
     net.write::<PnCounter>("a", "hits", |hits| hits.add(3));
@@ -426,7 +426,7 @@ fn disks_confirm_a_write_and_vote_after_a_loss_of_power() {
 }
 
 #[test]
-fn a_vote_counts_only_behind_the_last_commit_and_can_be_taken_back_on_a_full_disk() {
+fn vote_record_counts_only_after_the_last_commit_and_is_revocable_on_a_full_disk() {
     let votes = |disk: &FaultyDisk| {
         let restored = open(disk).restored.unwrap();
         Replica::resume(restarted("a", 2, &["a", "b"]), restored, Time::ZERO).votes()
@@ -456,7 +456,7 @@ fn a_vote_counts_only_behind_the_last_commit_and_can_be_taken_back_on_a_full_dis
 }
 
 #[test]
-fn tombstones_are_kept_for_the_disk_so_that_commits_are_enough() {
+fn tombstones_are_kept_until_persisted_to_avoid_new_snapshots() {
     let mut net = Net::mesh(&["a", "b"]);
     let disk = FaultyDisk::new();
     let mut log = open(&disk).log;
@@ -479,7 +479,7 @@ fn tombstones_are_kept_for_the_disk_so_that_commits_are_enough() {
 }
 
 #[test]
-fn a_removal_while_the_first_base_is_written_is_in_the_next_commit() {
+fn removal_during_the_first_snapshot_is_in_the_next_commit() {
     let mut net = Net::mesh(&["a"]);
     let disk = FaultyDisk::new();
     let mut log = open(&disk).log;
@@ -496,7 +496,7 @@ fn a_removal_while_the_first_base_is_written_is_in_the_next_commit() {
 }
 
 #[test]
-fn a_process_that_resumes_is_a_later_incarnation_whatever_its_clock_says() {
+fn resumed_process_gets_a_later_incarnation_regardless_of_its_clock() {
     let mut net = Net::mesh(&["a", "b"]);
     net.write::<PnCounter>("a", "hits", |count| count.add(3));
     net.run_millis(100);

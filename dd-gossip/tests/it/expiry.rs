@@ -47,7 +47,7 @@ fn has(net: &Net, name: &str, key: &str) -> bool {
 }
 
 #[test]
-fn what_has_a_deadline_is_hidden_and_then_gone_everywhere() {
+fn expired_key_is_hidden_and_then_deleted_everywhere() {
     let mut net = with_clocks([0, 0, 0]);
     assert!(
         !expire(&mut net, "a", "hits", Some(START)),
@@ -93,7 +93,7 @@ fn what_has_a_deadline_is_hidden_and_then_gone_everywhere() {
 }
 
 #[test]
-fn a_deadline_can_be_moved_and_taken_back() {
+fn deadline_can_be_changed_and_cleared() {
     let mut net = with_clocks([0, 0, 0]);
     for key in ["moved", "taken back", "deleted"] {
         let now = net.now;
@@ -120,7 +120,7 @@ fn a_deadline_can_be_moved_and_taken_back() {
 }
 
 #[test]
-fn an_update_of_what_is_over_begins_anew() {
+fn updating_an_expired_key_starts_from_empty() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 3);
     let at = wall(&net) + SECOND;
@@ -141,7 +141,7 @@ fn an_update_of_what_is_over_begins_anew() {
 }
 
 #[test]
-fn a_deadline_that_is_under_way_does_not_end_a_life_that_began_after_it() {
+fn delayed_deadline_does_not_expire_a_recreated_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 3);
     let at = wall(&net) + 60 * SECOND;
@@ -167,7 +167,7 @@ fn a_deadline_that_is_under_way_does_not_end_a_life_that_began_after_it() {
 
 /// The node is partitioned, so the expired keys are not deleted in the background.
 #[test]
-fn a_transaction_sees_what_is_over_as_gone_and_begins_anew() {
+fn transaction_treats_expired_keys_as_empty() {
     let mut net = with_clocks([0, 0, 0]);
     for key in ["hits", "deleted", "untouched"] {
         let now = net.now;
@@ -252,7 +252,7 @@ fn a_transaction_writes_a_value_with_its_deadline() {
 }
 
 #[test]
-fn one_clock_that_runs_ahead_takes_nothing_away() {
+fn one_fast_clock_expires_nothing_early() {
     let day = 24 * 3600 * 1000;
     let mut net = with_clocks([day, 0, 0]);
     hits(&mut net, "b", 3);
@@ -273,7 +273,7 @@ fn one_clock_that_runs_ahead_takes_nothing_away() {
 
 /// Changing the local clock does not shift our estimates of the peers' clocks.
 #[test]
-fn one_clock_that_is_set_ahead_takes_nothing_away() {
+fn one_clock_jumping_forward_expires_nothing_early() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 3);
     let at = wall(&net) + 3_600 * SECOND;
@@ -289,7 +289,7 @@ fn one_clock_that_is_set_ahead_takes_nothing_away() {
 }
 
 #[test]
-fn who_is_cut_off_deletes_nothing() {
+fn partitioned_node_deletes_no_expired_keys() {
     let mut net = with_clocks([0, 0, 0]);
     let now = net.now;
     net["a"]
@@ -309,7 +309,7 @@ fn who_is_cut_off_deletes_nothing() {
 }
 
 #[test]
-fn what_nobody_writes_ends_and_what_somebody_does_lasts() {
+fn idle_keys_expire_and_active_keys_do_not() {
     let mut net = with_clocks([0, 0, 0]);
     let insert = |net: &mut Net, name: &str, key: &str, what: &str| {
         let now = net.now;
@@ -358,7 +358,7 @@ fn what_nobody_writes_ends_and_what_somebody_does_lasts() {
 }
 
 #[test]
-fn families_that_end_have_limits() {
+fn idle_timeout_prefixes_are_limited() {
     let mut alone = Replica::new(config("a", &[]), Time::ZERO);
     let mut idle =
         |prefix: &[u8]| alone.expire_idle(Time::ZERO, START, prefix, Some(Duration::from_secs(1)));
@@ -388,7 +388,7 @@ fn families_that_end_have_limits() {
 }
 
 #[test]
-fn an_owned_key_ends_as_any_other_and_its_owner_does_not_write_it_again() {
+fn expired_owned_key_is_not_rewritten_by_its_owner() {
     let mut net = with_clocks([0, 0, 0]);
     let now = net.now;
     net["c"].own(now, b"session/").unwrap();
@@ -423,7 +423,7 @@ const MINUTE: u64 = 60 * SECOND;
 const DAY: u64 = 24 * 60 * MINUTE;
 
 #[test]
-fn a_node_that_starts_with_its_clock_ahead_ends_nothing() {
+fn node_starting_with_a_fast_clock_expires_nothing() {
     for (ahead, lasts) in [(2 * DAY, DAY), (50 * MINUTE, 30 * MINUTE)] {
         let mut net = with_clocks([0, 0, 0]);
         let ends = wall(&net) + lasts;
@@ -455,7 +455,7 @@ fn a_node_that_starts_with_its_clock_ahead_ends_nothing() {
 }
 
 #[test]
-fn sessions_of_a_node_that_starts_with_its_clock_behind_last() {
+fn sessions_of_a_node_starting_with_a_slow_clock_survive() {
     let mut net = with_clocks([0, 0, 0]);
     let behind = 50 * MINUTE;
     restart(&mut net, "a", -(behind as i64));
@@ -483,7 +483,7 @@ fn sessions_of_a_node_that_starts_with_its_clock_behind_last() {
 }
 
 #[test]
-fn a_statement_that_waited_does_not_make_a_clock_slow() {
+fn delayed_clock_reading_does_not_slow_the_cluster_clock() {
     let mut net = with_clocks([0, 0, 0]);
     net.run_millis(20 * SECOND);
     // Digests from both peers queue up while a runs a long script.
@@ -535,7 +535,7 @@ fn remove_c(net: &mut Net, is_removed: bool) {
 }
 
 #[test]
-fn a_removed_node_may_have_prolonged_a_key() {
+fn expiry_waits_for_a_removed_node_that_may_have_extended_the_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 1);
     let ends = wall(&net) + 40 * SECOND;
@@ -558,7 +558,7 @@ fn a_removed_node_may_have_prolonged_a_key() {
 }
 
 #[test]
-fn what_a_key_says_of_its_end_goes_with_it() {
+fn expiry_record_is_deleted_with_its_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 1);
     net.settle();
@@ -580,7 +580,7 @@ fn what_a_key_says_of_its_end_goes_with_it() {
 }
 
 #[test]
-fn a_key_that_ends_after_the_others_were_asked_waits() {
+fn key_that_expires_after_the_delete_barrier_waits_for_the_next() {
     let mut net = with_clocks([0, 0, 0]);
     let first = wall(&net) + 20 * SECOND;
     for (key, ends) in [("first", first), ("second", first + 4 * SECOND)] {
@@ -611,7 +611,7 @@ fn a_key_that_ends_after_the_others_were_asked_waits() {
 }
 
 #[test]
-fn who_hears_nothing_for_a_while_deletes_no_idle_key() {
+fn isolated_node_deletes_no_idle_keys() {
     let mut net = with_clocks([0, 0, 0]);
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     net["a"].expire_idle(now, START, b"hits", lasts).unwrap();
@@ -639,7 +639,7 @@ fn who_hears_nothing_for_a_while_deletes_no_idle_key() {
 }
 
 #[test]
-fn an_idle_key_that_an_absent_node_may_write_stays() {
+fn idle_key_is_kept_while_an_absent_node_may_write_it() {
     let mut net = with_clocks([0, 0, 0]);
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
@@ -664,7 +664,7 @@ fn an_idle_key_that_an_absent_node_may_write_stays() {
 }
 
 #[test]
-fn what_a_new_process_counts_in_a_key_that_ended_meanwhile_ends_too() {
+fn increments_by_a_new_process_expire_with_the_key() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "a", 1);
     let ends = wall(&net) + 10 * SECOND;
@@ -691,7 +691,7 @@ fn what_a_new_process_counts_in_a_key_that_ended_meanwhile_ends_too() {
 }
 
 #[test]
-fn a_process_that_was_paused_asks_anew() {
+fn paused_process_repeats_the_delete_barrier() {
     let mut net = with_clocks([0, 0, 0]);
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     net["a"]
@@ -714,7 +714,7 @@ fn a_process_that_was_paused_asks_anew() {
 }
 
 #[test]
-fn a_node_that_was_here_for_a_moment_may_have_taken_an_idle_key_along() {
+fn idle_key_is_kept_for_a_briefly_connected_node() {
     let mut net = with_clocks([0, 0, 0]);
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     let family = net["a"].expire_idle(now, START, b"cart", lasts);
@@ -757,7 +757,7 @@ fn assert_lasts_half_an_hour(net: &mut Net, what: &str) {
 }
 
 #[test]
-fn sessions_last_while_a_wrong_clock_is_set_right() {
+fn sessions_survive_the_correction_of_a_wrong_clock() {
     let behind = -(50 * MINUTE as i64);
     for heard_others in [false, true] {
         let mut net = with_clocks([0, 0, 0]);
@@ -775,7 +775,7 @@ fn sessions_last_while_a_wrong_clock_is_set_right() {
 }
 
 #[test]
-fn a_session_of_a_node_with_a_wrong_clock_lasts_while_others_leave_and_return() {
+fn session_from_a_wrong_clock_survives_members_leaving_and_returning() {
     for behind in [-(27 * 60 * MINUTE as i64), -(50 * MINUTE as i64)] {
         let mut net = with_clocks([behind, 0, 0]);
         begin_session(&mut net, "session", behind);
@@ -792,7 +792,7 @@ fn a_session_of_a_node_with_a_wrong_clock_lasts_while_others_leave_and_return() 
 }
 
 #[test]
-fn a_session_lasts_that_began_beside_one_other_clock_that_is_wrong() {
+fn session_survives_when_the_only_peer_has_a_wrong_clock() {
     let mut net = with_clocks([0, -(50 * MINUTE as i64), 0]);
     net.disconnect("a", "c");
     net.disconnect("b", "c");
@@ -806,7 +806,7 @@ fn a_session_lasts_that_began_beside_one_other_clock_that_is_wrong() {
 }
 
 #[test]
-fn a_session_lasts_that_began_after_its_node_had_heard_only_one_other_clock() {
+fn session_survives_when_started_after_a_single_clock_reading() {
     let behind = -(DAY as i64);
     let mut net = with_clocks([0, 0, 0]);
     restart(&mut net, "a", behind);
@@ -819,7 +819,7 @@ fn a_session_lasts_that_began_after_its_node_had_heard_only_one_other_clock() {
 }
 
 #[test]
-fn a_clock_that_is_set_while_nobody_is_heard_moves_no_deadline() {
+fn setting_the_clock_while_isolated_moves_no_deadline() {
     for ahead in [-(DAY as i64), DAY as i64] {
         let mut net = with_clocks([0, 0, 0]);
         net.disconnect("a", "b");
@@ -835,7 +835,7 @@ fn a_clock_that_is_set_while_nobody_is_heard_moves_no_deadline() {
 }
 
 #[test]
-fn a_node_whose_clock_was_set_right_does_not_win_over_later_writes() {
+fn writes_from_a_corrected_clock_do_not_override_later_writes() {
     let mut net = with_clocks([0, 0, 0]);
     restart(&mut net, "a", DAY as i64);
     let set = |net: &mut Net, name: &str, own: u64, value: u64| {
@@ -864,7 +864,7 @@ fn a_node_whose_clock_was_set_right_does_not_win_over_later_writes() {
 }
 
 #[test]
-fn a_node_that_hears_nobody_after_its_start_soon_goes_by_its_own_clock() {
+fn isolated_node_falls_back_to_its_local_clock_after_startup() {
     let mut net = with_clocks([0, 0, 0]);
     hits(&mut net, "b", 5);
     let ends = wall(&net) + 10 * SECOND;
@@ -889,7 +889,7 @@ fn a_node_that_hears_nobody_after_its_start_soon_goes_by_its_own_clock() {
 }
 
 #[test]
-fn what_a_new_process_writes_takes_back_no_word_of_others() {
+fn writes_of_a_new_process_do_not_override_other_expiry_records() {
     let mut net = with_clocks([0, 0, 0]);
     begin_session(&mut net, "session", 0);
     net.settle();
@@ -906,7 +906,7 @@ fn what_a_new_process_writes_takes_back_no_word_of_others() {
 }
 
 #[test]
-fn a_deadline_that_is_said_anew_takes_back_no_word_of_others() {
+fn rewritten_deadline_does_not_override_other_expiry_records() {
     let behind = -(50 * MINUTE as i64);
     let mut net = with_clocks([0, 0, 0]);
     begin_session(&mut net, "session", 0);
@@ -923,7 +923,7 @@ fn a_deadline_that_is_said_anew_takes_back_no_word_of_others() {
 }
 
 #[test]
-fn a_session_of_which_reads_show_nothing_is_not_deleted() {
+fn session_that_is_hidden_from_reads_is_not_deleted() {
     let mut net = with_clocks([0, 0, 0]);
     begin_session(&mut net, "session", 0);
     net.settle();
@@ -936,7 +936,7 @@ fn a_session_of_which_reads_show_nothing_is_not_deleted() {
 }
 
 #[test]
-fn a_session_that_begins_just_after_a_machine_slept_lasts() {
+fn session_started_right_after_suspend_survives() {
     let mut net = with_clocks([0, 0, 0]);
     // The monotonic clock stopped during the sleep, but the hour has passed on the other nodes too.
     let slept = 60 * MINUTE;
@@ -952,7 +952,7 @@ fn a_session_that_begins_just_after_a_machine_slept_lasts() {
 }
 
 #[test]
-fn what_a_node_writes_while_most_are_gone_leaves_only_its_deadline() {
+fn key_written_without_a_majority_leaves_only_its_deadline() {
     let mut net = with_clocks([0, 0, 0]);
     restart(&mut net, "a", 0);
     // When the first session expires, a determines which events the absent nodes may have.
@@ -972,7 +972,7 @@ fn what_a_node_writes_while_most_are_gone_leaves_only_its_deadline() {
 }
 
 #[test]
-fn readers_that_come_and_go_keep_no_key() {
+fn transient_read_replicas_do_not_delay_expiry() {
     let mut net = with_clocks([0, 0, 0]);
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     net["a"].expire_idle(now, START, b"cart", lasts).unwrap();
@@ -994,7 +994,7 @@ fn readers_that_come_and_go_keep_no_key() {
 }
 
 #[test]
-fn idle_keys_end_earlier_when_their_time_is_made_shorter() {
+fn shortening_the_idle_timeout_expires_keys_earlier() {
     let mut net = Net::of(&["a"]);
     let set = |net: &mut Net, seconds| {
         let (now, lasts) = (net.now, Some(Duration::from_secs(seconds)));

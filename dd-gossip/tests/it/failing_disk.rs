@@ -10,7 +10,7 @@ use crate::support::net::Net;
 /// Data that a killed process wrote without an fsync stays readable, but only until a power
 /// failure.
 #[test]
-fn what_a_process_read_from_its_disk_survives_a_loss_of_power() {
+fn restored_state_survives_power_loss() {
     for seed in 0..10 {
         let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
         let mut log = open(&disk).log;
@@ -32,7 +32,7 @@ fn what_a_process_read_from_its_disk_survives_a_loss_of_power() {
 /// After a failed fsync, the OS still serves the data and reports success for the next fsync, but
 /// loses the data on power failure. A process that starts in between must not treat it as durable.
 #[test]
-fn what_a_sync_failed_to_write_is_cut_off() {
+fn commit_is_truncated_after_a_failed_fsync() {
     // There is no way to recover if the truncation also fails and the OS keeps its cache, so that
     // case is left out.
     for (is_cut, keeps_cache) in [(true, false), (true, true), (false, false)] {
@@ -66,7 +66,7 @@ fn what_a_sync_failed_to_write_is_cut_off() {
 }
 
 #[test]
-fn a_folder_that_cannot_be_synced_does_not_fill_with_copies() {
+fn failing_directory_sync_does_not_accumulate_copies() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
     let mut log = open(&disk).log;
     disk.fail_after_renaming(true);
@@ -82,7 +82,7 @@ fn a_folder_that_cannot_be_synced_does_not_fill_with_copies() {
 }
 
 #[test]
-fn a_full_disk_keeps_what_it_has_and_goes_on_when_there_is_room() {
+fn full_disk_keeps_its_data_and_resumes_when_space_is_freed() {
     for late in [false, true] {
         let mut net = Net::mesh(&["a", "b"]);
         let disk = FaultyDisk::new();
@@ -111,7 +111,7 @@ fn a_full_disk_keeps_what_it_has_and_goes_on_when_there_is_room() {
 
 /// A file with an oversized record would be unreadable, and the previous file would be gone.
 #[test]
-fn a_key_that_is_too_large_for_a_file_leaves_the_former_one() {
+fn oversized_key_leaves_the_previous_file_intact() {
     let (mut net, disk) = (Net::mesh(&["a", "b"]), FaultyDisk::new());
     let mut log = open(&disk).log;
     log.limit_keys(100_000);

@@ -10,7 +10,7 @@ use dd_gossip::{RecordsAwaited, Replica, StaleViews, Standby, Time, TombstonesAw
 use crate::support::{config, incarnation};
 
 #[test]
-fn former_names_are_the_same_things() {
+fn deprecated_replica_names_are_aliases() {
     let mut replica = Replica::new(config("a", &["b"]), Time::ZERO);
     let views: &Standby = replica.standby();
     assert!(views.view().is_none());
@@ -41,7 +41,7 @@ fn deprecated_lease_and_storage_names_are_aliases() {
 }
 
 #[test]
-fn former_names_of_a_store_are_the_same_things() {
+fn deprecated_dot_store_names_are_aliases() {
     let mut store = DotStore::new();
     assert_eq!((store.record_count(), store.link_count()), (0, 0));
     assert!(store.next_record(Bound::Unbounded).is_none());

@@ -175,7 +175,7 @@ fn bytes_of_a_sync_and_a_push() {
 }
 
 #[test]
-fn bytes_of_a_full_comparison() {
+fn bytes_of_a_reconciliation() {
     assert_golden(&comparison(), COMPARISON);
 }
 
@@ -248,7 +248,7 @@ fn bytes_of_ranges() {
 }
 
 #[test]
-fn bytes_of_parts_and_what_goes_between_them() {
+fn bytes_of_split_and_interleaved_units() {
     let config = Config {
         part: 1,
         ..config("b", &[])
@@ -276,7 +276,7 @@ fn bytes_of_parts_and_what_goes_between_them() {
 }
 
 #[test]
-fn bytes_of_answers() {
+fn bytes_of_query_responses() {
     let config = config("b", &["a"]);
     let nonce = config.nonce;
     let mut b = Replica::new(config, Time::ZERO);
@@ -294,7 +294,7 @@ fn bytes_of_answers() {
 }
 
 #[test]
-fn bytes_of_what_is_sealed_and_of_a_stated_clock() {
+fn bytes_of_seal_responses_and_clock_readings() {
     let config = config("b", &["a"]);
     let (nonce, wait) = (config.nonce, config.timing.seal * 2);
     let mut b = Replica::new(config, Time::ZERO);
@@ -310,7 +310,7 @@ fn bytes_of_what_is_sealed_and_of_a_stated_clock() {
 }
 
 #[test]
-fn every_kind_of_frame_is_among_them() {
+fn golden_frames_cover_every_kind() {
     let all = SYNC
         .iter()
         .chain(COMPARISON)
@@ -358,7 +358,7 @@ fn golden_frames_of_a_sync_and_a_push_are_understood() {
 }
 
 #[test]
-fn golden_frames_of_a_full_comparison_are_understood() {
+fn golden_frames_of_a_reconciliation_are_understood() {
     let recording = comparison();
     let mut c = recording.receiver();
     for (at, (name, bytes)) in COMPARISON.iter().enumerate() {

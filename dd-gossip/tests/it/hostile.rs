@@ -49,7 +49,7 @@ fn with_body(frame: &Bytes, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
 }
 
 #[test]
-fn every_frame_that_is_cut_off_is_refused() {
+fn truncated_frames_are_rejected() {
     for recording in recordings() {
         for (at, (_, frame)) in recording.frames.iter().enumerate() {
             for len in 0..frame.len() {
@@ -61,7 +61,7 @@ fn every_frame_that_is_cut_off_is_refused() {
 }
 
 #[test]
-fn every_body_that_is_cut_off_is_refused() {
+fn truncated_bodies_are_rejected() {
     for recording in recordings() {
         for (at, (_, frame)) in recording.frames.iter().enumerate() {
             let mut len = 0;
@@ -78,7 +78,7 @@ fn every_body_that_is_cut_off_is_refused() {
 }
 
 #[test]
-fn bytes_behind_a_frame_or_a_body_are_refused() {
+fn trailing_bytes_are_rejected() {
     for recording in recordings() {
         for (at, (_, frame)) in recording.frames.iter().enumerate() {
             let behind: Bytes = [&frame[..], &[0]].concat().into();
@@ -92,7 +92,7 @@ fn bytes_behind_a_frame_or_a_body_are_refused() {
 }
 
 #[test]
-fn no_single_byte_that_is_changed_does_harm() {
+fn corrupting_any_single_byte_is_harmless() {
     let (refused, accepted) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let recordings = recordings();
     let frames = recordings.iter().flat_map(|recording| {
@@ -173,7 +173,7 @@ fn random_bodies_of_every_kind_change_nothing() {
 }
 
 #[test]
-fn random_messages_leave_a_sound_replica() {
+fn random_messages_preserve_invariants() {
     let mut rng = Rng(3);
     let (mut refused, mut changed) = (0, 0);
     for _ in 0..10_000 {
@@ -196,7 +196,7 @@ fn random_messages_leave_a_sound_replica() {
 }
 
 #[test]
-fn a_length_that_can_not_be_true_is_refused() {
+fn impossible_length_is_rejected() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     for length in [1, 1_000, u64::from(u32::MAX), u64::MAX] {
@@ -219,7 +219,7 @@ fn a_length_that_can_not_be_true_is_refused() {
 }
 
 #[test]
-fn a_frame_may_be_as_long_as_the_limit_and_no_longer() {
+fn frame_length_limit_is_exact() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let unknown = craft::frame(200, &vec![0; MAX_FRAME - 5]);
@@ -231,7 +231,7 @@ fn a_frame_may_be_as_long_as_the_limit_and_no_longer() {
 }
 
 #[test]
-fn another_version_is_refused_and_named() {
+fn unsupported_version_is_rejected_and_reported() {
     let recording = sync_and_push();
     for version in (0..=255).filter(|version| *version != FRAME_VERSION) {
         let mut frame = recording.frames[1].1.to_vec();
@@ -247,7 +247,7 @@ fn another_version_is_refused_and_named() {
 }
 
 #[test]
-fn a_kind_from_a_later_version_is_passed_over() {
+fn unknown_frame_kinds_are_ignored() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let before = visible(&mut b);
@@ -263,7 +263,7 @@ fn a_kind_from_a_later_version_is_passed_over() {
 }
 
 #[test]
-fn who_is_not_connected_is_not_heard() {
+fn frames_from_unconnected_nodes_are_rejected() {
     let recording = sync_and_push();
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     for (at, (_, frame)) in recording.frames.iter().enumerate() {
@@ -275,7 +275,7 @@ fn who_is_not_connected_is_not_heard() {
 }
 
 #[test]
-fn who_has_not_greeted_is_answered_with_a_hello() {
+fn frame_before_the_handshake_gets_a_hello() {
     let recording = sync_and_push();
     let mut b = recording.receiver();
     let hello = b.poll_transmit(Time::ZERO, &node("a")).expect("a hello");
@@ -290,7 +290,7 @@ fn who_has_not_greeted_is_answered_with_a_hello() {
 }
 
 #[test]
-fn nobody_may_use_this_process_s_own_identity() {
+fn peer_with_the_local_identity_is_rejected() {
     let own = config("b", &["a"]);
     let hellos = [
         craft::hello(own.nonce, replica_id("a"), true),
@@ -307,7 +307,7 @@ fn nobody_may_use_this_process_s_own_identity() {
 }
 
 #[test]
-fn frames_for_or_from_another_process_are_passed_over() {
+fn frames_bound_to_another_process_are_ignored() {
     let recording = sync_and_push();
     let mut config = config("b", &["a"]);
     config.nonce += 1;
@@ -339,7 +339,7 @@ fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
 }
 
 #[test]
-fn repeated_frames_are_passed_over() {
+fn duplicate_frames_are_ignored() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let frames = exchange(&mut scripted, 0);
@@ -359,7 +359,7 @@ fn repeated_frames_are_passed_over() {
 }
 
 #[test]
-fn repeated_parts_of_a_message_are_passed_over() {
+fn duplicate_message_chunks_are_ignored() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);
     let path = craft::path(&[b"key", b"or_set<str>", b"element"]);
@@ -386,7 +386,7 @@ fn repeated_parts_of_a_message_are_passed_over() {
 }
 
 #[test]
-fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
+fn lost_frame_aborts_the_sync_without_adopting_its_context() {
     let cases = [0, craft::SHORT_SYNC_FRAMES].map(|padding| [0, 1, 2].map(|lost| (padding, lost)));
     for (padding, lost) in cases.into_iter().flatten() {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
@@ -417,7 +417,7 @@ fn a_gap_breaks_the_sync_and_nothing_is_taken_over() {
 }
 
 #[test]
-fn an_end_without_its_sync_is_not_taken_over() {
+fn end_without_a_sync_is_not_adopted() {
     for (padding, applied) in [(0, 0), (craft::SHORT_SYNC_FRAMES, 1)] {
         let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
         let mut scripted = ScriptedPeer::connect("a", &mut b, config("b", &[]).nonce);

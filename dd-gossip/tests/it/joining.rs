@@ -119,7 +119,7 @@ fn source(net: &mut Net, since: usize) -> &'static str {
 }
 
 #[test]
-fn one_member_sends_everything_and_nothing_comes_twice() {
+fn joining_node_syncs_from_one_member_without_duplicates() {
     let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &FULL);
     net.settle();
@@ -149,7 +149,7 @@ fn one_member_sends_everything_and_nothing_comes_twice() {
 }
 
 #[test]
-fn of_who_fails_in_the_middle_another_sends_the_rest() {
+fn another_member_continues_when_the_source_fails() {
     let (_, max) = alone(KEYS);
     for frames in [10, 60, 140] {
         let mut net = full(KEYS, FOREVER);
@@ -167,7 +167,7 @@ fn of_who_fails_in_the_middle_another_sends_the_rest() {
 }
 
 #[test]
-fn of_who_falls_silent_another_sends_the_rest() {
+fn another_member_continues_when_the_source_stalls() {
     let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &FULL);
     let source = source(&mut net, since);
@@ -180,7 +180,7 @@ fn of_who_falls_silent_another_sends_the_rest() {
 }
 
 #[test]
-fn where_removals_were_forgotten_nothing_shows_before_all_is_here() {
+fn join_by_reconciliation_shows_nothing_until_complete() {
     let mut net = full(KEYS, Duration::ZERO);
     assert!(
         FULL.iter()
@@ -209,7 +209,7 @@ fn where_removals_were_forgotten_nothing_shows_before_all_is_here() {
 }
 
 #[test]
-fn what_who_joins_writes_meanwhile_and_what_becomes_of_it_stays() {
+fn writes_made_while_joining_are_preserved() {
     for every in [3, 25] {
         let mut net = full(KEYS, Duration::ZERO);
         join(&mut net, &FULL);
@@ -250,7 +250,7 @@ fn what_who_joins_writes_meanwhile_and_what_becomes_of_it_stays() {
 }
 
 #[test]
-fn of_who_fails_in_the_middle_of_a_reconciliation_another_begins_anew() {
+fn another_member_restarts_a_reconciliation_when_the_source_fails() {
     for frames in [1, 40, 150] {
         let mut net = full(KEYS, Duration::ZERO);
         let since = join(&mut net, &FULL);
@@ -271,7 +271,7 @@ fn of_who_fails_in_the_middle_of_a_reconciliation_another_begins_anew() {
 
 /// Two joining nodes see that their states are equal, but both are empty.
 #[test]
-fn two_that_join_together_are_not_taken_for_caught_up() {
+fn two_joining_nodes_do_not_count_as_caught_up() {
     let names = ["a", "b", "c", "d", "e"];
     let joiner = |name: &str| Config {
         peers: names.map(|name| name.parse().unwrap()).to_vec(),
@@ -301,7 +301,7 @@ fn two_that_join_together_are_not_taken_for_caught_up() {
 }
 
 #[test]
-fn who_was_caught_up_asks_one() {
+fn caught_up_node_requests_from_one_peer() {
     let mut net = full(300, FOREVER);
     join(&mut net, &["a"]);
     net.settle();
@@ -324,7 +324,7 @@ fn who_was_caught_up_asks_one() {
 
 /// A process that starts from a saved state is not sent that state again, even if it has gaps.
 #[test]
-fn what_was_kept_is_not_sent_again() {
+fn restored_state_is_not_sent_again() {
     let mut net = full(KEYS, FOREVER);
     let since = join(&mut net, &["a"]);
     let frames = alone(KEYS).0;
@@ -352,7 +352,7 @@ fn what_was_kept_is_not_sent_again() {
 }
 
 #[test]
-fn two_that_have_nothing_do_not_take_each_other_for_the_cluster() {
+fn two_empty_nodes_do_not_mistake_each_other_for_the_cluster() {
     let all = ["a", "b", "c"];
     let mut net = Net::of(&all);
     let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 1, state);

@@ -24,7 +24,7 @@ fn messages_to(net: &Net, to: &str) -> Vec<usize> {
 }
 
 #[test]
-fn concurrent_writes_larger_than_a_message_come_as_one() {
+fn concurrent_writes_larger_than_a_message_apply_atomically() {
     let names = ["a", "b", "c", "d"];
     let mut net = Net::of(&names);
     for (at, name) in names[..3].iter().enumerate() {
@@ -56,7 +56,7 @@ fn concurrent_writes_larger_than_a_message_come_as_one() {
 }
 
 #[test]
-fn a_payload_may_be_as_large_as_the_nodes_are_told() {
+fn payload_may_reach_the_configured_limit() {
     let limits = Limits {
         payload: 150 * MIB,
         ..Limits::default()
@@ -107,7 +107,7 @@ fn payload(seq: u64) -> Unit {
 }
 
 #[test]
-fn a_unit_in_parts_is_bounded() {
+fn split_unit_size_is_bounded() {
     let (mut b, scripted, limits) = setup();
     assert_eq!(max_message(&limits), 65 * MIB);
     let most = max_staged_bytes(&limits);
@@ -134,7 +134,7 @@ fn a_unit_in_parts_is_bounded() {
 }
 
 #[test]
-fn parts_without_the_rest_of_their_unit_are_nothing() {
+fn incomplete_split_unit_is_not_applied() {
     for kind in [SYNC, PUSH] {
         let (mut b, scripted, _) = setup();
         let first = craft::staged(&craft::add(&path_of("x"), Dot::new(replica_id("a"), 1)));

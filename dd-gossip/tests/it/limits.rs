@@ -76,7 +76,7 @@ fn no_frame_is_longer_than_the_chunk_allows() {
 }
 
 #[test]
-fn a_context_that_fits_no_frame_is_stated_in_parts() {
+fn context_larger_than_a_frame_is_sent_in_chunks() {
     let mut seen = Context::new();
     for n in 0..10_000 {
         let origin = ReplicaId::new(0, n + 1);
@@ -156,7 +156,7 @@ fn dependent_push(scripted: &mut ScriptedPeer, n: u64) -> Vec<Bytes> {
 }
 
 #[test]
-fn at_most_256_pushes_are_held() {
+fn at_most_256_pushes_are_buffered() {
     for extra in [0, 1] {
         let (mut b, mut scripted) = setup();
         let held = MAX_HELD as u64;
@@ -183,7 +183,7 @@ fn at_most_256_pushes_are_held() {
 }
 
 #[test]
-fn at_most_256_mib_of_pushes_are_held() {
+fn at_most_256_mib_of_pushes_are_buffered() {
     let (mut b, scripted) = setup();
     // Send a push that never ends, with a large payload in each unit.
     let payload = 60 * 1024 * 1024;
@@ -292,7 +292,7 @@ fn at_most_4096_events_go_as_one_push() {
 }
 
 #[test]
-fn events_that_nobody_asks_for_are_dropped_and_counted() {
+fn unpolled_events_are_dropped_and_counted() {
     let mut b = Replica::new(config("b", &["a"]), Time::ZERO);
     let a = node("a");
     let come_and_go = |b: &mut Replica, n: u64| {
@@ -317,7 +317,7 @@ fn events_that_nobody_asks_for_are_dropped_and_counted() {
 }
 
 #[test]
-fn too_many_changed_keys_are_all_keys() {
+fn too_many_changed_keys_are_reported_as_all() {
     let mut b = Replica::new(config("b", &[]), Time::ZERO);
     let change = |b: &mut Replica, n: u32| {
         write::<PnCounter>(b, Time::ZERO, &n.to_string(), |count| count.add(1));
@@ -352,7 +352,7 @@ fn with_tombstones(count: usize) -> DotStore {
 }
 
 #[test]
-fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
+fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
     // Node c is absent and a has acknowledged nothing, so collection would normally wait for both.
     let store = with_tombstones(MAX_TOMBSTONES);
     let context = store.context().clone();
@@ -393,7 +393,7 @@ fn tombstones_beyond_the_limit_are_forgotten_whoever_is_away() {
 }
 
 #[test]
-fn tombstones_are_forgotten_some_at_a_time_and_what_was_heard_meanwhile_counts() {
+fn tombstones_are_collected_in_batches_using_new_acknowledgements() {
     let store = with_tombstones(3_000);
     let all = store.context().clone();
     let config = config("b", &["a"]);

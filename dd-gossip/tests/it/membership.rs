@@ -31,7 +31,7 @@ fn cluster(count: usize, loss: usize, seed: u64) -> Members {
 }
 
 #[test]
-fn whoever_meets_one_member_learns_of_all() {
+fn contacting_one_member_reveals_all_members() {
     let mut members = Members::new(4, SwimTiming::default(), 1);
     members.start(0, true);
     members.start(1, false);
@@ -55,7 +55,7 @@ fn whoever_meets_one_member_learns_of_all() {
 }
 
 #[test]
-fn newcomers_that_meet_have_joined_nothing() {
+fn newcomers_do_not_join_through_each_other() {
     let mut members = Members::new(3, SwimTiming::default(), 1);
     let joined = |members: &mut Members| {
         [0, 1, 2].map(|at| members.with(at, |swim, _| swim.has_joined()) == Some(true))
@@ -87,7 +87,7 @@ fn newcomers_that_meet_have_joined_nothing() {
 }
 
 #[test]
-fn a_process_that_goes_on_knows_its_members() {
+fn resumed_process_knows_its_members() {
     let members = cluster(3, 0, 8);
     let known = members.members(0);
     let (timing, address) = (SwimTiming::default(), "host0:7400".to_owned());
@@ -121,7 +121,7 @@ fn a_process_that_goes_on_knows_its_members() {
 
 /// The new node has to delete the departed node's owned keys if no other node that knew it remains.
 #[test]
-fn who_joins_learns_of_a_node_that_has_left() {
+fn joining_node_learns_of_departed_members() {
     let mut members = Members::new(4, SwimTiming::default(), 4);
     members.start(0, true);
     for at in 1..3 {
@@ -141,7 +141,7 @@ fn who_joins_learns_of_a_node_that_has_left() {
 }
 
 #[test]
-fn a_node_that_fails_is_down_and_stays_a_member_until_it_returns() {
+fn failed_node_is_down_but_stays_a_member() {
     let mut members = cluster(5, 0, 2);
     let before = members.members(0)[4].generation;
     members.kill(4);
@@ -164,7 +164,7 @@ fn a_node_that_fails_is_down_and_stays_a_member_until_it_returns() {
 }
 
 #[test]
-fn a_node_that_leaves_is_gone_at_once_everywhere() {
+fn leaving_is_seen_everywhere_immediately() {
     let mut members = cluster(4, 30, 3);
     members.with(3, |swim, now| swim.leave(now));
     members.pass(SECOND / 10);
@@ -188,7 +188,7 @@ fn a_node_that_leaves_is_gone_at_once_everywhere() {
 }
 
 #[test]
-fn sides_of_a_partition_take_each_other_for_down_and_find_each_other_again() {
+fn partition_sides_mark_each_other_down_and_recover() {
     let mut members = cluster(5, 0, 4);
     let cut = |members: &mut Members, cut: bool| {
         for a in 0..2 {
@@ -226,7 +226,7 @@ fn two_nodes_find_each_other_again() {
 }
 
 #[test]
-fn whoever_is_removed_and_runs_comes_back_in_a_new_life() {
+fn removed_running_node_rejoins_with_a_new_generation() {
     let mut members = cluster(3, 0, 6);
     members.kill(2);
     members.pass(15 * SECOND);
@@ -267,7 +267,7 @@ fn whoever_is_removed_and_runs_comes_back_in_a_new_life() {
 /// The removal also spreads through the roster, which uses the reliable connection, and not only
 /// through SWIM.
 #[test]
-fn whoever_is_removed_hears_of_it_though_every_packet_is_lost() {
+fn removed_node_is_notified_despite_total_packet_loss() {
     let mut members = cluster(3, 0, 6);
     let generation = members.members(0)[1].generation;
     members.loss = 100;
@@ -306,7 +306,7 @@ fn slow_cluster(count: usize) -> Members {
 /// This holds both for half of the cluster and for a single node among many responsive ones. A
 /// silent node may just be partitioned and still accepting writes.
 #[test]
-fn nobody_is_removed_for_being_silent_however_long_that_lasts() {
+fn silence_alone_never_removes_a_member() {
     let day = SwimTiming::default().remove_after;
     for (count, cut) in [(2, 1), (5, 3), (4, 2), (5, 4)] {
         let mut members = slow_cluster(count);
@@ -344,7 +344,7 @@ fn nobody_is_removed_for_being_silent_however_long_that_lasts() {
 }
 
 #[test]
-fn who_was_removed_may_return_for_a_day_and_is_forgotten_after_another() {
+fn removed_member_may_return_for_a_day_and_is_forgotten_after_two() {
     let day = SwimTiming::default().remove_after;
     let mut members = slow_cluster(3);
     members.kill(2);
@@ -420,7 +420,7 @@ fn a_clock_that_was_set_back_does_not_keep_a_node_out() {
 }
 
 #[test]
-fn lost_packets_alone_make_nobody_down() {
+fn packet_loss_alone_marks_no_member_down() {
     let mut members = cluster(8, 20, 9);
     members.pass(300 * SECOND);
     let down = members.changes.iter().filter(|c| c.3 == MemberState::Down);
@@ -428,7 +428,7 @@ fn lost_packets_alone_make_nobody_down() {
 }
 
 #[test]
-fn what_a_stranger_to_the_truth_sends_is_refused() {
+fn invalid_membership_messages_are_rejected() {
     let (own, peer): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
     let timing = SwimTiming::default();
     let swim = |node: &NodeId| Swim::new(node.clone(), String::new(), 1, true, timing, 1);
@@ -484,7 +484,7 @@ fn what_a_stranger_to_the_truth_sends_is_refused() {
 }
 
 #[test]
-fn a_list_says_who_is_connected() {
+fn static_members_are_up_while_connected() {
     let (a, b): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
     let others = [(b.clone(), "host:1".to_owned()), (a.clone(), String::new())];
     let mut list = StaticMembers::new(a.clone(), others);
@@ -504,7 +504,7 @@ fn a_list_says_who_is_connected() {
 }
 
 #[test]
-fn two_processes_of_one_name_do_not_outbid_each_other_without_end() {
+fn duplicate_names_do_not_raise_generations_without_limit() {
     // Two processes named n0 are connected to different nodes, which are connected to each other.
     let name = |at: usize| Members::name([0, 1, 2, 0][at]);
     let mut swims: Vec<Swim> = (0..4)
@@ -552,7 +552,7 @@ fn two_processes_of_one_name_do_not_outbid_each_other_without_end() {
 /// Simulates an outage that is long enough for nodes to be declared down, but too short for the
 /// transport to drop its connections.
 #[test]
-fn nodes_that_took_each_other_for_down_find_each_other_over_the_connections_that_they_have() {
+fn mutually_down_nodes_recover_over_existing_connections() {
     for count in 2..=3 {
         let mut members = cluster(count, 0, 9);
         members.loss = 100;
@@ -586,7 +586,7 @@ fn begun(members: &mut Members, count: usize) -> (Vec<usize>, bool) {
 }
 
 #[test]
-fn nodes_that_are_started_alike_begin_one_cluster() {
+fn identically_configured_nodes_bootstrap_one_cluster() {
     // Try every start order, with various delays between the starts and before connecting.
     let times = [0, 900, 1_100, 9_800, 10_100];
     for at in 0..5 * 5 * 5 {
@@ -619,7 +619,7 @@ fn nodes_that_are_started_alike_begin_one_cluster() {
 }
 
 #[test]
-fn a_part_of_the_nodes_begins_a_cluster_if_it_is_most_of_them() {
+fn majority_of_expected_nodes_bootstraps_a_cluster() {
     let mut members = Members::new(3, SwimTiming::default(), 1);
     members.of_nodes = Some(3);
     members.start(2, false);
@@ -653,7 +653,7 @@ fn a_part_of_the_nodes_begins_a_cluster_if_it_is_most_of_them() {
 }
 
 #[test]
-fn nodes_that_come_under_new_names_take_the_places_of_those_that_are_lost() {
+fn nodes_with_new_names_replace_lost_members() {
     let mut members = Members::new(8, SwimTiming::default(), 1);
     members.of_nodes = Some(3);
     (0..3).for_each(|at| members.start(at, false));
@@ -685,7 +685,7 @@ fn nodes_that_come_under_new_names_take_the_places_of_those_that_are_lost() {
 }
 
 #[test]
-fn nobody_takes_the_place_of_a_region_that_is_silent() {
+fn members_of_an_unreachable_region_are_not_replaced() {
     let mut members = Members::new(6, SwimTiming::default(), 1);
     members.of_nodes = Some(4);
     members.region_of = |at| {
@@ -767,7 +767,7 @@ fn new_nodes_on_one_side_of_a_partition_do_not_remove_the_other_side() {
 
 /// Uses a cluster whose roster spans several messages.
 #[test]
-fn a_newcomer_has_joined_when_it_knows_all_members() {
+fn newcomer_joins_only_with_the_full_roster() {
     const COUNT: usize = 150;
     let mut members = Members::new(COUNT + 1, SwimTiming::default(), 3);
     members.start(0, true);
@@ -800,7 +800,7 @@ fn a_newcomer_has_joined_when_it_knows_all_members() {
 }
 
 #[test]
-fn a_node_of_the_first_release_is_told_everything() {
+fn first_release_peer_gets_the_full_roster() {
     let (own, old): (NodeId, NodeId) = ("a".parse().unwrap(), "old".parse().unwrap());
     let others = ["b", "c"].map(|name| {
         Member::new(
@@ -837,7 +837,7 @@ fn a_node_of_the_first_release_is_told_everything() {
 }
 
 #[test]
-fn a_reader_under_the_name_of_a_member_is_refused() {
+fn read_replica_with_a_member_name_is_rejected() {
     let mut members = Members::new(2, SwimTiming::default(), 1);
     members.start(0, true);
     members.start(1, false);

@@ -14,7 +14,7 @@ fn out(net: &Net, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn all_nodes_know_who_has_no_memory_left_until_it_has_or_has_ended() {
+fn out_of_memory_flag_replicates_until_recovery_or_exit() {
     let mut net = Net::mesh(&NAMES);
     let tell = |net: &mut Net, name: &str, is_out| {
         let now = net.now;

@@ -20,7 +20,7 @@ fn owning() -> Net {
 }
 
 #[test]
-fn a_process_that_begins_with_a_former_ones_state_owns_nothing_of_it() {
+fn restored_process_does_not_own_the_previous_keys() {
     let mut net = owning();
     let image = net.take("a").state();
     let now = net.now;
@@ -39,7 +39,7 @@ fn a_process_that_begins_with_a_former_ones_state_owns_nothing_of_it() {
 }
 
 #[test]
-fn what_is_written_to_an_own_key_before_a_replica_made_anew_has_caught_up_is_not_all_of_it() {
+fn owned_key_keeps_its_content_when_written_before_catch_up_after_a_reset() {
     let mut net = owning();
     let now = net.now;
     let reborn = net["a"].reset(incarnation("a", 2), 7, now);
@@ -55,7 +55,7 @@ fn what_is_written_to_an_own_key_before_a_replica_made_anew_has_caught_up_is_not
 }
 
 #[test]
-fn what_a_node_owned_goes_also_after_the_cluster_has_forgotten_the_node() {
+fn owned_keys_are_deleted_even_after_the_owner_is_forgotten() {
     let mut net = owning();
     drop(net.take("a"));
     let member = |name: &str, state| Member::new(name.parse().unwrap(), String::new(), 1, state);
@@ -80,7 +80,7 @@ fn what_a_node_owned_goes_also_after_the_cluster_has_forgotten_the_node() {
 /// An explicit delete differs from orphan cleanup. If other nodes delete a key because they believe
 /// its owner is dead, the owner has to write it again.
 #[test]
-fn the_owner_lets_go_of_what_another_node_deletes_on_purpose() {
+fn owner_releases_a_key_that_another_node_deletes_explicitly() {
     let mut net = owning();
     let (now, key) = (net.now, Name::from(KEY));
     assert!(net["b"].is_owned_by_another(KEY.as_bytes()));

@@ -16,7 +16,7 @@ fn told(replica: &Replica) -> Vec<(String, u32)> {
 }
 
 #[test]
-fn each_node_knows_all_and_one_forgets_those_that_are_no_members() {
+fn profiles_replicate_and_one_node_prunes_those_of_non_members() {
     let mut net = Net::mesh(&NAMES);
     let now = net.now;
     for (name, profile) in NAMES.iter().zip(1_u32..) {

@@ -93,7 +93,7 @@ fn assert_unit_rejected(unit: &Unit, error: &FrameError) {
 }
 
 #[test]
-fn events_of_this_replica_that_it_never_made() {
+fn rejects_local_events_that_were_never_created() {
     let error = FrameError::Untrue("an event of this replica that it never made");
     let never = FrameError::Untrue("events of this replica that it never made");
     let refused = |frame: &dyn Fn(&mut ScriptedPeer) -> Vec<Bytes>| {
@@ -135,7 +135,7 @@ fn events_of_this_replica_that_it_never_made() {
 }
 
 #[test]
-fn a_removal_that_saw_what_this_replica_never_made() {
+fn rejects_a_removal_of_local_events_that_were_never_created() {
     // Such a removal would delete this replica's next write on all other replicas.
     let error = FrameError::Untrue("an event of this replica that it never made");
     let saw = craft::dots(&[own(1), own(2)]);
@@ -157,7 +157,7 @@ fn a_removal_that_saw_what_this_replica_never_made() {
 }
 
 #[test]
-fn a_floor_beyond_the_context() {
+fn rejects_a_floor_beyond_the_context() {
     let error = FrameError::Untrue("a floor beyond the context");
     let mut floor = VersionVector::new();
     floor.raise(replica_id("a"), 2);
@@ -170,7 +170,7 @@ fn a_floor_beyond_the_context() {
 }
 
 #[test]
-fn forgotten_removals_of_this_replica_that_it_never_made() {
+fn rejects_a_floor_with_local_events_that_were_never_created() {
     let (mut b, mut scripted) = setup();
     let error = FrameError::Untrue("forgotten removals of this replica that it never made");
     let mut floor = VersionVector::new();
@@ -181,7 +181,7 @@ fn forgotten_removals_of_this_replica_that_it_never_made() {
 }
 
 #[test]
-fn an_acknowledgement_of_what_was_not_sent() {
+fn rejects_an_acknowledgement_of_an_unsent_sync() {
     let (mut b, scripted) = setup();
     let error = FrameError::Untrue("it acknowledges what was not sent");
     let ack = scripted.ack(1);
@@ -191,7 +191,7 @@ fn an_acknowledgement_of_what_was_not_sent() {
 }
 
 #[test]
-fn paths_without_a_proper_key() {
+fn rejects_paths_without_a_valid_key() {
     let error = FrameError::Untrue("a path without a proper key");
     let set = Shape::of::<OrSet<String>>();
     let shape = set.name().as_bytes();
@@ -206,7 +206,7 @@ fn paths_without_a_proper_key() {
 }
 
 #[test]
-fn paths_without_a_proper_shape() {
+fn rejects_paths_without_a_valid_shape() {
     let error = FrameError::Untrue("a path without a proper shape");
     for shape in [
         &b""[..],
@@ -224,7 +224,7 @@ fn paths_without_a_proper_shape() {
 }
 
 #[test]
-fn one_event_at_two_places() {
+fn rejects_one_event_at_two_paths() {
     let error = FrameError::Untrue("one event at two places");
     let other = craft::path(&[b"another", b"or_set<str>", b"element"]);
     let mut unit = craft::add(&other, theirs(1));
@@ -246,7 +246,7 @@ fn one_event_at_two_places() {
 }
 
 #[test]
-fn a_comparison_that_brings_what_its_sender_has_not_seen() {
+fn rejects_reconciliation_events_beyond_the_sender_context() {
     let error = FrameError::Untrue("an event beyond the context");
     for unit in [
         craft::add(&element(), theirs(2)),
@@ -261,7 +261,7 @@ fn a_comparison_that_brings_what_its_sender_has_not_seen() {
 }
 
 #[test]
-fn messages_that_do_not_belong_into_their_sync() {
+fn rejects_messages_of_the_wrong_sync_kind() {
     let error = FrameError::Untrue("a message that does not belong into its sync");
     let unit = craft::unit(&craft::add(&element(), theirs(1)));
     let part = craft::part(&Context::new(), &craft::add(&element(), theirs(1)));
@@ -298,7 +298,7 @@ fn messages_that_do_not_belong_into_their_sync() {
 }
 
 #[test]
-fn flags_that_mean_nothing() {
+fn rejects_unknown_flags() {
     for flags in [3, 8, 9, 20, 24, 28, 32, 33, 40, 64, 128, 255] {
         let (mut b, scripted) = setup();
         let frame = scripted.data(1, 0, flags, &[0]);
@@ -313,7 +313,7 @@ fn flags_that_mean_nothing() {
 }
 
 #[test]
-fn what_goes_aside_is_a_unit_or_a_floor_of_a_sync() {
+fn only_units_and_floors_may_be_interleaved() {
     let unit = craft::unit(&craft::add(&element(), theirs(1)));
     let end = craft::end(&VersionVector::new(), &Context::new());
     let error = FrameError::Untrue("a message that does not belong there");
@@ -343,7 +343,7 @@ fn what_goes_aside_is_a_unit_or_a_floor_of_a_sync() {
 }
 
 #[test]
-fn values_beyond_the_limits() {
+fn rejects_values_beyond_the_limits() {
     let mut config = config("b", &["a", "c"]);
     config.limits.depth = 4;
     config.limits.element = 40;
@@ -412,7 +412,7 @@ fn values_beyond_the_limits() {
 }
 
 #[test]
-fn contexts_with_too_many_ranges() {
+fn rejects_contexts_with_too_many_ranges() {
     let (mut b, scripted) = setup();
     let want = |ranges: usize| {
         let mut w = Writer::new();
@@ -443,7 +443,7 @@ fn contexts_with_too_many_ranges() {
 }
 
 #[test]
-fn parts_that_there_are_not() {
+fn rejects_invalid_want_requests() {
     for ask in [&[2, 2, 2][..], &[2, 0, 0], &[6]] {
         let (mut b, scripted) = setup();
         let what = if ask[0] == 2 {
@@ -464,7 +464,7 @@ fn parts_that_there_are_not() {
 /// Older versions request one part from each of several peers, and the rest from one. A request for
 /// a part gets everything, and the other requests get no response.
 #[test]
-fn what_older_versions_ask_for() {
+fn handles_want_requests_of_older_versions() {
     for (ask, answers) in [
         (&[2, 1, 32][..], true),
         (&[3], false),
@@ -486,7 +486,7 @@ fn what_older_versions_ask_for() {
 }
 
 #[test]
-fn numbers_beyond_what_a_replica_can_make() {
+fn rejects_out_of_range_numbers() {
     let (mut b, scripted) = setup();
     let mut context = Context::new();
     context.insert_range(replica_id("z"), 1, crdt_core::MAX_SEQ + 1);
@@ -515,7 +515,7 @@ fn numbers_beyond_what_a_replica_can_make() {
 }
 
 #[test]
-fn a_push_that_builds_on_something_else_is_asked_for_anew() {
+fn push_on_a_different_base_triggers_a_sync() {
     let (mut b, mut scripted) = setup();
     let news = craft::dots(&[theirs(1)]);
     let unit = craft::add(&element(), theirs(1));
@@ -535,7 +535,7 @@ fn a_push_that_builds_on_something_else_is_asked_for_anew() {
 }
 
 #[test]
-fn an_answer_to_a_question_that_was_not_asked() {
+fn rejects_a_response_to_an_unsent_query() {
     let (mut b, scripted) = setup();
     // Query 1 was issued when the two sides agreed on a context, so use number 2.
     let frames = [scripted.answer(2, true, &Context::new())];
@@ -544,7 +544,7 @@ fn an_answer_to_a_question_that_was_not_asked() {
 }
 
 #[test]
-fn an_answer_with_events_of_the_receiver_that_it_never_made() {
+fn rejects_a_response_with_local_events_that_were_never_created() {
     let (mut b, scripted) = setup();
     scripted.receive(&mut b); // includes the query
     let frames = [scripted.answer(1, true, &craft::dots(&[own(2)]))];
@@ -553,7 +553,7 @@ fn an_answer_with_events_of_the_receiver_that_it_never_made() {
 }
 
 #[test]
-fn answers_about_seals_that_fit_no_question() {
+fn rejects_seal_responses_that_match_no_request() {
     // After a restart, `a` asks whether all peers have seen the same events from its previous
     // incarnation.
     let mut former = Replica::new(config("a", &["b"]), Time::ZERO);

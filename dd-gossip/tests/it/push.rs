@@ -27,7 +27,7 @@ fn pushes(net: &Net, since: usize, from: &str, to: &str) -> usize {
 }
 
 #[test]
-fn the_first_write_goes_at_once_and_later_ones_are_collected() {
+fn first_write_is_pushed_immediately_and_later_ones_are_batched() {
     let mut config_a = config("a", &["b"]);
     config_a.timing.flush = Duration::from_millis(20);
     let mut net = Net::with(vec![config_a, config("b", &["a"])]);
@@ -107,7 +107,7 @@ fn long_pushes() -> [Net; 2] {
 }
 
 #[test]
-fn what_one_push_carries_becomes_visible_at_once() {
+fn push_applies_atomically() {
     for mut net in long_pushes() {
         let mut frames = 0;
         while net.deliver_one().is_some() {
@@ -122,7 +122,7 @@ fn what_one_push_carries_becomes_visible_at_once() {
 }
 
 #[test]
-fn a_push_that_is_cut_shows_nothing() {
+fn interrupted_push_is_not_visible() {
     for mut net in long_pushes() {
         let before = visible(&mut net["b"]);
         for _ in 0..15 {
@@ -154,7 +154,7 @@ fn overtaken() -> (Net, Vec<Bytes>) {
 }
 
 #[test]
-fn a_push_waits_for_what_it_builds_on() {
+fn push_waits_for_its_dependencies() {
     let (mut net, under_way) = overtaken();
     net.run_millis(100);
     assert!(!has(&net, "b", "answer"));
@@ -172,7 +172,7 @@ fn a_push_waits_for_what_it_builds_on() {
 }
 
 #[test]
-fn a_push_that_has_waited_too_long_is_asked_for() {
+fn push_buffered_too_long_triggers_a_sync() {
     let (mut net, _) = overtaken();
     let hold = net["b"].poll_timeout().since(net.now);
     assert!(
@@ -188,7 +188,7 @@ fn a_push_that_has_waited_too_long_is_asked_for() {
 }
 
 #[test]
-fn two_pushes_that_wait_for_each_other_are_asked_for() {
+fn mutually_dependent_pushes_trigger_a_sync() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(5_000);
     net.pause_link("c", "b");
@@ -204,7 +204,7 @@ fn two_pushes_that_wait_for_each_other_are_asked_for() {
 }
 
 #[test]
-fn held_pushes_take_effect_in_their_order() {
+fn buffered_pushes_apply_in_order() {
     let (mut net, under_way) = overtaken();
     for n in 0..5 {
         net.run_millis(2);
@@ -223,7 +223,7 @@ fn held_pushes_take_effect_in_their_order() {
 }
 
 #[test]
-fn nobody_sees_an_effect_without_its_cause() {
+fn no_node_sees_an_effect_without_its_cause() {
     // Build a causal chain across keys: each replica writes the next link once it sees the previous
     // one.
     let names = ["a", "b", "c"];
@@ -259,7 +259,7 @@ fn nobody_sees_an_effect_without_its_cause() {
 }
 
 #[test]
-fn in_a_line_events_are_relayed() {
+fn events_are_relayed_along_a_line() {
     let mut net = Net::of(&["a", "b", "c"]);
     net.connect("a", "b");
     net.connect("b", "c");
@@ -281,7 +281,7 @@ const MANY: [&str; 16] = [
 ];
 
 #[test]
-fn in_a_large_mesh_a_change_is_asked_about_by_few() {
+fn change_in_a_large_mesh_triggers_few_comparisons() {
     let mut net = Net::mesh(&MANY);
     net.run_millis(60_000);
     let since = net.sent.len();
@@ -298,7 +298,7 @@ fn in_a_large_mesh_a_change_is_asked_about_by_few() {
 }
 
 #[test]
-fn what_comes_through_one_node_spreads_among_many() {
+fn change_entering_through_one_node_spreads_to_all() {
     let mut net = Net::of(&MANY);
     // Two fully connected groups that have only "a" in common.
     for group in [&MANY[..8], &[&MANY[..1], &MANY[8..]].concat()] {
@@ -320,7 +320,7 @@ fn what_comes_through_one_node_spreads_among_many() {
 }
 
 #[test]
-fn what_arrived_is_not_sent_back() {
+fn received_events_are_not_echoed() {
     let mut net = Net::of(&["a", "b", "c"]);
     net.connect("a", "b");
     net.connect("b", "c");
@@ -336,7 +336,7 @@ fn what_arrived_is_not_sent_back() {
 }
 
 #[test]
-fn changes_are_told_once_per_unit() {
+fn changes_are_reported_once_per_unit() {
     let mut net = Net::mesh(&["a", "b"]);
     while net["b"].poll_event().is_some() {}
     for n in 0..3 {
@@ -358,7 +358,7 @@ fn changes_are_told_once_per_unit() {
 }
 
 #[test]
-fn status_tells_how_far_a_peer_is_behind() {
+fn status_reports_peer_lag() {
     let mut net = Net::mesh(&["a", "b"]);
     let behind = |net: &mut Net| {
         let peers = net["a"].status().peers;
@@ -380,7 +380,7 @@ fn status_tells_how_far_a_peer_is_behind() {
 }
 
 #[test]
-fn status_remembers_what_a_peer_lacked_when_it_was_last_heard() {
+fn status_keeps_the_last_known_lag_of_a_peer() {
     let mut net = Net::mesh(&["a", "b"]);
     insert(&mut net, "a", "key", "x");
     net.run_millis(10_000);
@@ -437,7 +437,7 @@ fn frames_are_counted_by_kind() {
 
 /// Every push lists all writers, using one byte for each instead of the full ID.
 #[test]
-fn where_many_write_a_push_names_each_by_a_byte() {
+fn push_lists_each_writer_in_one_byte() {
     let names: Vec<String> = ('a'..='t').map(String::from).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut net = Net::mesh(&names);
@@ -472,7 +472,7 @@ fn is_push(frame: &Bytes) -> bool {
 }
 
 #[test]
-fn nodes_that_push_all_the_time_seldom_compare() {
+fn continuously_pushing_nodes_rarely_compare() {
     let names = ["a", "b", "c", "d"];
     let mut net = Net::mesh(&names);
     net.run_millis(5_000);
@@ -493,7 +493,7 @@ fn nodes_that_push_all_the_time_seldom_compare() {
 }
 
 #[test]
-fn pushes_of_two_writers_that_build_on_each_other_take_effect_together() {
+fn interdependent_pushes_apply_together() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     net.run_millis(1_000);
     // Milliseconds from each write on a until it reaches c.
@@ -542,7 +542,7 @@ fn begin_push(net: &mut Net, peer: &str, push: MadePush) {
 }
 
 #[test]
-fn a_push_of_64_events_is_made_once_beside_the_replica_while_writes_go_on() {
+fn large_push_is_built_once_outside_the_replica_during_writes() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     burst(&mut net, 0, 63);
     assert!(made_for(&net, "b").is_none());
@@ -563,7 +563,7 @@ fn a_push_of_64_events_is_made_once_beside_the_replica_while_writes_go_on() {
 }
 
 #[test]
-fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
+fn outdated_prebuilt_push_is_harmless() {
     for seed in 1..=60 {
         let (mut net, mut rng) = (Net::mesh(&["a", "b", "c"]), Rng(seed));
         let (mut made, mut begun) = (Vec::new(), 0);
@@ -599,7 +599,7 @@ fn a_push_that_was_made_for_an_earlier_state_does_no_harm() {
 }
 
 #[test]
-fn a_push_brings_a_value_once_however_often_it_was_written() {
+fn push_carries_only_the_latest_overwrite() {
     let mut net = Net::mesh(&["a", "b"]);
     let (since, large) = (net.sent.len(), "x".repeat(300_000));
     for key in ["one", "two"].repeat(5) {

@@ -40,7 +40,7 @@ fn votes(net: &Net) -> String {
 }
 
 #[test]
-fn levels_are_numbers_of_nodes() {
+fn consistency_levels_map_to_node_counts() {
     let least = |least| Consistency::Majority { plus: 0, least };
     let plus = |plus| Consistency::Majority { plus, least: 0 };
     let at = |level: Consistency| [1, 2, 3, 4, 5].map(|nodes| level.needed(nodes));
@@ -59,7 +59,7 @@ fn levels_are_numbers_of_nodes() {
 }
 
 #[test]
-fn a_write_is_confirmed_by_the_nodes_that_said_they_have_it() {
+fn write_is_confirmed_by_the_nodes_that_acknowledged_it() {
     let mut net = Net::mesh(&NAMES);
     net.pause_link("a", "c");
     net.pause_link("c", "b");
@@ -81,7 +81,7 @@ fn a_write_is_confirmed_by_the_nodes_that_said_they_have_it() {
 }
 
 #[test]
-fn a_write_that_is_waited_for_goes_when_the_one_before_is_acknowledged() {
+fn awaited_write_is_pushed_once_the_previous_one_is_acknowledged() {
     let mut net = Net::mesh(&NAMES);
     insert(&mut net, "a", "x");
     net.settle();
@@ -116,7 +116,7 @@ fn a_write_that_is_waited_for_goes_when_the_one_before_is_acknowledged() {
 /// One of five nodes acknowledges a write, restarts and votes before a second node acknowledges it.
 /// The two never held the write at the same time.
 #[test]
-fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
+fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
     const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
     let mut net = Net::mesh(&FIVE);
     for other in ["c", "d", "e"] {
@@ -148,7 +148,7 @@ fn acknowledgements_of_processes_that_did_not_run_at_once_do_not_add_up() {
 }
 
 #[test]
-fn nodes_that_begin_together_vote_when_they_have_heard_of_all() {
+fn nodes_starting_together_vote_after_hearing_from_all() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.run_millis(20_000);
@@ -166,7 +166,7 @@ fn nodes_that_begin_together_vote_when_they_have_heard_of_all() {
 }
 
 #[test]
-fn who_is_alone_or_begins_a_cluster_votes_at_once() {
+fn single_or_bootstrapping_node_votes_immediately() {
     let now = Time::ZERO;
     assert!(Replica::new(config("a", &["a"]), now).votes());
     let founding = Config {
@@ -180,7 +180,7 @@ fn who_is_alone_or_begins_a_cluster_votes_at_once() {
 /// The counterexample that motivates the voting rule: a and b confirm a write, b restarts with no
 /// state, and a read then queries b and c.
 #[test]
-fn s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted() {
+fn s26_majority_read_sees_a_majority_write_after_a_restart() {
     let mut net = Net::mesh(&NAMES);
     assert_eq!(votes(&net), "abc");
     net.disconnect("a", "c");
@@ -208,7 +208,7 @@ fn s26_a_read_of_a_majority_has_what_a_majority_confirmed_before_one_restarted()
 
 /// The events that a peer had when it was queried must have arrived, not just be in flight.
 #[test]
-fn a_read_waits_until_what_others_have_is_here() {
+fn read_waits_until_the_events_of_peers_have_arrived() {
     let mut net = Net::mesh(&["a", "b"]);
     net.pause_link("a", "b");
     insert(&mut net, "a", "x");
@@ -241,7 +241,7 @@ fn a_read_waits_until_what_others_have_is_here() {
 }
 
 #[test]
-fn a_question_that_was_lost_is_asked_again() {
+fn lost_query_is_retried() {
     let mut net = Net::mesh(&["a", "b"]);
     insert(&mut net, "b", "y");
     net.settle();
@@ -263,7 +263,7 @@ fn a_question_that_was_lost_is_asked_again() {
 
 /// Such a response describes the peer's state from before the read started.
 #[test]
-fn an_answer_does_not_count_for_reads_that_began_after_the_question() {
+fn response_does_not_count_for_reads_started_after_the_query() {
     let mut net = Net::mesh(&["a", "b"]);
     let earlier = net["b"].begin_refresh().expect("the first");
     let question = net.poll("b", "a").expect("a question");
@@ -288,7 +288,7 @@ fn an_answer_does_not_count_for_reads_that_began_after_the_question() {
 }
 
 #[test]
-fn reads_that_wait_are_limited() {
+fn pending_reads_are_limited() {
     let mut net = Net::mesh(&["a", "b"]);
     let begun: BTreeSet<_> = (0..MAX_BARRIERS)
         .map(|_| net["a"].begin_refresh().expect("within the limit"))
@@ -311,7 +311,7 @@ fn reads_that_wait_are_limited() {
 
 /// A member that never returns causes only occasional queries, not a flood.
 #[test]
-fn a_process_without_a_vote_is_quiet() {
+fn non_voting_process_sends_few_queries() {
     let mut net = Net::of(&NAMES);
     net.connect("a", "b");
     net.run_millis(10_000);
@@ -328,7 +328,7 @@ fn a_process_without_a_vote_is_quiet() {
 }
 
 #[test]
-fn an_answer_to_a_former_question_confirms_nothing() {
+fn stale_response_confirms_nothing() {
     let own = config("a", &["b", "c", "d", "e"]);
     let nonce = own.nonce;
     let mut a = Replica::new(own, Time::ZERO);
@@ -376,7 +376,7 @@ fn an_answer_to_a_former_question_confirms_nothing() {
 const TEN: [&str; 10] = ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"];
 
 #[test]
-fn a_confirmed_write_waits_for_no_later_one() {
+fn confirmation_does_not_wait_for_later_writes() {
     let mut net = Net::mesh(&TEN);
     insert(&mut net, "a", "x");
     net.settle();
@@ -388,7 +388,7 @@ fn a_confirmed_write_waits_for_no_later_one() {
 }
 
 #[test]
-fn a_read_is_answered_with_what_moved() {
+fn query_response_carries_a_context_delta() {
     let mut net = Net::mesh(&TEN);
     for round in 0..3 {
         for name in TEN {

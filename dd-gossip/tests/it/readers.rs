@@ -39,7 +39,7 @@ fn count(net: &mut Net, name: &str, by: i64) {
 }
 
 #[test]
-fn a_reader_has_at_once_what_any_member_writes_and_gets_it_once() {
+fn read_replica_gets_each_write_promptly_and_once() {
     let mut net = with_reader(&["a", "b", "c"]);
     // One read replica feeds another.
     let second = Replica::reader(config("s", &[]), None, net.now);
@@ -67,7 +67,7 @@ fn a_reader_has_at_once_what_any_member_writes_and_gets_it_once() {
 }
 
 #[test]
-fn a_reader_writes_nothing() {
+fn read_replica_rejects_writes() {
     let mut net = with_reader(&["a"]);
     insert(&mut net, "a", "key", "x");
     net.settle();
@@ -85,7 +85,7 @@ fn a_reader_writes_nothing() {
 }
 
 #[test]
-fn nobody_waits_for_a_reader_to_forget() {
+fn tombstone_collection_does_not_wait_for_read_replicas() {
     let mut net = with_reader(&["a", "b"]);
     for n in 0..20 {
         insert(&mut net, "a", &format!("key {n}"), "x");
@@ -112,7 +112,7 @@ fn nobody_waits_for_a_reader_to_forget() {
 /// One member increments a counter, another removes it, and the read replica receives the removal.
 /// It then switches to a source that has not seen the removal but has newer increments.
 #[test]
-fn a_reader_takes_nothing_from_a_node_that_lacks_what_it_has() {
+fn read_replica_ignores_a_source_that_is_behind_it() {
     let mut net = with_reader(&["a", "b", "c"]);
     count(&mut net, "c", 5);
     net.run_millis(5_000);
@@ -135,7 +135,7 @@ fn a_reader_takes_nothing_from_a_node_that_lacks_what_it_has() {
 }
 
 #[test]
-fn a_reader_with_what_nobody_has_any_more_begins_anew() {
+fn read_replica_with_lost_events_is_reset() {
     let mut net = with_reader(&["a", "b"]);
     insert(&mut net, "a", "kept", "x");
     net.run_millis(5_000);
@@ -172,7 +172,7 @@ fn a_reader_with_what_nobody_has_any_more_begins_anew() {
 /// Each member's old incarnation is sealed while the read replica is absent, so it cannot tell from
 /// which incarnations it has all events.
 #[test]
-fn a_reader_that_returns_after_a_rolling_restart_gets_what_is_new() {
+fn read_replica_catches_up_after_a_rolling_restart() {
     const VALUE: usize = 1_000;
     let names = ["a", "b", "c"];
     let mut net = with_reader(&names);
@@ -219,7 +219,7 @@ fn damages(net: &mut Net, reader: &str) -> usize {
 
 /// A member without a disk restarts and takes minutes to catch up.
 #[test]
-fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
+fn read_replica_keeps_its_state_while_its_source_catches_up() {
     let names = ["a", "b"];
     let mut net = with_reader(&names);
     insert(&mut net, "a", "key", "x");
@@ -240,7 +240,7 @@ fn a_reader_keeps_what_it_has_while_its_source_catches_up() {
 
 /// The read replica was ahead of its source when their connection closed.
 #[test]
-fn a_reader_without_a_source_keeps_what_it_has() {
+fn read_replica_without_a_source_keeps_its_state() {
     let mut net = with_reader(&["a", "b"]);
     net.pause_link("a", "b");
     insert(&mut net, "a", "key", "x");
@@ -262,7 +262,7 @@ fn a_reader_without_a_source_keeps_what_it_has() {
 /// Such connections occur because a member's seeds may be read replicas, and because a read replica
 /// connects to several members while it looks for a source.
 #[test]
-fn nobody_waits_for_a_reader_that_takes_nothing_from_it() {
+fn member_does_not_wait_for_a_read_replica_that_it_does_not_serve() {
     let mut net = with_reader(&["a", "b"]);
     net.connect("b", "r");
     insert(&mut net, "a", "key", "x");
@@ -277,7 +277,7 @@ fn nobody_waits_for_a_reader_that_takes_nothing_from_it() {
 
 /// The node's previous process was a member, and the node was never removed.
 #[test]
-fn a_reader_under_the_name_of_a_member_confirms_nothing() {
+fn read_replica_with_a_member_name_confirms_nothing() {
     let mut net = Net::mesh(&["a", "b", "c"]);
     let now = net.now;
     let reader = Replica::reader(restarted("c", 2, &[]), None, now);
@@ -297,7 +297,7 @@ fn a_reader_under_the_name_of_a_member_confirms_nothing() {
 }
 
 #[test]
-fn what_a_former_source_had_sent_is_passed_over() {
+fn frames_from_a_previous_source_are_ignored() {
     let mut net = with_reader(&["a", "b"]);
     let second = Replica::reader(config("s", &[]), None, net.now);
     net.put(second);
@@ -322,7 +322,7 @@ fn what_a_former_source_had_sent_is_passed_over() {
 
 /// A member that restarted empty shuts down while its read replica has events that it lacks.
 #[test]
-fn a_member_that_stops_waits_for_no_reader() {
+fn stopping_member_does_not_wait_for_read_replicas() {
     let mut net = with_reader(&["a"]);
     insert(&mut net, "a", "key", "x");
     net.settle();
@@ -335,7 +335,7 @@ fn a_member_that_stops_waits_for_no_reader() {
 }
 
 #[test]
-fn a_reader_hides_keys_by_the_clock_of_the_members() {
+fn read_replica_hides_expired_keys_by_the_cluster_clock() {
     const START: u64 = 1_700_000_000_000;
     const HOUR: u64 = 3_600_000;
     for (ahead, source) in [
@@ -373,7 +373,7 @@ fn a_reader_hides_keys_by_the_clock_of_the_members() {
 
 /// Both start empty, so their states are equal.
 #[test]
-fn a_reader_is_not_ready_before_its_source() {
+fn read_replica_is_not_ready_before_its_source() {
     // The peer with the lower name starts the comparison, so test both orders.
     for source in ["a", "z"] {
         let names = [source, "b"];
@@ -396,7 +396,7 @@ fn a_reader_is_not_ready_before_its_source() {
 }
 
 #[test]
-fn only_members_have_what_a_damaged_replica_needs() {
+fn damaged_replica_recovers_only_from_members() {
     let mut net = with_reader(&["a"]);
     assert!(!net["a"].can_catch_up() && net["r"].can_catch_up());
     net.disconnect("a", "r");
@@ -410,7 +410,7 @@ fn only_members_have_what_a_damaged_replica_needs() {
 /// The read replica claims events from the member that the member never created. The same claim
 /// from another member would force a reset.
 #[test]
-fn a_reader_can_not_stop_a_member() {
+fn read_replica_cannot_force_a_member_to_reset() {
     let mut net = with_reader(&["a"]);
     let former = net["a"].fork();
     insert(&mut net, "a", "key", "x");
@@ -433,7 +433,7 @@ fn a_reader_can_not_stop_a_member() {
 
 /// The only member that had a removal is lost, and its incarnation is sealed without that removal.
 #[test]
-fn a_reader_with_a_removal_that_was_sealed_away_begins_anew_at_once() {
+fn read_replica_with_a_removal_outside_a_seal_resets_immediately() {
     let mut net = with_reader(&["a", "b"]);
     insert(&mut net, "b", "kept", "x");
     insert(&mut net, "a", "other", "x");

@@ -100,7 +100,7 @@ fn interleaved_frames(net: &Net) -> usize {
 }
 
 #[test]
-fn a_small_update_overtakes_what_is_old() {
+fn small_update_overtakes_the_backlog() {
     let mut net = catching_up();
     let updates = 12;
     for n in 1..=updates {
@@ -124,7 +124,7 @@ fn a_small_update_overtakes_what_is_old() {
 }
 
 #[test]
-fn a_small_update_overtakes_a_large_value_that_is_under_way() {
+fn small_update_overtakes_a_large_value_in_flight() {
     let mut net = catching_up();
     let is_amidst = |frame: &[u8]| {
         let data = craft::data_frame(frame);
@@ -148,7 +148,7 @@ fn a_small_update_overtakes_a_large_value_that_is_under_way() {
 }
 
 #[test]
-fn so_does_what_others_write() {
+fn writes_of_other_nodes_overtake_the_backlog() {
     let mut net = catching_up_in(&["a", "b", "c"]);
     net.now = net.now + Duration::from_millis(1);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
@@ -160,7 +160,7 @@ fn so_does_what_others_write() {
 }
 
 #[test]
-fn what_is_under_way_may_be_overwritten_and_deleted() {
+fn value_in_flight_can_be_overwritten_and_deleted() {
     for deleted in [false, true] {
         let mut net = catching_up();
         for round in 0..600 {
@@ -185,7 +185,7 @@ fn what_is_under_way_may_be_overwritten_and_deleted() {
 }
 
 #[test]
-fn what_is_new_leaves_half_of_the_frames_to_what_is_old() {
+fn new_events_leave_half_of_the_frames_to_the_backlog() {
     let mut net = catching_up();
     let mut frames = 0;
     while large(&net).is_none() {
@@ -199,7 +199,7 @@ fn what_is_new_leaves_half_of_the_frames_to_what_is_old() {
 }
 
 #[test]
-fn a_sync_ends_though_something_is_written_between_all_frames() {
+fn sync_ends_under_continuous_writes() {
     let mut net = catching_up();
     let (mut frames, mut late) = (0, 0);
     while net["a"].counts().exchanges_sent == 0 {
@@ -225,7 +225,7 @@ fn a_sync_ends_though_something_is_written_between_all_frames() {
 }
 
 #[test]
-fn the_longer_a_sync_takes_the_less_often_it_is_renewed() {
+fn longer_syncs_are_rebased_less_often() {
     let mut net = catching_up();
     // After 1024 s of syncing, renewals must be at least one second apart.
     count(&mut net);
@@ -248,7 +248,7 @@ fn the_longer_a_sync_takes_the_less_often_it_is_renewed() {
 }
 
 #[test]
-fn where_transactions_tie_much_together_what_is_new_waits() {
+fn new_events_wait_when_transactions_link_too_much() {
     let mut net = catching_up();
     count_and(&mut net, |tx| {
         let mut words = tx.edit::<OrSet<u64>>(b"words");
@@ -266,7 +266,7 @@ fn where_transactions_tie_much_together_what_is_new_waits() {
 }
 
 #[test]
-fn transactions_among_what_is_new_come_whole() {
+fn new_transactions_arrive_atomically() {
     let mut net = catching_up();
     count_and(&mut net, |tx| {
         tx.edit::<LwwRegister<String>>(b"large")

@@ -91,7 +91,7 @@ fn cost(keys: usize) -> (usize, u64) {
 }
 
 #[test]
-fn a_full_comparison_costs_what_differs() {
+fn reconciliation_cost_depends_on_the_difference() {
     let (few, _) = cost(1_000);
     let (many, ranges) = cost(8_000);
     assert!((1..64).contains(&ranges), "{ranges}");
@@ -105,7 +105,7 @@ fn a_full_comparison_costs_what_differs() {
 /// If two events in a range are live only on the peer, the fingerprint identifies them and the
 /// range does not need to be split.
 #[test]
-fn two_that_were_removed_side_by_side_are_told_by_one_fingerprint() {
+fn one_fingerprint_identifies_two_removed_events() {
     let mut net = Net::with(["a", "c"].map(short_absence_config).to_vec());
     net.connect("a", "c");
     for n in 0..1_000 {
@@ -133,7 +133,7 @@ fn two_that_were_removed_side_by_side_are_told_by_one_fingerprint() {
 }
 
 #[test]
-fn an_answer_that_is_lost_costs_a_new_comparison() {
+fn lost_response_restarts_the_reconciliation() {
     let mut net = apart(1_000);
     net.connect("a", "c");
     net.pause_link("c", "a");
@@ -160,7 +160,7 @@ fn an_answer_that_is_lost_costs_a_new_comparison() {
 /// Missing events are sent while a response is pending, but not so many that they would delay the
 /// next request.
 #[test]
-fn little_is_sent_ahead_of_an_answer() {
+fn data_in_flight_is_limited_while_a_response_is_pending() {
     let mut net = apart(1_000);
     for n in 0..40 {
         put(&mut net, "a", &format!("large {n}"), &"x".repeat(50_000));
@@ -189,7 +189,7 @@ fn little_is_sent_ahead_of_an_answer() {
 }
 
 #[test]
-fn a_comparison_that_is_not_gone_on_with_is_given_up() {
+fn stalled_reconciliation_is_abandoned() {
     let own = config("a", &["c"]);
     let (nonce, retry) = (own.nonce, own.timing.retry);
     let mut a = Replica::new(own, Time::ZERO);
@@ -209,7 +209,7 @@ fn a_comparison_that_is_not_gone_on_with_is_given_up() {
 /// An event from a third replica that arrives during the range comparison was not part of any
 /// range. It stays live only if the sender includes it.
 #[test]
-fn what_comes_in_between_and_was_removed_does_not_stay() {
+fn removed_event_arriving_during_a_reconciliation_does_not_survive() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     for n in 0..500 {
@@ -284,7 +284,7 @@ fn asked() -> (Replica, ScriptedPeer) {
 }
 
 #[test]
-fn an_answer_that_can_not_be_is_refused() {
+fn invalid_range_response_is_rejected() {
     let untrue = Err(FrameError::Untrue("an answer to what was not asked"));
     for (number, bits, expected) in [
         (1, 3, Ok(())),
@@ -305,7 +305,7 @@ fn an_answer_that_can_not_be_is_refused() {
 }
 
 #[test]
-fn a_question_that_can_not_be_is_refused_and_changes_nothing() {
+fn invalid_range_request_is_rejected_and_changes_nothing() {
     let own = config("a", &["c"]);
     let nonce = own.nonce;
     let mut a = Replica::new(own, Time::ZERO);

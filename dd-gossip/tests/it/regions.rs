@@ -111,7 +111,7 @@ fn gateways(net: &mut Net) -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn another_member_takes_the_place_of_a_gateway_or_of_its_source() {
+fn another_member_replaces_a_gateway_or_its_source() {
     let mut net = two_regions();
     for _ in 0..2 {
         let crossing = gateways(&mut net);
@@ -139,7 +139,7 @@ fn another_member_takes_the_place_of_a_gateway_or_of_its_source() {
 }
 
 #[test]
-fn events_come_though_the_gateway_alone_is_cut_off_from_a_region() {
+fn events_arrive_when_only_the_gateway_is_partitioned() {
     let mut net = two_regions();
     let (_, gateway) = gateways(&mut net)[0];
     let far = ALL.iter().filter(|other| region(other) != region(gateway));
@@ -152,7 +152,7 @@ fn events_come_though_the_gateway_alone_is_cut_off_from_a_region() {
 
 /// Otherwise a client could see an effect without its cause.
 #[test]
-fn what_a_gateway_brings_waits_for_what_another_node_has_to_bring() {
+fn gateway_push_waits_for_dependencies_from_other_nodes() {
     let mut net = two_regions();
     let crossing = gateways(&mut net);
     let to_east = crossing.iter().find(|(_, to)| region(to) == "east");
@@ -191,7 +191,7 @@ fn a_majority_of_two_regions_confirms_a_write_as_soon_as_it_has_it() {
 }
 
 #[test]
-fn what_a_region_missed_crosses_once_and_not_for_each_member() {
+fn backlog_crosses_once_per_region() {
     let mut net = two_regions();
     let (near, far) = ALL.split_at(3);
     let between = pairs(near, far);
@@ -269,7 +269,7 @@ fn tombstones_do_not_wait_for_each_member_of_another_region() {
 }
 
 #[test]
-fn who_has_counted_in_a_counter_that_was_removed_is_asked_soon() {
+fn contributor_to_a_removed_counter_is_queried_promptly() {
     let (mut net, _) = two_and_twelve(Duration::from_secs(8));
     REMOTE.iter().for_each(|name| count(&mut net, name, 1));
     net.run_millis(1_000);
@@ -285,7 +285,7 @@ fn who_has_counted_in_a_counter_that_was_removed_is_asked_soon() {
 
 /// The node's whole region may shut down with it, before any node there has forwarded its writes.
 #[test]
-fn who_stops_waits_until_another_region_has_its_writes() {
+fn stopping_node_waits_until_another_region_has_its_writes() {
     let mut net = two_regions();
     let crossing = gateways(&mut net);
     let (source, gateway) = *crossing
@@ -333,7 +333,7 @@ fn a_gateway_that_falls_silent_is_replaced_before_its_connections_end() {
 }
 
 #[test]
-fn the_lag_of_a_region_grows_while_nobody_there_answers() {
+fn region_lag_grows_while_the_region_is_unreachable() {
     let mut net = two_regions();
     let lag = |net: &mut Net| {
         let now = net.now;
@@ -362,7 +362,7 @@ fn the_lag_of_a_region_grows_while_nobody_there_answers() {
 
 /// Each remote region has all the events, and each is served by a different local gateway.
 #[test]
-fn what_a_region_missed_of_several_others_crosses_once() {
+fn backlog_from_several_regions_crosses_once() {
     let (away, others) = (["a", "b", "c", "d"], ["g", "h", "i", "x", "y", "z"]);
     let all = [&away[..], &others].concat();
     let mut net = in_regions(&all, Timing::default());
@@ -385,7 +385,7 @@ fn what_a_region_missed_of_several_others_crosses_once() {
 }
 
 #[test]
-fn members_of_a_region_compare_while_no_other_answers() {
+fn anti_entropy_continues_within_an_isolated_region() {
     let mut net = two_regions();
     let (near, far) = ALL.split_at(3);
     cut(&mut net, &pairs(near, far));
@@ -401,7 +401,7 @@ fn members_of_a_region_compare_while_no_other_answers() {
 }
 
 #[test]
-fn writes_are_confirmed_though_the_next_ones_come_before_the_answers() {
+fn writes_are_confirmed_under_continuous_writes() {
     let mut net = two_regions();
     let far = ["x", "y", "z"];
     far.iter().for_each(|far| net.pause_link(far, "a"));
@@ -427,7 +427,7 @@ fn writes_are_confirmed_though_the_next_ones_come_before_the_answers() {
 
 /// The other nodes would fetch the events too if they considered them overdue.
 #[test]
-fn only_the_gateway_fetches_what_takes_long() {
+fn only_the_gateway_fetches_a_slow_backlog() {
     let mut net = two_regions();
     let (_, gateway) = gateways(&mut net)[0];
     let (near, far) = match region(gateway) {
@@ -463,7 +463,7 @@ fn only_the_gateway_fetches_what_takes_long() {
 }
 
 #[test]
-fn one_member_stands_in_for_a_gateway_until_that_reaches_its_region_again() {
+fn one_member_substitutes_for_a_partitioned_gateway() {
     let all = ["a", "b", "c", "d", "e", "f", "x", "y", "z"];
     let mut net = in_regions(&all, Timing::default());
     // Writes in the remote region, and returns the local nodes that received the write directly.
@@ -495,7 +495,7 @@ fn one_member_stands_in_for_a_gateway_until_that_reaches_its_region_again() {
 }
 
 #[test]
-fn who_greets_under_the_name_of_another_node_moves_it_to_no_other_region() {
+fn hello_with_another_node_id_does_not_change_its_region() {
     let mut net = two_regions();
     let (source, gateway) = gateways(&mut net)[0];
     let one_of = |of: &str, but: &str| {
@@ -566,7 +566,7 @@ fn reset_if_needed(net: &mut Net, name: &str, number: u64, members: &[Member]) -
 
 /// The other nodes in its region would immediately give it its old state back.
 #[test]
-fn who_begins_anew_learns_from_the_node_that_knew_why() {
+fn reset_replica_resyncs_from_the_node_that_revealed_the_conflict() {
     let (mut net, members) = after_a_removal();
     let near = &ALL[..3];
     heal(&mut net, &pairs(near, &["x", "y"]));
@@ -589,7 +589,7 @@ fn who_begins_anew_learns_from_the_node_that_knew_why() {
 }
 
 #[test]
-fn who_begins_anew_asks_others_if_that_node_goes() {
+fn reset_replica_falls_back_to_other_nodes_if_its_source_leaves() {
     let (mut net, members) = after_a_removal();
     net.disconnect("x", "y");
     net.connect("a", "x");

@@ -96,7 +96,7 @@ fn s17_a_delete_overtakes_the_write_that_it_deletes() {
 }
 
 #[test]
-fn s18_keys_that_come_and_go_leave_nothing() {
+fn s18_deleted_keys_leave_nothing_behind() {
     let mut net = Net::mesh(&NAMES);
     for round in 0..20 {
         for n in 0..100 {
@@ -209,7 +209,7 @@ impl Crdt for FromTheFuture {
 }
 
 #[test]
-fn s29_an_old_node_relays_stores_and_returns_what_it_does_not_know() {
+fn s29_old_node_relays_and_stores_unknown_types() {
     let mut net = Net::of(&NAMES);
     // Node b, in the middle, is the old node that doesn't know the type.
     net.connect("a", "b");
@@ -390,7 +390,7 @@ fn a_failed_update_writes_nothing() {
 }
 
 #[test]
-fn a_process_whose_memory_was_set_back_says_what_it_lost_and_goes_on() {
+fn process_with_rolled_back_memory_reports_the_loss_and_continues() {
     let mut net = Net::mesh(&NAMES);
     let write = |net: &mut Net, key: &str, times: usize| {
         (0..times).for_each(|_| net.write::<PnCounter>("b", key, |count| count.add(1)));
@@ -435,7 +435,7 @@ fn a_process_whose_memory_was_set_back_says_what_it_lost_and_goes_on() {
 }
 
 #[test]
-fn a_replica_that_has_to_begin_anew_gives_nothing() {
+fn replica_awaiting_a_reset_sends_nothing() {
     let mut net = Net::mesh(&NAMES);
     let write = |net: &mut Net| net.write::<PnCounter>("b", "count", |count| count.add(1));
     write(&mut net);

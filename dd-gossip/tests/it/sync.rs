@@ -92,7 +92,7 @@ fn catching_up_costs_the_difference() {
 }
 
 #[test]
-fn a_sync_brings_each_side_only_what_it_lacks() {
+fn sync_sends_each_side_only_its_missing_events() {
     let mut net = Net::of(&["a", "b"]);
     insert(&mut net, "a", "big", &"a".repeat(40_000));
     insert(&mut net, "b", "big", &"b".repeat(30_000));
@@ -106,7 +106,7 @@ fn a_sync_brings_each_side_only_what_it_lacks() {
 }
 
 #[test]
-fn a_large_value_is_cut_over_frames() {
+fn large_value_is_split_across_frames() {
     let mut net = Net::mesh(&["a", "b"]);
     let value: String = (0..400_000).map(|n| format!("{n:08}")).collect();
     net.write::<LwwRegister<String>>("a", "large", |large| large.set(&value));
@@ -153,7 +153,7 @@ fn apart() -> Net {
 }
 
 #[test]
-fn a_sync_that_is_cut_at_any_frame_is_resumed() {
+fn sync_interrupted_at_any_frame_resumes() {
     let mut whole = apart();
     whole.connect("a", "b");
     whole.settle();
@@ -233,7 +233,7 @@ fn behind() -> Net {
 }
 
 #[test]
-fn a_full_comparison_that_is_cut_at_any_frame_shows_nothing() {
+fn reconciliation_interrupted_at_any_frame_shows_nothing() {
     let mut net = behind();
     let since = net.sent.len();
     net.connect("a", "c");
@@ -273,7 +273,7 @@ fn a_full_comparison_that_is_cut_at_any_frame_shows_nothing() {
 }
 
 #[test]
-fn a_comparison_keeps_what_only_the_receiver_has() {
+fn reconciliation_keeps_events_that_only_the_receiver_has() {
     let mut net = behind();
     net.connect("a", "c");
     net.converge();
@@ -288,7 +288,7 @@ fn a_comparison_keeps_what_only_the_receiver_has() {
 }
 
 #[test]
-fn a_question_that_is_lost_is_asked_again() {
+fn lost_sync_request_is_retried() {
     let mut net = Net::of(&["a", "b"]);
     insert(&mut net, "a", "key", "element");
     net.connect("a", "b");
@@ -319,7 +319,7 @@ fn a_question_that_is_lost_is_asked_again() {
 }
 
 #[test]
-fn a_replica_says_when_it_has_caught_up() {
+fn replica_reports_when_it_has_caught_up() {
     let mut net = Net::of(&["a", "b"]);
     insert(&mut net, "a", "key", "element");
     assert!(!net["b"].is_caught_up());
@@ -340,7 +340,7 @@ fn a_replica_says_when_it_has_caught_up() {
 }
 
 #[test]
-fn equal_contexts_with_another_state_are_reported() {
+fn equal_contexts_with_different_states_are_reported() {
     // Simulate memory corruption: both stores have seen the event, but their states differ.
     let dot = Dot::new(replica_id("z"), 1);
     let path = craft::path(&[b"key", b"or_set<str>", b"element"]);
@@ -359,7 +359,7 @@ fn equal_contexts_with_another_state_are_reported() {
 
 /// After sending its full context, a replica sends only deltas until a response times out.
 #[test]
-fn a_context_is_stated_once() {
+fn full_context_is_sent_once() {
     let own = config("b", &["a"]);
     let (nonce, retry) = (own.nonce, own.timing.retry);
     let mut b = Replica::new(own, Time::ZERO);
@@ -395,7 +395,7 @@ fn a_context_is_stated_once() {
 
 /// Events in flight from one peer are not requested from the other.
 #[test]
-fn who_lacks_everything_is_sent_it_once_though_two_have_it() {
+fn empty_node_syncs_from_only_one_of_two_peers() {
     let mut net = Net::of(&["a", "b", "c"]);
     net.connect("a", "b");
     for n in 0..100 {
@@ -425,7 +425,7 @@ fn who_lacks_everything_is_sent_it_once_though_two_have_it() {
 }
 
 #[test]
-fn replicas_that_catch_up_with_another_do_not_tell_each_other_how_far_they_are() {
+fn joining_replicas_do_not_exchange_their_progress() {
     const WANT: u8 = 4;
     let mut net = Net::of(&["a", "b", "c", "d", "e"]);
     for key in 0..2_000 {

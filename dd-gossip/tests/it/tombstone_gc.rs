@@ -29,7 +29,7 @@ fn tombstones(net: &mut Net) -> Vec<usize> {
 }
 
 #[test]
-fn tombstones_go_when_every_peer_has_the_removal() {
+fn tombstones_are_collected_once_every_peer_has_the_removal() {
     let mut net = Net::mesh(&NAMES);
     insert(&mut net, "a", "key", "x");
     net.settle();
@@ -53,7 +53,7 @@ fn tombstones_go_when_every_peer_has_the_removal() {
 }
 
 #[test]
-fn it_is_known_whom_tombstones_wait_for() {
+fn status_reports_which_peers_tombstones_wait_for() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
@@ -97,7 +97,7 @@ fn tombstones_stay_while_an_acknowledgement_is_missing() {
 }
 
 #[test]
-fn tombstones_stay_while_a_peer_is_away_until_it_is_too_long() {
+fn tombstones_stay_until_an_absent_peer_times_out() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
@@ -116,7 +116,7 @@ fn tombstones_stay_while_a_peer_is_away_until_it_is_too_long() {
 }
 
 #[test]
-fn who_comes_back_in_time_needs_no_full_comparison() {
+fn peer_returning_in_time_needs_no_reconciliation() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     insert(&mut net, "a", "key", "x");
@@ -132,7 +132,7 @@ fn who_comes_back_in_time_needs_no_full_comparison() {
 }
 
 #[test]
-fn a_configured_peer_that_never_came_is_waited_for_too() {
+fn tombstones_wait_for_a_configured_peer_that_never_connected() {
     let mut net = Net::with(vec![short_absence_config("a"), short_absence_config("b")]);
     net.connect_all();
     insert(&mut net, "a", "key", "x");
@@ -144,7 +144,7 @@ fn a_configured_peer_that_never_came_is_waited_for_too() {
 }
 
 #[test]
-fn who_was_away_too_long_brings_nothing_back() {
+fn long_absent_peer_resurrects_nothing() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     for n in 0..20 {
@@ -184,7 +184,7 @@ fn who_was_away_too_long_brings_nothing_back() {
 }
 
 #[test]
-fn s19_who_was_away_while_keys_came_and_went_ends_empty() {
+fn s19_peer_absent_while_keys_were_created_and_deleted_ends_empty() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.run_millis(1_000);
@@ -223,7 +223,7 @@ fn s19_who_was_away_while_keys_came_and_went_ends_empty() {
 }
 
 #[test]
-fn a_newcomer_learns_of_what_was_forgotten() {
+fn new_node_learns_of_collected_tombstones() {
     let mut net = Net::with(vec![config("a", &["b"]), config("b", &["a"])]);
     net.connect_all();
     insert(&mut net, "a", "gone", "x");
@@ -240,7 +240,7 @@ fn a_newcomer_learns_of_what_was_forgotten() {
 }
 
 #[test]
-fn a_counter_s_removal_waits_for_who_counted_however_long_it_is_away() {
+fn counter_tombstone_waits_indefinitely_for_contributors() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
@@ -274,7 +274,7 @@ fn a_counter_s_removal_waits_for_who_counted_however_long_it_is_away() {
 
 /// Only b has seen the last increment from c's previous process.
 #[test]
-fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
+fn counter_tombstone_waits_for_peers_with_increments_of_a_dead_process() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
@@ -301,7 +301,7 @@ fn a_counter_s_removal_waits_for_who_may_know_more_of_a_process_that_is_gone() {
 /// Counter tombstones are kept for c, which incremented the counters and is absent. Node b already
 /// has them. However many there are, a reconciliation must still send the data that follows them.
 #[test]
-fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
+fn reconciliation_skips_removals_that_the_peer_has() {
     let small = |name| Config {
         chunk: MIN_CHUNK,
         ..short_absence_config(name)
@@ -342,7 +342,7 @@ fn a_full_comparison_goes_on_behind_removals_that_the_peer_has() {
 
 /// Node c has the run but not its partial removal, whose tombstone has been collected.
 #[test]
-fn a_full_comparison_brings_the_cuts_of_runs_that_the_peer_knows() {
+fn reconciliation_sends_cuts_of_runs_that_the_peer_has() {
     let mut net = Net::with(NAMES.map(short_absence_config).to_vec());
     net.connect_all();
     net.write::<PnCounter>("a", "hits", |hits| hits.add(2));
@@ -394,7 +394,7 @@ fn the_floor_comes_before_the_first_piece() {
 }
 
 #[test]
-fn own_counts_need_no_waiting() {
+fn local_increments_do_not_delay_collection() {
     let mut net = Net::mesh(&["a", "b"]);
     net.write::<PnCounter>("a", "hits", |hits| hits.add(3));
     net.run_millis(10_000);
@@ -410,7 +410,7 @@ fn own_counts_need_no_waiting() {
 /// Those increments may still be in flight, without the cut, from a node that received them
 /// earlier.
 #[test]
-fn an_acknowledgement_is_not_enough_to_forget_a_cut() {
+fn acknowledgement_alone_does_not_release_a_cut() {
     let mut net = Net::mesh(&NAMES);
     net.write::<PnCounter>("c", "hits", |hits| hits.add(3));
     net.run_millis(20_000);
@@ -480,7 +480,7 @@ fn a_restart_does_not_hold_tombstones_back() {
 /// removals that this replica had already collected must therefore reach every recipient of the new
 /// one, whichever route it takes.
 #[test]
-fn who_has_a_removal_knows_what_its_maker_had_forgotten() {
+fn removal_arrives_with_the_floor_of_its_origin() {
     // Use small frames, so that each piece is sent separately.
     let small = |name| Config {
         chunk: MIN_CHUNK,

@@ -49,7 +49,7 @@ fn set_all(tx: &mut Transaction<'_>, keys: &[&str], value: &str) {
 // -- local behaviour ----------------------------------------------------------------------------
 
 #[test]
-fn a_transaction_sees_its_own_writes_and_is_one() {
+fn transaction_reads_its_own_writes_and_is_atomic() {
     let mut a = Replica::new(config("a", &[]), Time::ZERO);
     let moved = transact(&mut a, Time::ZERO, |tx| {
         tx.edit::<Set>(b"from").insert("x");
@@ -75,7 +75,7 @@ fn a_transaction_sees_its_own_writes_and_is_one() {
 }
 
 #[test]
-fn values_are_those_of_their_moment() {
+fn values_reflect_their_point_in_time() {
     let mut a = Replica::new(config("a", &[]), Time::ZERO);
     let all = |values: Values<'_>| -> Vec<Vec<u8>> {
         let keys = values.keys(Bound::Unbounded).map(<[u8]>::to_vec);
@@ -116,7 +116,7 @@ fn values_are_those_of_their_moment() {
 }
 
 #[test]
-fn keys_that_need_not_be_seen_together_have_no_limit_and_no_group() {
+fn non_atomic_batch_has_no_limit_and_no_group() {
     let mut a = Replica::new(config("a", &[]), Time::ZERO);
     let keys: Vec<String> = (0..=MAX_LINK_PATHS).map(|n| n.to_string()).collect();
     let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -142,7 +142,7 @@ fn all_writes_of_a_transaction_have_one_timestamp() {
 }
 
 #[test]
-fn what_fails_writes_nothing() {
+fn failed_transaction_writes_nothing() {
     let mut a = Replica::new(config("a", &[]), Time::ZERO);
     transact(&mut a, Time::ZERO, |tx| set_all(tx, &["k", "l"], "x")).unwrap();
     let before = visible(&mut a);
@@ -220,7 +220,7 @@ fn catch_up_in_parts(mut net: Net, is_whole: impl Fn(&Replica) -> bool) -> Net {
 }
 
 #[test]
-fn no_part_is_seen_after_a_cut_at_any_frame() {
+fn interrupted_sync_never_exposes_a_partial_transaction() {
     let mut net = narrow();
     net.connect("a", "b");
     for n in 0..30 {
@@ -245,7 +245,7 @@ fn no_part_is_seen_after_a_cut_at_any_frame() {
 }
 
 #[test]
-fn what_replaced_a_part_goes_with_the_rest() {
+fn overwrite_of_one_key_is_sent_with_the_whole_transaction() {
     // The write to "k" is superseded before any peer receives it. Its replacement, at the same path
     // or an ancestor, must become visible together with the write to "l".
     for above in [false, true] {
@@ -274,7 +274,7 @@ fn what_replaced_a_part_goes_with_the_rest() {
 }
 
 #[test]
-fn a_later_total_of_a_counter_does_not_show_a_part() {
+fn later_counter_total_does_not_expose_a_partial_transaction() {
     let mut net = narrow();
     net.connect("a", "b");
     at(&mut net, "a", |tx| {
@@ -293,7 +293,7 @@ fn a_later_total_of_a_counter_does_not_show_a_part() {
 }
 
 #[test]
-fn transactions_that_share_a_key_are_tied_to_each_other() {
+fn transactions_sharing_a_key_are_linked() {
     let mut net = narrow();
     net.connect("a", "b");
     let chain: Vec<String> = (0..12).map(|n| format!("k{n:02}")).collect();
@@ -314,7 +314,7 @@ fn transactions_that_share_a_key_are_tied_to_each_other() {
 }
 
 #[test]
-fn a_full_comparison_brings_transactions() {
+fn reconciliation_sends_atomic_groups() {
     let short_absence_config = |name: &str| {
         let mut config = config(name, &NAMES);
         config.timing.away = Duration::from_secs(60);
@@ -370,7 +370,7 @@ fn transactions_are_kept_until_every_peer_has_their_events() {
 }
 
 #[test]
-fn who_was_away_too_long_gets_a_full_comparison() {
+fn long_absent_peer_gets_a_reconciliation() {
     let short_absence_config = |name: &str| {
         let mut config = config(name, &NAMES);
         config.timing.away = Duration::from_secs(60);
@@ -406,7 +406,7 @@ fn burst(a: &mut Replica, count: usize) -> usize {
 }
 
 #[test]
-fn what_is_beyond_the_limit_of_transactions_waits_for_nobody() {
+fn atomic_groups_beyond_the_limit_are_collected_without_waiting() {
     let mut a = Replica::new(config("a", &["b"]), Time::ZERO);
     assert_eq!(burst(&mut a, MAX_TRANSACTIONS), 0);
     assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
@@ -420,7 +420,7 @@ fn what_is_beyond_the_limit_of_transactions_waits_for_nobody() {
 }
 
 #[test]
-fn transactions_that_everybody_has_go_in_steps() {
+fn replicated_atomic_groups_are_collected_in_batches() {
     let mut net = Net::mesh(&["a", "b"]);
     let before = net.now;
     burst(&mut net["a"], MAX_TRANSACTIONS);
@@ -447,7 +447,7 @@ fn transactions_that_everybody_has_go_in_steps() {
 // -- size limits --------------------------------------------------------------------------------
 
 #[test]
-fn what_is_too_large_for_one_message_goes_by_a_full_comparison() {
+fn oversized_linked_data_falls_back_to_a_reconciliation() {
     for (bytes, comparisons) in [(MAX_LINKED / 2 - 1024, 0), (MAX_LINKED / 2 + 1024, 1)] {
         let mut net = Net::of(&["a", "b"]);
         at(&mut net, "a", |tx| {
@@ -528,7 +528,7 @@ fn assert_rejected_in_every_sync(unit: &Unit, error: &FrameError) {
 }
 
 #[test]
-fn atomic_groups_that_can_not_be_true_are_refused() {
+fn invalid_atomic_groups_are_rejected() {
     let own = FrameError::Untrue("a transaction of this replica that it never made");
     assert_rejected_in_every_sync(&group("b", (1, 2), &[&[b"k"], &[b"l"]]), &own);
     assert_rejected_in_every_sync(&group("b", (8, 9), &[&[b"k"], &[b"l"]]), &own);
@@ -541,7 +541,7 @@ fn atomic_groups_that_can_not_be_true_are_refused() {
 }
 
 #[test]
-fn an_atomic_group_claims_no_event() {
+fn atomic_group_does_not_mark_its_events_as_seen() {
     let (mut b, mut scripted) = setup();
     let before = b.state().context().clone();
     let unit = group("a", (1, 9), &[&[b"k"], &[b"l"]]);
@@ -558,7 +558,7 @@ fn an_atomic_group_claims_no_event() {
 }
 
 #[test]
-fn more_atomic_groups_than_a_sound_peer_has_are_refused() {
+fn too_many_atomic_groups_are_rejected() {
     let (mut b, mut scripted) = setup();
     let most = 4 * MAX_TRANSACTIONS as u64;
     let end = craft::end(&VersionVector::new(), b.state().context());

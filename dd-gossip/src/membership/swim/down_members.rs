@@ -114,7 +114,7 @@ mod tests {
     use crate::membership::{Membership, SwimTiming};
 
     #[test]
-    fn connections_of_readers_leave_nothing_behind() {
+    fn disconnected_read_replicas_leave_no_state() {
         let node = |name: &str| -> NodeId { name.parse().unwrap() };
         let timing = SwimTiming::default();
         let mut swim = Swim::new(node("a"), "a".to_owned(), 1, true, timing, 1);
