@@ -137,7 +137,9 @@ async fn a_folder_is_one_processs_and_one_nodes() {
         .unwrap_err();
     assert!(matches!(error, StartError::Disk(_)), "{error}");
     assert!(
-        error.to_string().contains("is of node a of cluster shop"),
+        error
+            .to_string()
+            .contains("belongs to node a of cluster shop"),
         "{error}"
     );
 }

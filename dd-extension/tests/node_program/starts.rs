@@ -59,7 +59,7 @@ fn a_start_that_fails_leaves_no_member_behind() {
     assert_eq!(x.ask("persist"), "ok persisted");
     x.kill();
     let (success, errors) = run(&dev("b", &["--seed", &seed, "--data", data]));
-    assert!(!success && errors.contains("is of node x"), "{errors}");
+    assert!(!success && errors.contains("belongs to node x"), "{errors}");
     a.ask_until("members", |members| members.contains("; b left "));
     assert_eq!(a.ask("confirm"), "ok confirmed");
 }

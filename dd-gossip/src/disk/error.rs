@@ -10,12 +10,14 @@ use crate::{ClusterId, NodeId};
 #[non_exhaustive]
 pub enum DiskError {
     /// The disk is full or a quota is exceeded.
-    #[error("the disk is full: make room, and everything is written with the next commit")]
+    #[error(
+        "the disk is full; free some space, and the next commit will write all pending changes"
+    )]
     Full,
     /// A key and its values are too large to store. The existing file is kept.
     #[error(
-        "a key has {bytes} bytes with its values, and a file takes {max} of one key: delete it, or a part of it, and everything is \
-         written with the next commit"
+        "a key and its values take {bytes} bytes, but a data file allows at most {max} per key; \
+         delete or shrink the key, and the next commit will write all pending changes"
     )]
     TooLarge {
         /// The encoded size in bytes.
@@ -24,7 +26,7 @@ pub enum DiskError {
         max: usize,
     },
     /// An I/O operation failed.
-    #[error("{call} failed ({source}): look at the disk")]
+    #[error("{call} failed ({source}); check the disk")]
     Failed {
         /// The name of the operation.
         call: &'static str,
@@ -49,7 +51,8 @@ impl DiskError {
 pub enum OpenError {
     /// The files were written by a newer version.
     #[error(
-        "{file} has format {found}, and this version reads {known} at most: start the later version again"
+        "{file} has format {found}, but this version only supports formats up to {known}; \
+         run the newer version again"
     )]
     Format {
         /// The file name.
@@ -61,7 +64,8 @@ pub enum OpenError {
     },
     /// The files belong to another node.
     #[error(
-        "{file} is of node {found} of cluster {cluster}: give this node a folder of its own, or an empty one"
+        "{file} belongs to node {found} of cluster {cluster}; give this node its own data \
+         directory, or an empty one"
     )]
     OtherNode {
         /// The file name.

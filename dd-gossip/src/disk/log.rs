@@ -138,7 +138,9 @@ impl<F: Storage> DiskLog<F> {
         node: &NodeId,
         seed: u64,
     ) -> Result<Opened<F>, OpenError> {
-        let list = files.list().map_err(DiskError::of("listing the folder"))?;
+        let list = files
+            .list()
+            .map_err(DiskError::of("listing the data directory"))?;
         let (mut found, mut partial) = (Vec::new(), Vec::new());
         let mut next = 1;
         for (name, length) in list {
@@ -242,7 +244,7 @@ impl<F: Storage> DiskLog<F> {
         }
         if holds!("startup-bypasses-page-cache") {
             let dropped = self.files.drop_cached(name);
-            dropped.map_err(DiskError::of("reading a file anew"))?;
+            dropped.map_err(DiskError::of("dropping a file from the page cache"))?;
         }
         let found = match self.read_local(name, length) {
             Ok(found) => found,
@@ -269,7 +271,7 @@ impl<F: Storage> DiskLog<F> {
         };
         if found.is_damaged {
             // Recover the state before the damage. The next commit writes a new file.
-            let reason = format!("it is damaged behind byte {}", found.end);
+            let reason = format!("the file is damaged after byte {}", found.end);
             notices.push(self.set_aside(name, reason));
             return Ok(Some(found.restored));
         }
@@ -280,7 +282,7 @@ impl<F: Storage> DiskLog<F> {
                 false => DiskNotice::TornTail { bytes },
             });
             let truncated = self.files.truncate(name, found.end);
-            truncated.map_err(DiskError::of("cutting a file"))?;
+            truncated.map_err(DiskError::of("truncating a file"))?;
             let synced = self.files.sync(name);
             synced.map_err(DiskError::of("syncing a file"))?;
         }
@@ -348,7 +350,7 @@ impl<F: Storage> DiskLog<F> {
             return Ok(());
         };
         let truncated = self.files.truncate(&current.name, at);
-        truncated.map_err(DiskError::of("cutting a file"))?;
+        truncated.map_err(DiskError::of("truncating a file"))?;
         let synced = self.files.sync(&current.name);
         synced.map_err(DiskError::of("syncing a file"))?;
         (current.length, current.vote) = (at, None);
@@ -370,7 +372,7 @@ impl<F: Storage> DiskLog<F> {
             Ok(length) => length,
             Err(error) => {
                 self.current = Some(current);
-                return Err(DiskError::of("looking for a file")(error));
+                return Err(DiskError::of("checking the length of a file")(error));
             }
         };
         let is_unchanged = length == Some(current.length);
@@ -457,7 +459,7 @@ impl<F: Storage> DiskLog<F> {
                         .as_ref()
                         .is_some_and(|file| !file.needs_rewrite) =>
                 {
-                    tracing::warn!(node = %self.node, %error, "the file is not compacted");
+                    tracing::warn!(node = %self.node, %error, "failed to compact the data file");
                     let later = self.compact_at(self.size());
                     if let Some(current) = &mut self.current {
                         current.compact_at = later;
@@ -537,7 +539,7 @@ impl<F: Storage> DiskLog<F> {
         self.next += 1;
         if let Err(error) = named {
             if let Err(left) = self.files.remove(&partial) {
-                tracing::debug!(file = partial, error = %left, "a partial file stays until the next start");
+                tracing::debug!(file = partial, error = %left, "failed to remove a partial file; will retry at the next start");
             }
             return Err(error);
         }
@@ -581,7 +583,7 @@ impl<F: Storage> DiskLog<F> {
             && error.kind() != ErrorKind::NotFound
         {
             // The next start removes it.
-            tracing::warn!(node = %self.node, file = previous.name, %error, "a former file stays");
+            tracing::warn!(node = %self.node, file = previous.name, %error, "failed to remove an old data file");
         }
     }
 
@@ -592,8 +594,8 @@ impl<F: Storage> DiskLog<F> {
             let file = format!("{ASIDE_PREFIX}{name}");
             let renamed = files.rename(name, &file);
             match &renamed {
-                Ok(()) => tracing::warn!(%node, file, "a file that may have events found nowhere else is kept"),
-                Err(error) => tracing::warn!(%node, file = name, %error, "a file is not set aside yet"),
+                Ok(()) => tracing::warn!(%node, file, "set aside a data file that may hold the only copy of some writes"),
+                Err(error) => tracing::warn!(%node, file = name, %error, "failed to set aside a data file; will retry"),
             }
             // A missing file was already renamed by an earlier call that then reported an error.
             renamed.is_err_and(|error| error.kind() != ErrorKind::NotFound)
@@ -649,7 +651,7 @@ fn write_file(
 ) -> Result<(u64, Option<u64>), DiskError> {
     let (mut at, mut synced, mut vote) = (0, 0, None);
     let created = files.create(name);
-    created.map_err(DiskError::of("making a file"))?;
+    created.map_err(DiskError::of("creating a file"))?;
     let mut write = |record: &Record<'_>| {
         vote = matches!(record, Record::Vote).then_some(at);
         let bytes = record.to_bytes(mark, at, max_record)?;

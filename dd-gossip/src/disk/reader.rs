@@ -186,13 +186,13 @@ pub enum ReadError {
     #[error("{0}")]
     Damaged(String),
     /// The file was written by a newer version.
-    #[error("it has format {found}, and this version reads {FORMAT} at most")]
+    #[error("the file has format {found}, but this version only supports formats up to {FORMAT}")]
     Format {
         /// The file's format version.
         found: u64,
     },
     /// The file belongs to another node.
-    #[error("it is of node {node} of cluster {cluster}")]
+    #[error("the file belongs to node {node} of cluster {cluster}")]
     Other {
         /// The cluster named in the file.
         cluster: ClusterId,
@@ -302,7 +302,7 @@ pub(crate) fn read(
         mark: None,
     };
     let first = records.next()?;
-    let first = first.ok_or_else(|| damaged(&"it has no header"))?;
+    let first = first.ok_or_else(|| damaged(&"the header is missing"))?;
     let (format, cluster, node) = match Record::read(&first).map_err(|error| damaged(&error))? {
         Record::Header { format: found, .. } if found > FORMAT => {
             return Err(ReadError::Format { found });
@@ -312,10 +312,10 @@ pub(crate) fn read(
             cluster,
             node,
         } => (format, cluster.parse(), node.parse()),
-        _ => return Err(damaged(&"it has no header")),
+        _ => return Err(damaged(&"the header is missing")),
     };
     let (Ok(cluster), Ok(node)) = (cluster, node) else {
-        return Err(damaged(&"its header names no node"));
+        return Err(damaged(&"the header has an invalid node or cluster name"));
     };
     if owner.is_some_and(|own| own != (&cluster, &node)) {
         return Err(ReadError::Other { cluster, node });
@@ -351,7 +351,7 @@ pub(crate) fn read(
         before = at;
     }
     let is_damaged = records.has_later_commit()?;
-    let mut end = end.ok_or_else(|| damaged(&"its base is not whole"))?;
+    let mut end = end.ok_or_else(|| damaged(&"the snapshot is incomplete"))?;
     let mut tail = Tail {
         read: &mut *records.read,
         mark: records.mark.unwrap_or_default(),
@@ -368,7 +368,7 @@ pub(crate) fn read(
     let store = replay(&mut records, &end)?;
     let keys = KeySpace::restore(store, Hashes::new(&cluster));
     if keys.fingerprint() != end.fingerprint {
-        return Err(damaged(&"its content has another sum than it had"));
+        return Err(damaged(&"the content does not match its fingerprint"));
     }
     let mark = records.mark.unwrap_or_default();
     Ok(DiskFile {
@@ -394,14 +394,17 @@ fn replay(records: &mut Records<'_>, end: &LastCommit) -> Result<DotStore, ReadE
     let mut commit = Unit::default();
     while records.at < end.at {
         // This record was valid in the first pass.
-        let bytes = records.next()?.ok_or_else(|| damaged(&"it changes"))?;
+        let bytes = records
+            .next()?
+            .ok_or_else(|| damaged(&"the file changed while it was being read"))?;
         match Record::read(&bytes).map_err(|error| damaged(&error))? {
             Record::Begin { context, floor } if parts.is_none() && store.is_none() => {
                 parts = Some(StoreParts::new(context, floor));
             }
             Record::Part(part) => {
                 let parts = parts.as_mut();
-                let parts = parts.ok_or_else(|| damaged(&"a part of no base"))?;
+                let parts =
+                    parts.ok_or_else(|| damaged(&"found a snapshot part outside the snapshot"))?;
                 parts.take(part, &LIMITS).map_err(|error| damaged(&error))?;
             }
             Record::Unit(unit) if store.is_some() => {
@@ -417,11 +420,11 @@ fn replay(records: &mut Records<'_>, end: &LastCommit) -> Result<DotStore, ReadE
                     store.replay(&unit, (&end.context, &end.floor));
                     store.end_replay(context, floor);
                 }
-                _ => return Err(damaged(&"a commit without a base")),
+                _ => return Err(damaged(&"found a commit without a snapshot")),
             },
             Record::Vote if store.is_some() => {}
-            _ => return Err(damaged(&"a record in a wrong place")),
+            _ => return Err(damaged(&"found a record out of order")),
         }
     }
-    store.ok_or_else(|| damaged(&"its base is not whole"))
+    store.ok_or_else(|| damaged(&"the snapshot is incomplete"))
 }

@@ -183,7 +183,7 @@ impl Record<'_> {
                 fingerprint: u128::from_be_bytes(r.array()?),
             },
             VOTE => Record::Vote,
-            _ => return Err(DecodeError::Invalid("kind of a record")),
+            _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.finish()?;
         Ok(record)

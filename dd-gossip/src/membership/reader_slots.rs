@@ -144,7 +144,7 @@ fn decode_report(bytes: &[u8]) -> Result<(NodeId, Served), FrameError> {
 
 fn read_node(r: &mut Reader<'_>) -> Result<NodeId, FrameError> {
     let name = text(r.bytes()?, MAX_NAME)?.parse();
-    name.map_err(|_| DecodeError::Invalid("name of a node").into())
+    name.map_err(|_| DecodeError::Invalid("node name").into())
 }
 
 /// Decodes a name or address of up to `max` bytes.

@@ -24,5 +24,5 @@ pub(super) fn message(to: &NodeId, region: &Region) -> Message {
 /// Decodes the message body that follows the type byte.
 pub(super) fn read(name: &[u8]) -> Result<Region, FrameError> {
     let region = text(name, MAX_NAME)?.parse();
-    region.map_err(|_| DecodeError::Invalid("name of a region").into())
+    region.map_err(|_| DecodeError::Invalid("region name").into())
 }

@@ -253,7 +253,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<RosterUpdate>, FrameError> {
     let mut updates = Vec::new();
     for _ in 0..count {
         let node = text(r.bytes()?, MAX_NAME)?.parse();
-        let node = node.map_err(|_| DecodeError::Invalid("name of a node"))?;
+        let node = node.map_err(|_| DecodeError::Invalid("node name"))?;
         let generation = r.varint()?;
         let gone = r.byte()?;
         let address = text(r.bytes()?, MAX_ADDRESS)?.to_owned();
@@ -267,7 +267,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Vec<RosterUpdate>, FrameError> {
             (1, _) => Some(Departure::Left),
             (2, false) => Some(Departure::Removed),
             (2, true) => Some(Departure::Abandoned),
-            _ => return Err(DecodeError::Invalid("state of a member").into()),
+            _ => return Err(DecodeError::Invalid("member state").into()),
         };
         let is_alive = flag && gone.is_none();
         let entry = Entry {

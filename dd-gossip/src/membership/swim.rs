@@ -421,7 +421,7 @@ impl Swim {
         let updates = roster::decode(bytes)?;
         self.detect_legacy_peer(from);
         if !self.roster.has_room(&updates) {
-            return Err(FrameError::Limit("members"));
+            return Err(FrameError::Limit("number of members"));
         }
         for RosterUpdate {
             node,
@@ -816,6 +816,6 @@ impl fmt::Debug for Swim {
 /// Logs a foca error. None of these errors leaves foca in an inconsistent state.
 fn log_foca_error(result: Result<(), foca::Error>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "membership");
+        tracing::debug!(%error, "SWIM protocol error");
     }
 }

@@ -322,7 +322,7 @@ impl Frame {
         match Body::decode(kind, r, bytes)? {
             Some(body) => Ok(Frame::Bound { bind: bind?, body }),
             None if holds!("unknown-frames-are-ignored") => Ok(Frame::Unknown(kind)),
-            None => Err(DecodeError::Invalid("kind of a frame").into()),
+            None => Err(DecodeError::Invalid("frame kind").into()),
         }
     }
 }
@@ -466,7 +466,7 @@ impl Body {
                         moved: Moved::decode(&mut r)?,
                         hash: u64::from_be_bytes(r.array()?),
                     },
-                    _ => return Err(DecodeError::Invalid("kind of an answer").into()),
+                    _ => return Err(DecodeError::Invalid("response kind").into()),
                 },
             },
             SEAL_REQUEST => Body::SealAsk {
@@ -484,7 +484,7 @@ impl Body {
                 sync: r.varint()?,
                 number: r.varint()?,
                 bits: {
-                    let count = count(&mut r, MAX_COMPARED, "ranges of a question")?;
+                    let count = count(&mut r, MAX_COMPARED, "number of ranges in a request")?;
                     read_bits(count, &mut r)?
                 },
             },
@@ -523,13 +523,13 @@ impl Ask {
             WANT_ONE_PART => {
                 let (at, of) = (r.byte()?, r.byte()?);
                 if at >= of {
-                    return Err(DecodeError::Invalid("number of a part"));
+                    return Err(DecodeError::Invalid("part number"));
                 }
                 Ok(Self::Everything)
             }
             WANT_STOP => Ok(Self::Stop),
             WANT_PART_OF_REST | WANT_REST => Ok(Self::Rest),
-            _ => Err(DecodeError::Invalid("what is wanted")),
+            _ => Err(DecodeError::Invalid("request kind")),
         }
     }
 }
@@ -561,7 +561,7 @@ impl Data {
             0 => SyncKind::Ordinary,
             1 => SyncKind::Push,
             2 => SyncKind::Reconciliation,
-            _ => return Err(DecodeError::Invalid("kind of a sync").into()),
+            _ => return Err(DecodeError::Invalid("sync kind").into()),
         };
         const BOTH: u8 = ENDS_MESSAGE | ENDS_SYNC;
         let ends = match flags & !KIND_BITS {
@@ -569,7 +569,7 @@ impl Data {
             ENDS_MESSAGE => Ends::Message,
             BOTH => Ends::Sync,
             INTERLEAVED => Ends::Interleaved,
-            _ => return Err(DecodeError::Invalid("flags of a data frame").into()),
+            _ => return Err(DecodeError::Invalid("data frame flags").into()),
         };
         let chunk = frame.slice_ref(r.rest());
         Ok(Self {
@@ -624,7 +624,7 @@ fn read_seal_list<T>(
     r: &mut Reader<'_>,
     mut read_item: impl FnMut(&mut Reader<'_>) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, FrameError> {
-    let count = count(r, MAX_SEALS, "incarnations to be sealed at one time")?;
+    let count = count(r, MAX_SEALS, "number of incarnations in a seal request")?;
     Ok((0..count).map(|_| read_item(r)).collect::<Result<_, _>>()?)
 }
 
@@ -636,29 +636,32 @@ fn read_seal_list<T>(
 #[non_exhaustive]
 pub enum FrameError {
     /// The frame is longer than [`MAX_FRAME`].
-    #[error("a frame of {0} bytes; at most {MAX_FRAME} are allowed")]
+    #[error("frame of {0} bytes exceeds the limit of {MAX_FRAME}")]
     TooLong(usize),
     /// The frame has an unsupported version.
-    #[error("frame version {0}, this node speaks {FRAME_VERSION}: upgrade the older of the two")]
+    #[error(
+        "unsupported frame version {0} (this node uses {FRAME_VERSION}); upgrade the older node"
+    )]
     Version(u8),
     /// The frame is malformed.
-    #[error("a damaged frame: {0}")]
+    #[error("malformed frame: {0}")]
     Decode(#[from] DecodeError),
     /// The frame is well-formed but violates the protocol.
-    #[error("a frame that can't be true: {0}")]
+    #[error("protocol violation: {0}")]
     #[doc(alias("protocol violation"))]
     Untrue(&'static str),
     /// A protocol limit was exceeded.
-    #[error("beyond a limit of the protocol: {0}")]
+    #[error("protocol limit exceeded: {0}")]
     Limit(&'static str),
     /// A read replica has the same name as a member. That member would be considered down forever,
     /// and all nodes would wait for it.
     #[error(
-        "a member of the cluster has the name of this reader: give the reader another name, or remove the member first"
+        "this read replica has the same name as a cluster member; rename the read replica, or \
+         remove the member first"
     )]
     ReaderName,
     /// The sender is not connected.
-    #[error("a frame from a node that is not connected")]
+    #[error("received a frame from a node that is not connected")]
     NotConnected,
 }
 

@@ -212,7 +212,9 @@ impl Message {
                         FEED | LISTED_FEED => CarriedOrigins::All,
                         _ => match r.count()? {
                             count @ ..=MAX_STEPS => CarriedOrigins::Some(read_bits(count, &mut r)?),
-                            _ => return Err(DecodeError::Limit("origins of a push").into()),
+                            _ => {
+                                return Err(DecodeError::Limit("number of origins in a push").into());
+                            }
                         },
                     },
                     hash: u64::from_be_bytes(r.array()?),
@@ -221,7 +223,7 @@ impl Message {
                 let unit = Unit::decode(&mut r, limits)?;
                 Message::Push { end, unit }
             }
-            _ => return Err(DecodeError::Invalid("kind of a message").into()),
+            _ => return Err(DecodeError::Invalid("message kind").into()),
         };
         r.finish()?;
         Ok(message)

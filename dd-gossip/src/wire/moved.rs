@@ -106,7 +106,7 @@ impl Moved {
     pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let count = r.count()?;
         if count > MAX_STEPS {
-            return Err(DecodeError::Limit("origins of a push"));
+            return Err(DecodeError::Limit("number of origins in a push"));
         }
         let mut steps = Vec::with_capacity(count);
         for _ in 0..count {
@@ -221,7 +221,7 @@ mod tests {
             )
         };
         assert_eq!(read(MAX_STEPS), (true, Ok(MAX_STEPS)));
-        let refused = Err(DecodeError::Limit("origins of a push"));
+        let refused = Err(DecodeError::Limit("number of origins in a push"));
         assert_eq!(read(MAX_STEPS + 1), (false, refused));
     }
 

@@ -124,7 +124,7 @@ fn split_unit_size_is_bounded() {
             number += 1;
             let said = scripted.send(&mut b, &frame);
             if bytes > most {
-                assert_eq!(said, Err(FrameError::Limit("bytes of a unit")));
+                assert_eq!(said, Err(FrameError::Limit("unit size")));
                 assert!(b.state().context().is_empty());
                 return;
             }
@@ -143,7 +143,7 @@ fn incomplete_split_unit_is_not_applied() {
         assert!(b.state().context().is_empty());
         // A part cannot end a sync, regardless of its flags.
         let frame = scripted.data(1, 1, kind | ENDS_SYNC, &first);
-        let error = FrameError::Untrue("a message that does not belong into its sync");
+        let error = FrameError::Untrue("unexpected message for this kind of sync");
         assert_eq!(scripted.send(&mut b, &frame), Err(error));
         assert!(b.state().context().is_empty());
         // A sync also cannot end while a unit is missing its last part.
@@ -155,7 +155,7 @@ fn incomplete_split_unit_is_not_applied() {
         let begin = scripted.data(1, 0, SYNC | ENDS_MESSAGE, &first);
         assert_eq!(scripted.send(&mut b, &begin), Ok(()));
         let end = scripted.data(1, 1, SYNC | ENDS_SYNC, &end);
-        let error = FrameError::Untrue("a unit without its last part");
+        let error = FrameError::Untrue("sync ended before the last part of a unit");
         assert_eq!(scripted.send(&mut b, &end), Err(error));
         assert!(b.state().context().is_empty());
         // An incomplete unit is not carried over to the next sync.

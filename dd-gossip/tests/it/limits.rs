@@ -137,7 +137,7 @@ fn a_message_has_at_most_128_mib() {
     let frame = scripted.data(1, whole, SYNC, &chunk[..rest]);
     assert_eq!(scripted.send(&mut b, &frame), Ok(()));
     let frame = scripted.data(1, whole + 1, SYNC, &[0]);
-    let error = FrameError::Limit("bytes of a message");
+    let error = FrameError::Limit("message size");
     assert_eq!(scripted.send(&mut b, &frame), Err(error));
     assert!(b.state().context().is_empty());
 }

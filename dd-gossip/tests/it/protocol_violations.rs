@@ -262,7 +262,7 @@ fn rejects_reconciliation_events_beyond_the_sender_context() {
 
 #[test]
 fn rejects_messages_of_the_wrong_sync_kind() {
-    let error = FrameError::Untrue("a message that does not belong into its sync");
+    let error = FrameError::Untrue("unexpected message for this kind of sync");
     let unit = craft::unit(&craft::add(&element(), theirs(1)));
     let part = craft::part(&Context::new(), &craft::add(&element(), theirs(1)));
     let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
@@ -303,9 +303,9 @@ fn rejects_unknown_flags() {
         let (mut b, scripted) = setup();
         let frame = scripted.data(1, 0, flags, &[0]);
         let what = if flags & 3 == 3 {
-            "kind of a sync"
+            "sync kind"
         } else {
-            "flags of a data frame"
+            "data frame flags"
         };
         let error = DecodeError::Invalid(what).into();
         assert_rejected(&mut b, &scripted, &[frame], &error);
@@ -316,7 +316,7 @@ fn rejects_unknown_flags() {
 fn only_units_and_floors_may_be_interleaved() {
     let unit = craft::unit(&craft::add(&element(), theirs(1)));
     let end = craft::end(&VersionVector::new(), &Context::new());
-    let error = FrameError::Untrue("a message that does not belong there");
+    let error = FrameError::Untrue("this kind of message cannot be interleaved");
     for (kind, message) in [
         (SYNC, &end),
         (SYNC, &craft::staged(&craft::add(&element(), theirs(1)))),
@@ -447,9 +447,9 @@ fn rejects_invalid_want_requests() {
     for ask in [&[2, 2, 2][..], &[2, 0, 0], &[6]] {
         let (mut b, scripted) = setup();
         let what = if ask[0] == 2 {
-            "number of a part"
+            "part number"
         } else {
-            "what is wanted"
+            "request kind"
         };
         let frame = scripted.ask(ask, &Context::new());
         assert_rejected(

@@ -301,7 +301,10 @@ fn invalid_range_response_is_rejected() {
     assert_eq!(other, Ok(()), "of a session that is over");
     let most = vec![false; 4097];
     let result = scripted.send(&mut a, &scripted.differs(1, 1, &most));
-    assert_eq!(result, Err(FrameError::Limit("ranges of a question")));
+    assert_eq!(
+        result,
+        Err(FrameError::Limit("number of ranges in a request"))
+    );
 }
 
 #[test]
@@ -343,7 +346,9 @@ fn invalid_range_request_is_rejected_and_changes_nothing() {
         ],
     );
     assert_eq!(scripted.send(&mut a, &frames[0]), Ok(()));
-    let untrue = Err(FrameError::Untrue("a comparison with two ends"));
+    let untrue = Err(FrameError::Untrue(
+        "reconciliation ended with a different context than it announced",
+    ));
     assert_eq!(scripted.send(&mut a, &frames[1]), untrue);
     assert!(a.status().context.is_empty());
 

@@ -53,7 +53,7 @@ pub(crate) fn encode(ranges: &[(Range, RangeFingerprint)], w: &mut Writer) {
 pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Vec<(Range, RangeFingerprint)>, DecodeError> {
     let count = r.varint()?;
     if count > MAX_COMPARED as u64 {
-        return Err(DecodeError::Limit("ranges of a question"));
+        return Err(DecodeError::Limit("number of ranges in a request"));
     }
     let mut out = Vec::new();
     let mut at = Range::ALL.first;
@@ -64,7 +64,7 @@ pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Vec<(Range, RangeFingerprint)
             || both(NEW_END_ORIGIN, UNBOUNDED)
             || both(NEW_START_ORIGIN, STARTS_AFTER_GAP)
         {
-            return Err(DecodeError::Invalid("flags of a range"));
+            return Err(DecodeError::Invalid("range flags"));
         }
         let first = if flags & NEW_START_ORIGIN != 0 {
             Dot::new(ReplicaId::from_bytes(r.array()?), r.varint()?)
@@ -104,6 +104,6 @@ pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Vec<(Range, RangeFingerprint)
 
 fn advance(dot: Dot, by: u64) -> Result<Dot, DecodeError> {
     let seq = dot.seq.checked_add(by);
-    let seq = seq.ok_or(DecodeError::Invalid("bounds of a range"))?;
+    let seq = seq.ok_or(DecodeError::Invalid("range bounds"))?;
     Ok(Dot::new(dot.replica, seq))
 }

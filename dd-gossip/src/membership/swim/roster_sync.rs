@@ -184,7 +184,7 @@ impl Swim {
         let (flags, hash) = (r.byte()?, u128::from_be_bytes(r.array()?));
         r.finish()?;
         if flags > JOINED | WANTS_COMPARISON {
-            return Err(DecodeError::Invalid("flags of a roster").into());
+            return Err(DecodeError::Invalid("roster flags").into());
         }
         self.hash_peers.insert(from.clone());
         // Hashes exclude nodes that are permanently gone, but a newcomer needs those entries in
