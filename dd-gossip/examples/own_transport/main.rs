@@ -224,7 +224,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if ann.fruit() != bob.fruit()
         || ann.replica.status().fingerprint != bob.replica.status().fingerprint
     {
-        return Err("they have seen the same events and differ".into());
+        return Err("equal contexts must have equal states".into());
     }
 
     ann.transport.close();

@@ -168,7 +168,7 @@ impl State {
 
     /// Called when a connection's task has ended.
     pub(crate) fn finish(&mut self, peer: &NodeId, id: LinkId) {
-        self.end(peer, id, "the connection was given up");
+        self.end(peer, id, "the connection was closed locally");
         self.running -= 1;
         if self.running == 0 && self.closed {
             self.wakers.extend(self.close_waker.take());

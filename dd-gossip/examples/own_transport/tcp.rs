@@ -125,11 +125,11 @@ impl Transport for TcpTransport {
             address: address.to_owned(),
             reason,
         };
-        let parsed: SocketAddr = address
-            .parse()
-            .map_err(|_| refuse("it must be an IP address and a port, as 127.0.0.1:7400".into()))?;
+        let parsed: SocketAddr = address.parse().map_err(|_| {
+            refuse("expected an IP address and a port, such as 127.0.0.1:7400".into())
+        })?;
         if *node == self.shared.node {
-            return Err(refuse("it is this node itself; leave it out".into()));
+            return Err(refuse("a node cannot connect to itself".into()));
         }
         if let Some(known) = self.addresses.get(node) {
             known.send_replace(parsed);
@@ -146,7 +146,7 @@ impl Transport for TcpTransport {
         // Dropping the address sender stops the node's dial task.
         self.addresses.remove(node);
         self.shared
-            .with(|state| state.disconnect(node, "it is no peer any more"));
+            .with(|state| state.disconnect(node, "the node is no longer a peer"));
     }
 
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> Result<(), SendError> {
@@ -278,7 +278,7 @@ async fn connect(
 ) -> Result<Option<(Admitted, TcpStream)>, String> {
     let stream = TcpStream::connect(address);
     let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream).await;
-    let stream = stream.map_err(|_| "no answer in time")?;
+    let stream = stream.map_err(|_| "the connection attempt timed out")?;
     let stream = stream.map_err(|error| error.to_string())?;
     greet(shared, stream, Some(node)).await
 }
@@ -300,7 +300,9 @@ async fn greet(
         let peer: Result<NodeId, _> = String::from_utf8_lossy(&name).parse();
         let peer = peer.map_err(io::Error::other)?;
         if peer == shared.node || expected.is_some_and(|expected| *expected != peer) {
-            return Err(io::Error::other(format!("it says that it is {peer}")));
+            return Err(io::Error::other(format!(
+                "the remote node identified itself as {peer}"
+            )));
         }
         let decides = shared.node < peer;
         if !decides && !matches!(stream.read_u8().await, Ok(ACCEPTED)) {
@@ -320,6 +322,6 @@ async fn greet(
     match tokio::time::timeout(HANDSHAKE_TIMEOUT, greeting).await {
         Ok(Ok(admitted)) => Ok(admitted.map(|admitted| (admitted, stream))),
         Ok(Err(error)) => Err(io::Error::to_string(&error)),
-        Err(_) => Err("no greeting in time".to_owned()),
+        Err(_) => Err("the handshake timed out".to_owned()),
     }
 }

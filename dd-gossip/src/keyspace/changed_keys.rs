@@ -105,7 +105,7 @@ mod tests {
         changes.record(key(9));
         changes.record(key(9));
         let Changed::Keys(keys) = changes.take() else {
-            panic!("there are four");
+            panic!("expected individual keys");
         };
         let all: u64 = keys.values().sum();
         assert_eq!((keys.len(), all), (4, 4 * MAX_CHANGED as u64 + 2));

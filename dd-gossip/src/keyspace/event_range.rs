@@ -605,7 +605,7 @@ mod tests {
                 }
             }
             let index = build_index(&events);
-            let (_, live_seqs) = index.from(replica).next().expect("there are some");
+            let (_, live_seqs) = index.from(replica).next().expect("at least one exists");
             let from = rng.below(300) as u64;
             for bounds in [(0, u64::MAX), (from, from + rng.below(100) as u64)] {
                 for seqs in [None, Some(&seqs)] {

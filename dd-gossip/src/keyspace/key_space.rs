@@ -374,7 +374,7 @@ impl KeySpace {
 
     #[cfg(test)]
     pub(crate) fn plant_wrong_sum(&mut self) {
-        let wrong = Hashes::new(&"another".parse().expect("a name"));
+        let wrong = Hashes::new(&"another".parse().expect("valid name"));
         self.store.sum_up(&mut KeyObserver::new(wrong));
     }
 

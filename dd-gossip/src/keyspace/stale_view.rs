@@ -212,7 +212,11 @@ mod tests {
         assert!(stale_views.view().is_none());
         for view in read {
             stale_views.sweep();
-            assert_eq!(stale_views.slot().retired.len(), 1, "somebody reads it");
+            assert_eq!(
+                stale_views.slot().retired.len(),
+                1,
+                "a reader still holds the view"
+            );
             assert!(Arc::strong_count(&view.root) > 1);
         }
         stale_views.sweep();

@@ -567,7 +567,7 @@ mod tests {
         assert_eq!(
             source(&mut nodes, "r"),
             Some(node("east")),
-            "better than none"
+            "a remote source is better than none"
         );
         // The replica keeps looking, and disconnects from candidates that are no closer.
         let mut now = now + LOCAL_SOURCE_SEARCH_INTERVAL;

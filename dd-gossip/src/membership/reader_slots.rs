@@ -317,14 +317,18 @@ mod tests {
             assert_eq!(slots.acquire(now, &node(n), b"10.0.0.1:1"), Ok(true));
         }
         assert_eq!(slots.acquire(now, &node(99), b""), Ok(false));
-        assert_eq!(slots.acquire(now, &node(0), b""), Ok(true), "it has a seat");
+        assert_eq!(
+            slots.acquire(now, &node(0), b""),
+            Ok(true),
+            "an existing slot is renewed"
+        );
         let members = [(node(50), "10.0.0.2:1".to_owned())];
         let named = slots.alternatives(&node(99), &members);
         assert_eq!(named.len(), MAX_ALTERNATIVES / 2 + 1);
         assert_ne!(
             slots.alternatives(&node(99), &members),
             named,
-            "they take turns"
+            "the suggestions rotate"
         );
         slots.release(&node(3));
         assert_eq!(slots.acquire(now, &node(99), b""), Ok(true));
@@ -332,7 +336,11 @@ mod tests {
             slots.acquire(now + SILENCE_TIMEOUT, &node(98), b""),
             Ok(true)
         );
-        assert_eq!(slots.slots.len(), 1, "the others were silent");
+        assert_eq!(
+            slots.slots.len(),
+            1,
+            "silent read replicas lose their slots"
+        );
     }
 
     #[test]

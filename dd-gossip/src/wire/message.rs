@@ -213,7 +213,9 @@ impl Message {
                         _ => match r.count()? {
                             count @ ..=MAX_STEPS => CarriedOrigins::Some(read_bits(count, &mut r)?),
                             _ => {
-                                return Err(DecodeError::Limit("number of origins in a push").into());
+                                return Err(
+                                    DecodeError::Limit("number of origins in a push").into()
+                                );
                             }
                         },
                     },

@@ -118,12 +118,12 @@ impl Three {
 }
 
 fn node(name: &str) -> NodeId {
-    name.parse().expect("a name")
+    name.parse().expect("valid name")
 }
 
 fn config(name: &str) -> Config {
     let number = u64::from(name.as_bytes()[0]);
-    let cluster: ClusterId = "test".parse().expect("a name");
+    let cluster: ClusterId = "test".parse().expect("valid name");
     Config {
         peers: NAMES.iter().map(|peer| node(peer)).collect(),
         ..Config::new(cluster, node(name), ReplicaId::new(number, 1), number)
@@ -145,10 +145,10 @@ fn memory_is_freed_after_deleted_keys_are_collected() {
         let full = three.churn(&format!("{round}"), KEYS);
         let after = live();
         println!("round {round}: {empty} bytes when empty, {full} when full, {after} after");
-        assert!(full > 10 * empty, "it was measured what was there");
+        assert!(full > 10 * empty, "the measurement must include the keys");
         assert!(
             after * 100 <= empty * 105,
-            "round {round}: {after} bytes are left of {full}, and {empty} were taken before"
+            "round {round}: {after} of {full} bytes are still allocated, up from {empty}"
         );
     }
 }

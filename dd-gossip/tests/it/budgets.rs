@@ -48,7 +48,7 @@ impl Shop {
                 let now = self.net.now;
                 lease
                     .poll(&mut self.net[*name], now, WALL)
-                    .expect("a write");
+                    .expect("write succeeds");
             }
             self.net.run(STEP);
         }
@@ -56,7 +56,7 @@ impl Shop {
 
     fn begin_count(&mut self, name: &str) -> Count {
         let now = self.net.now;
-        Count::begin(&mut self.net[name], now, WALL, tickets()).expect("a count")
+        Count::begin(&mut self.net[name], now, WALL, tickets()).expect("count succeeds")
     }
 
     fn count(&mut self, name: &str, units: u64) {
@@ -77,13 +77,13 @@ impl Shop {
     fn buy_one(&mut self, name: &'static str) -> bool {
         for _ in 0..100 {
             let now = self.net.now;
-            let lease = self.leases.get_mut(name).expect("a node");
+            let lease = self.leases.get_mut(name).expect("node exists");
             let replica = &mut self.net[name];
             if lease.spend(replica, now, 1) {
                 return true;
             }
             let (before, _) = lease.ended();
-            if !lease.claim(replica, now, WALL, 1).expect("a write") {
+            if !lease.claim(replica, now, WALL, 1).expect("write succeeds") {
                 return false;
             }
             let ended = |shop: &Self| shop.leases[name].ended();
@@ -97,14 +97,14 @@ impl Shop {
                 return false;
             }
         }
-        panic!("neither sold nor sold out");
+        panic!("the claim never finished");
     }
 }
 
 #[test]
 fn three_nodes_sell_every_ticket_once() {
     let mut shop = Shop::new(&tickets());
-    assert_eq!(shop.buy("a", 1), 0, "nobody has counted them");
+    assert_eq!(shop.buy("a", 1), 0, "the stock has not been counted yet");
     shop.count("b", 100);
     let mut sold = 0;
     for _ in 0..20 {
@@ -177,14 +177,14 @@ fn only_one_of_two_indirectly_connected_nodes_gets_the_last_ticket() {
     shop.net.pause_link("b", "a");
     let now = shop.net.now;
     for name in ["a", "b"] {
-        let lease = shop.leases.get_mut(name).expect("a node");
+        let lease = shop.leases.get_mut(name).expect("node exists");
         let claimed = lease.claim(&mut shop.net[name], now, WALL, 1);
         assert_eq!(claimed, Ok(true));
     }
     shop.run(Duration::from_millis(40));
     let sold = ["a", "b"].map(|name| {
         let now = shop.net.now;
-        let lease = shop.leases.get_mut(name).expect("a node");
+        let lease = shop.leases.get_mut(name).expect("node exists");
         u64::from(lease.spend(&shop.net[name], now, 1))
     });
     assert!(sold[0] + sold[1] <= 1, "{sold:?}");
@@ -278,7 +278,7 @@ fn partitioned_node_keeps_its_lease_when_a_claim_fails() {
     shop.net.disconnect("a", "b");
     shop.net.disconnect("a", "c");
     let now = shop.net.now;
-    let lease = shop.leases.get_mut("a").expect("a node");
+    let lease = shop.leases.get_mut("a").expect("node exists");
     let before = lease.units(&shop.net["a"], now);
     let claimed = lease.claim(&mut shop.net["a"], now, WALL, before + 1);
     assert_eq!(claimed, Ok(true));

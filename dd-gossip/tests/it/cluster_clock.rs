@@ -214,7 +214,7 @@ fn a_first_reading_that_waited_does_not_move_the_clock() {
     for peer in ["b", "c"] {
         net.disconnect("a", peer);
         net.connect("a", peer);
-        let hello = net.poll("a", peer).expect("a hello");
+        let hello = net.poll("a", peer).expect("a hello frame");
         net.deliver("a", peer, &hello);
         waiting.extend(std::iter::from_fn(|| net.poll(peer, "a")).map(|frame| (peer, frame)));
     }

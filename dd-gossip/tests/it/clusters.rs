@@ -24,10 +24,7 @@ fn has(net: &Net, name: &str, key: &str, element: &str) -> bool {
 /// Delivers exactly `frames` frames.
 fn carry(net: &mut Net, frames: usize) {
     for _ in 0..frames {
-        assert!(
-            net.deliver_one().is_some(),
-            "it takes more frames than that"
-        );
+        assert!(net.deliver_one().is_some(), "more frames are pending");
     }
 }
 
@@ -47,7 +44,9 @@ fn with_large_values(net: &mut Net, name: &str) {
 /// Returns the length of the large register's value.
 fn large(net: &Net, name: &str) -> Option<usize> {
     let large = net[name].view::<LwwRegister<String>>(b"large").get();
-    large.expect("a text").map(|text| text.len())
+    large
+        .expect("value decodes as a string")
+        .map(|text| text.len())
 }
 
 fn assert_large_values(net: &Net, name: &str) {
@@ -99,7 +98,7 @@ fn s25_owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     let mut net = Net::mesh(&names);
     let now = net.now;
     for name in names {
-        net[name].own(now, b"session/").expect("a family");
+        net[name].own(now, b"session/").expect("valid key prefix");
         net.settle();
         insert(&mut net, name, &format!("session/{name}/web"), name);
         insert(&mut net, name, "shared", name);
@@ -126,9 +125,15 @@ fn s25_owned_keys_of_a_dead_node_are_deleted_while_a_member_is_absent() {
     net.run_millis(30_000);
     for name in ["a", "b"] {
         assert!(!has(&net, name, "session/c/web", "c"), "{name}");
-        assert!(has(&net, name, "session/d/web", "d"), "it is only away");
-        assert!(has(&net, name, "shared", "c"), "it is nobody's");
-        assert!(net[name].status().records > 0, "d has not got the removal");
+        assert!(
+            has(&net, name, "session/d/web", "d"),
+            "the owner is only absent"
+        );
+        assert!(has(&net, name, "shared", "c"), "the key has no owner");
+        assert!(
+            net[name].status().records > 0,
+            "d has not received the removal"
+        );
     }
     net.put(Replica::new(restarted("c", 2, &names), net.now));
     tell(&mut net, MemberState::Up);

@@ -72,7 +72,7 @@ fn counter_keeps_one_run_per_node_across_restarts() {
     }
     net.run(Duration::from_secs(3 * 60 * 60));
     let tombstones = NAMES.map(|name| net[name].status().records);
-    assert_eq!(tombstones, [0, 0, 0], "nothing else is left of it");
+    assert_eq!(tombstones, [0, 0, 0], "no other state remains");
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn removal_concurrent_with_inheritance_stays_effective() {
         net.disconnect("b", "c");
         net.disconnect("b", "a");
         count(&mut net, "c", 3);
-        assert_eq!(runs(&net, "c"), 2, "c has taken over");
+        assert_eq!(runs(&net, "c"), 2, "c has inherited the count");
         assert!(net.delete("b", "hits"));
         // The inheritance reaches a either before or after the removal.
         let other = if first == "a" { "c" } else { "a" };

@@ -1,7 +1,7 @@
 //! Votes after a restart that dropped the last commit of the data file.
 #![expect(
     clippy::unwrap_used,
-    reason = "helpers of tests fail the test that called them"
+    reason = "a panic in a helper fails the calling test"
 )]
 
 use crdt_core::LwwRegister;

@@ -75,5 +75,5 @@ fn a_different_seed_changes_the_timer_jitter() {
     let (first, second) = (run(1, 1), run(1, 3));
     let times = |run: &[Sent]| run.iter().map(|sent| sent.at).collect::<Vec<_>>();
     assert_ne!(times(&first.0), times(&second.0));
-    assert_eq!(first.1, second.1, "and comes to the same state");
+    assert_eq!(first.1, second.1, "the final state is the same");
 }

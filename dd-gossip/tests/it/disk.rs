@@ -1,7 +1,7 @@
 //! Persistence: whatever fails, the state read back from disk is one that was written.
 #![expect(
     clippy::unwrap_used,
-    reason = "helpers of tests fail the test that called them"
+    reason = "a panic in a helper fails the calling test"
 )]
 
 use crdt_core::kernel::DotStore;
@@ -451,7 +451,7 @@ fn vote_record_counts_only_after_the_last_commit_and_is_revocable_on_a_full_disk
     log.adopt(&replica.disk_snapshot());
     write::<PnCounter>(&mut replica, net.now, "hits", |hits| hits.add(1));
     log.commit(&replica.disk_snapshot()).unwrap();
-    assert_eq!(disk.files().len(), 1, "it goes on with the same file");
+    assert_eq!(disk.files().len(), 1, "commits continue in the same file");
     assert_same(&on_disk(&disk).unwrap(), &replica.state());
 }
 
@@ -473,7 +473,7 @@ fn tombstones_are_kept_until_persisted_to_avoid_new_snapshots() {
         net["a"].handle_kept(now, &kept);
     }
     let names: Vec<_> = disk.files().into_keys().collect();
-    assert_eq!(names, ["00000001.dd"], "one base, and commits");
+    assert_eq!(names, ["00000001.dd"], "one snapshot, followed by commits");
     net.run_millis(1_000);
     assert_eq!(net["a"].state().tombstone_count(), 0);
 }

@@ -34,7 +34,7 @@ fn expire(net: &mut Net, name: &str, key: &str, deadline: Option<u64>) -> bool {
     let (now, wall) = (net.now, wall(net));
     net[name]
         .expire_at(now, wall, key.as_bytes(), deadline)
-        .expect("a proper key")
+        .expect("valid key")
 }
 
 fn hits(net: &mut Net, name: &str, n: i64) {
@@ -51,7 +51,7 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
     let mut net = with_clocks([0, 0, 0]);
     assert!(
         !expire(&mut net, "a", "hits", Some(START)),
-        "there is nothing"
+        "the key does not exist"
     );
     hits(&mut net, "a", 3);
     let at = wall(&net) + 60 * SECOND;
@@ -60,7 +60,7 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
     let before = net["b"].context().clone();
     assert!(
         expire(&mut net, "b", "hits", Some(at)),
-        "it says so already"
+        "the deadline is unchanged"
     );
     assert_eq!(*net["b"].context(), before);
     net.run_millis(50 * SECOND);
@@ -70,7 +70,7 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
         assert_eq!(
             net[name].shapes(b"hits").len(),
             1,
-            "the deadline is no value"
+            "a deadline does not count as a value"
         );
     }
     hits(&mut net, "b", 1);
@@ -84,7 +84,7 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
     assert_eq!(
         tombstones,
         3 * 5,
-        "an addition, a deadline and that there are such, another addition, a delete"
+        "two additions, a deadline with its marker key, and a delete"
     );
     hits(&mut net, "c", 7);
     net.run_millis(100 * SECOND);
@@ -112,7 +112,7 @@ fn deadline_can_be_changed_and_cleared() {
     assert!(has(&net, "a", "moved") && has(&net, "a", "taken back"));
     assert!(
         has(&net, "b", "deleted"),
-        "a delete takes the deadline along"
+        "a delete also clears the deadline"
     );
     net.run_millis(60 * SECOND);
     assert!(!has(&net, "a", "moved") && has(&net, "b", "taken back"));
@@ -183,7 +183,7 @@ fn transaction_treats_expired_keys_as_empty() {
     assert!(net["a"].is_over(b"hits", late) && has(&net, "a", "hits"));
     let seen = net["a"].transaction::<_, UpdateError>(now, late, |tx| {
         let seen = tx.view::<PnCounter>(b"hits").value();
-        assert!(!tx.delete(b"deleted"), "there was nothing to be seen");
+        assert!(!tx.delete(b"deleted"), "the key was already hidden");
         tx.edit::<PnCounter>(b"hits").add(5);
         tx.edit::<PnCounter>(b"hits").add(1);
         tx.edit::<PnCounter>(b"new").add(1);
@@ -221,7 +221,7 @@ fn a_transaction_writes_a_value_with_its_deadline() {
     let (now, late) = (net.now, wall(&net));
     let at = late + SECOND;
     let set = net["a"].transaction::<_, UpdateError>(now, late, |tx| {
-        assert!(!tx.expire_at(b"token", Some(at)), "there is nothing");
+        assert!(!tx.expire_at(b"token", Some(at)), "the key does not exist");
         tx.edit::<LwwRegister<u64>>(b"token").set(&7);
         assert!(tx.expire_at(b"token", Some(at)));
         assert!(tx.expire_at(b"hits", Some(at)) && tx.expire_at(b"hits", None));
@@ -406,7 +406,11 @@ fn expired_owned_key_is_not_rewritten_by_its_owner() {
         assert!(NAMES.iter().all(|name| !has(&net, name, key)), "{key}");
     }
     net.run_millis(100 * SECOND);
-    assert_eq!(net["a"].context().len(), before, "nobody goes on writing");
+    assert_eq!(
+        net["a"].context().len(),
+        before,
+        "no further writes are made"
+    );
     net.assert_equal();
 }
 
@@ -696,7 +700,7 @@ fn paused_process_repeats_the_delete_barrier() {
     let (now, lasts) = (net.now, Some(Duration::from_secs(15)));
     net["a"]
         .expire_idle(now, START, b"cart", lasts)
-        .expect("a family");
+        .expect("valid key prefix");
     net.write::<PnCounter>("b", "cart", |cart| cart.add(100));
     net.run_millis(15 * SECOND + SECOND / 2);
     assert!(has(&net, "a", "cart"), "the others have just been asked");

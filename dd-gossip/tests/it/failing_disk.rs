@@ -105,7 +105,7 @@ fn full_disk_keeps_its_data_and_resumes_when_space_is_freed() {
         log.commit(&net["a"].disk_snapshot()).unwrap();
         assert_same(&on_disk(&disk).unwrap(), &net["a"].state());
         let names: Vec<_> = disk.files().into_keys().collect();
-        assert_eq!(names, ["00000001.dd"], "it goes on with the same file");
+        assert_eq!(names, ["00000001.dd"], "commits continue in the same file");
     }
 }
 

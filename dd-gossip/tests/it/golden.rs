@@ -232,7 +232,7 @@ fn bytes_of_ranges() {
     c.handle_disconnected(Time::ZERO, &node("a"));
     // A fingerprint can identify one or two differing events, but not three.
     for key in ["set", "87"] {
-        a.delete(Time::ZERO, key.as_bytes()).expect("a key");
+        a.delete(Time::ZERO, key.as_bytes()).expect("valid key");
     }
     let later = Time::ZERO + Duration::from_secs(1);
     a.handle_timeout(later);

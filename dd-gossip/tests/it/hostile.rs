@@ -25,7 +25,7 @@ fn deliver_damaged(recording: &Recording, at: usize, frame: &Bytes) -> Result<()
         assert_eq!(
             visible(&mut replica),
             before,
-            "refused, and changed something"
+            "a rejected frame changed the state"
         );
     }
     assert_invariants(&mut replica);
@@ -278,7 +278,9 @@ fn frames_from_unconnected_nodes_are_rejected() {
 fn frame_before_the_handshake_gets_a_hello() {
     let recording = sync_and_push();
     let mut b = recording.receiver();
-    let hello = b.poll_transmit(Time::ZERO, &node("a")).expect("a hello");
+    let hello = b
+        .poll_transmit(Time::ZERO, &node("a"))
+        .expect("a hello frame");
     let before = visible(&mut b);
     for (at, (_, frame)) in recording.frames.iter().enumerate().skip(1) {
         assert_eq!(recording.deliver(&mut b, at, frame), Ok(()));
@@ -411,7 +413,7 @@ fn lost_frame_aborts_the_sync_without_adopting_its_context() {
             0 => &[craft::WANT],
             _ => &[craft::FEATURES, craft::WANT],
         };
-        assert_eq!(kinds, expected, "it asks anew");
+        assert_eq!(kinds, expected, "the receiver requests a new sync");
         assert_invariants(&mut b);
     }
 }

@@ -96,7 +96,7 @@ fn data(net: &Net, since: usize, from: &str) -> (usize, usize) {
 fn all_data(net: &Net, since: usize) -> (usize, usize) {
     let each = FULL.map(|name| data(net, since, name));
     let sum = each.into_iter().reduce(|a, b| (a.0 + b.0, a.1 + b.1));
-    sum.expect("there are some")
+    sum.expect("at least one exists")
 }
 
 /// Returns the number of frames and bytes needed to join from a single source.
@@ -256,7 +256,10 @@ fn another_member_restarts_a_reconciliation_when_the_source_fails() {
         let since = join(&mut net, &FULL);
         while all_data(&net, since).0 < frames && net.deliver_one().is_some() {}
         let sent = |name: &&str| data(&net, since, name).0;
-        let source = FULL.into_iter().max_by_key(sent).expect("there are some");
+        let source = FULL
+            .into_iter()
+            .max_by_key(sent)
+            .expect("at least one exists");
         net.disconnect(source, "d");
         net.settle();
         assert!(net["d"].is_caught_up(), "without a wait");

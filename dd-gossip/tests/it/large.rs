@@ -46,7 +46,11 @@ fn concurrent_writes_larger_than_a_message_apply_atomically() {
             seen.push(now);
         }
     }
-    assert_eq!(seen, [(true, 0), (false, 2)], "all of it or nothing");
+    assert_eq!(
+        seen,
+        [(true, 0), (false, 2)],
+        "the unit is applied atomically"
+    );
     net.sent.drain(..since);
     let large: Vec<usize> = messages_to(&net, "d");
     let large: Vec<usize> = large.into_iter().filter(|size| *size > MIB).collect();

@@ -165,7 +165,7 @@ fn at_most_256_pushes_are_buffered() {
                 assert_eq!(scripted.send(&mut b, &frame), Ok(()));
             }
         }
-        assert!(b.keys(b"", None, 1).is_empty(), "all wait");
+        assert!(b.keys(b"", None, 1).is_empty(), "all pushes are buffered");
         assert_eq!(b.counts().sessions_broken, extra);
         // Another peer delivers the event that the buffered pushes depend on.
         let mut other = ScriptedPeer::connect("c", &mut b, config("b", &[]).nonce);
@@ -222,12 +222,12 @@ fn at_most_256_mib_of_pushes_are_buffered() {
                     .iter()
                     .map(|f| craft::kind(f))
                     .collect();
-                assert_eq!(kinds, [craft::WANT], "it asks for an exchange instead");
+                assert_eq!(kinds, [craft::WANT], "the receiver requests a sync instead");
                 return;
             }
         }
     }
-    panic!("more than the limit was held");
+    panic!("more than the limit was buffered");
 }
 
 #[test]
@@ -262,7 +262,7 @@ fn at_most_64_pushes_are_unacknowledged() {
     assert_eq!(
         net["a"].counts().flushes_sent,
         limit + 1,
-        "the rest goes as one"
+        "the remaining writes are sent in one push"
     );
     net.assert_equal();
     assert_eq!(net.frames(since, "a", "b").len() as u64, limit + 1);
@@ -381,7 +381,7 @@ fn tombstones_beyond_the_limit_are_collected_despite_absent_peers() {
         let before = b.state().tombstone_count();
         b.handle_timeout(now);
         let gone = before - b.state().tombstone_count();
-        assert!((1..=1024).contains(&gone), "{gone} at one time");
+        assert!((1..=1024).contains(&gone), "{gone} collected in one step");
         now = now + Duration::from_millis(1);
     }
     assert_eq!(b.counts().records_forgotten, MAX_TOMBSTONES as u64 + 1);
@@ -414,7 +414,7 @@ fn tombstones_are_collected_in_batches_using_new_acknowledgements() {
         let before = b.state().tombstone_count();
         b.handle_timeout(now);
         let gone = before - b.state().tombstone_count();
-        assert!((1..=128).contains(&gone), "{gone} at one time");
+        assert!((1..=128).contains(&gone), "{gone} collected in one step");
         (now, steps) = (now + Duration::from_millis(1), steps + 1);
         if steps == 2 {
             assert_eq!(scripted.send(&mut b, &scripted.want(false, &all)), Ok(()));
@@ -425,6 +425,6 @@ fn tombstones_are_collected_in_batches_using_new_acknowledgements() {
     assert_eq!(
         b.state().tombstone_count(),
         0,
-        "though nothing has come since"
+        "collection continues without new input"
     );
 }

@@ -41,7 +41,11 @@ fn contacting_one_member_reveals_all_members() {
         !members.with(1, |swim, _| swim.has_joined()).unwrap(),
         "nobody answered"
     );
-    assert_eq!(states(&members, 1), [MemberState::Up], "itself alone");
+    assert_eq!(
+        states(&members, 1),
+        [MemberState::Up],
+        "the node knows only itself"
+    );
 
     let members = cluster(4, 0, 1);
     for at in 0..4 {
@@ -95,11 +99,7 @@ fn resumed_process_knows_its_members() {
     assert!(again.has_joined());
     let states: Vec<MemberState> = again.members().iter().map(|member| member.state).collect();
     use MemberState::{Down, Up};
-    assert_eq!(
-        states,
-        [Up, Down, Down],
-        "they count, and have not answered"
-    );
+    assert_eq!(states, [Up, Down, Down], "restored members count as down");
     let others = |of: &[Member]| -> Vec<(NodeId, String)> {
         let others = of.iter().skip(1);
         others
@@ -254,7 +254,7 @@ fn removed_running_node_rejoins_with_a_new_generation() {
     assert_eq!(
         members.state(0, 1),
         Some(MemberState::Up),
-        "it was told, and objects"
+        "the node learns of its removal and refutes it"
     );
     assert!(members.members(0)[1].generation > generation);
     assert!(
@@ -478,7 +478,7 @@ fn invalid_membership_messages_are_rejected() {
     }
     assert!(
         a.handle_message(now, &peer, &[99, 9]).is_ok(),
-        "of a later version"
+        "a message from a later version"
     );
     assert_eq!(a.members(), before);
 }

@@ -28,7 +28,7 @@ fn out_of_memory_flag_replicates_until_recovery_or_exit() {
         let mut known = out(&net, name);
         known.sort();
         assert_eq!(known, ["a", "b"], "{name}");
-        assert_eq!(net[name].status().keys, 0, "no user sees them");
+        assert_eq!(net[name].status().keys, 0, "internal keys are hidden");
     }
     let events = |net: &mut Net| net["c"].status().context.len();
     let before = events(&mut net);

@@ -13,7 +13,7 @@ const KEY: &str = "session/a/ann";
 fn owning() -> Net {
     let mut net = Net::mesh(&NAMES);
     let now = net.now;
-    net["a"].own(now, b"session/").expect("a proper family");
+    net["a"].own(now, b"session/").expect("valid key prefix");
     write::<PnCounter>(&mut net["a"], now, KEY, |hits| hits.add(1));
     net.settle();
     net
@@ -33,7 +33,7 @@ fn restored_process_does_not_own_the_previous_keys() {
         assert_eq!(
             net[name].shapes(KEY.as_bytes()).len(),
             1,
-            "what the former process counted is gone at {name}"
+            "the previous process's count is gone at {name}"
         );
     }
 }

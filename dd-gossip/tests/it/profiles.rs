@@ -27,7 +27,7 @@ fn profiles_replicate_and_one_node_prunes_those_of_non_members() {
     let all = [("a", 9), ("b", 2), ("c", 3)].map(|(name, profile)| (name.to_owned(), profile));
     for name in NAMES {
         assert_eq!(told(&net[name]), all);
-        assert_eq!(net[name].status().keys, 0, "no user sees them");
+        assert_eq!(net[name].status().keys, 0, "internal keys are hidden");
         assert!(net[name].keys(b"", None, 9).is_empty());
     }
 
@@ -40,7 +40,11 @@ fn profiles_replicate_and_one_node_prunes_those_of_non_members() {
         net[name].set_members(now, &members);
         net[name].forget_profiles::<u32>(now).unwrap();
         let left = if name == "b" { 3 } else { 2 };
-        assert_eq!(told(&net[name]).len(), left, "the first by name does it");
+        assert_eq!(
+            told(&net[name]).len(),
+            left,
+            "only the first node by name prunes profiles"
+        );
     }
     net.run(Duration::from_secs(1));
     assert_eq!(told(&net["b"]), all[..2]);

@@ -65,7 +65,7 @@ fn assert_rejected(b: &mut Replica, scripted: &ScriptedPeer, frames: &[Bytes], e
     for frame in other.sync(SYNC, &[nothing]) {
         assert_eq!(other.send(b, &frame), Ok(()));
     }
-    assert_eq!(visible(b), before, "it took effect after all");
+    assert_eq!(visible(b), before, "the rejected frame took effect");
     b.handle_disconnected(Time::ZERO, &scripted.node);
     assert_eq!(visible(b), before);
     assert_invariants(b);

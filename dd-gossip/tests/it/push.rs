@@ -43,7 +43,11 @@ fn first_write_is_pushed_immediately_and_later_ones_are_batched() {
     }
     assert_eq!(pushes(&net, since, "a", "b"), 1, "the interval is not over");
     net.run_millis(10);
-    assert_eq!(pushes(&net, since, "a", "b"), 2, "ten writes, one flush");
+    assert_eq!(
+        pushes(&net, since, "a", "b"),
+        2,
+        "ten writes share one push"
+    );
     assert!((0..10).all(|n| has(&net, "b", &format!("more-{n}"))));
     // After an idle period, the next write is pushed immediately again.
     net.run_millis(100);
@@ -149,7 +153,10 @@ fn overtaken() -> (Net, Vec<Bytes>) {
     insert(&mut net, "a", "answer", "x");
     net.settle();
     assert!(has(&net, "c", "answer"));
-    assert!(!has(&net, "b", "answer"), "it waits for what it builds on");
+    assert!(
+        !has(&net, "b", "answer"),
+        "the push waits for its dependencies"
+    );
     (net, under_way)
 }
 
@@ -177,7 +184,7 @@ fn push_buffered_too_long_triggers_a_sync() {
     let hold = net["b"].poll_timeout().since(net.now);
     assert!(
         hold <= Duration::from_millis(250),
-        "the driver is told when: {hold:?}"
+        "the timeout is reported to the driver: {hold:?}"
     );
     net.run_millis(240);
     assert!(!has(&net, "b", "answer"));
@@ -217,7 +224,11 @@ fn buffered_pushes_apply_in_order() {
         net["b"].view::<LwwRegister<u64>>(b"answers").get(),
         Ok(Some(4))
     );
-    assert_eq!(net["b"].counts().flushes_received, 7, "c's, and a's six");
+    assert_eq!(
+        net["b"].counts().flushes_received,
+        7,
+        "one from c and six from a"
+    );
     net.settle();
     net.assert_equal();
 }
@@ -376,7 +387,7 @@ fn status_reports_peer_lag() {
     net.disconnect("a", "b");
     assert_eq!(behind(&mut net), None);
     let nobody = Replica::new(config("z", &[]), net.now);
-    assert!(nobody.has_sent_all(&node("b")), "nothing can be handed out");
+    assert!(nobody.has_sent_all(&node("b")), "no frames can be sent");
 }
 
 #[test]
@@ -550,7 +561,7 @@ fn large_push_is_built_once_outside_the_replica_during_writes() {
     let push = made_for(&net, "b").unwrap();
     insert(&mut net, "a", "meanwhile", "x");
     begin_push(&mut net, "b", push);
-    assert!(made_for(&net, "c").is_none(), "it gets the same one");
+    assert!(made_for(&net, "c").is_none(), "the peer gets the same push");
     net.settle();
     for peer in ["b", "c"] {
         assert!(has(&net, peer, "key-0") && has(&net, peer, "key-63"));

@@ -54,7 +54,7 @@ fn consistency_levels_map_to_node_counts() {
     assert_eq!(
         at(four),
         [4, 4, 4, 4, 4],
-        "more than there are is never reached"
+        "a level above the cluster size is not capped"
     );
 }
 
@@ -64,7 +64,11 @@ fn write_is_confirmed_by_the_nodes_that_acknowledged_it() {
     net.pause_link("a", "c");
     net.pause_link("c", "b");
     insert(&mut net, "a", "x");
-    assert_eq!(confirmed(&mut net, "a"), "a", "nobody was told yet");
+    assert_eq!(
+        confirmed(&mut net, "a"),
+        "a",
+        "the write has not been pushed yet"
+    );
     net.settle();
     assert_eq!(confirmed(&mut net, "a"), "ab");
     net.release("a", "c");
@@ -90,19 +94,19 @@ fn awaited_write_is_pushed_once_the_previous_one_is_acknowledged() {
     assert_eq!(
         elements(&net, "b").concat(),
         "x",
-        "it is collected with what else comes"
+        "the write is batched with later ones"
     );
-    let barrier = net["a"].begin_confirm(2).expect("the first");
+    let barrier = net["a"].begin_confirm(2).expect("below the barrier limit");
     net.settle();
     assert_eq!(elements(&net, "b").concat(), "xy");
     assert!(net["a"].confirmed_by(barrier).len() >= 2);
     // While a push is in flight, the next one waits only for its acknowledgement.
     net.pause_link("b", "a");
     insert(&mut net, "a", "z");
-    let second = net["a"].begin_confirm(2).expect("the second");
+    let second = net["a"].begin_confirm(2).expect("below the barrier limit");
     net.settle();
     insert(&mut net, "a", "zz");
-    let third = net["a"].begin_confirm(2).expect("the third");
+    let third = net["a"].begin_confirm(2).expect("below the barrier limit");
     net.settle();
     assert_eq!(elements(&net, "b").concat(), "xyz");
     net.release("b", "a");
@@ -123,7 +127,7 @@ fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
         net.pause_link("a", other);
     }
     insert(&mut net, "a", "x");
-    let barrier = net["a"].begin_confirm(3).expect("the first");
+    let barrier = net["a"].begin_confirm(3).expect("below the barrier limit");
     net.settle();
     assert_eq!(names(&net["a"].confirmed_by(barrier)), "ab");
 
@@ -144,7 +148,10 @@ fn acknowledgements_from_non_overlapping_processes_do_not_add_up() {
     net.settle();
     assert_eq!(names(&net["a"].confirmed_by(barrier)), "acd");
     net["a"].end_confirm(barrier);
-    assert!(net["a"].confirmed_by(barrier).is_empty(), "it has ended");
+    assert!(
+        net["a"].confirmed_by(barrier).is_empty(),
+        "the barrier has ended"
+    );
 }
 
 #[test]
@@ -192,7 +199,7 @@ fn s26_majority_read_sees_a_majority_write_after_a_restart() {
     net.put(Replica::new(restarted("b", 2, &NAMES), net.now));
 
     net.connect("b", "c");
-    let refresh = net["c"].begin_refresh().expect("the first");
+    let refresh = net["c"].begin_refresh().expect("below the barrier limit");
     net.run_millis(60_000);
     assert_eq!(votes(&net), "ac");
     assert_eq!(names(&net["c"].refreshed_by(refresh)), "c", "b has no vote");
@@ -212,7 +219,7 @@ fn read_waits_until_the_events_of_peers_have_arrived() {
     let mut net = Net::mesh(&["a", "b"]);
     net.pause_link("a", "b");
     insert(&mut net, "a", "x");
-    let refresh = net["b"].begin_refresh().expect("the first");
+    let refresh = net["b"].begin_refresh().expect("below the barrier limit");
     net.settle();
     assert_eq!(
         names(&net["b"].refreshed_by(refresh)),
@@ -234,7 +241,11 @@ fn read_waits_until_the_events_of_peers_have_arrived() {
     assert_eq!(names(&net["b"].refreshed_by(refresh)), "ba");
     let next = net["b"].begin_refresh().expect("few");
     net["b"].end_refresh(refresh);
-    assert_eq!(names(&net["b"].refreshed_by(refresh)), "b", "it has ended");
+    assert_eq!(
+        names(&net["b"].refreshed_by(refresh)),
+        "b",
+        "the barrier has ended"
+    );
     net.run_millis(1_000);
     assert_eq!(names(&net["b"].refreshed_by(next)), "ba");
     assert_eq!(elements(&net, "b"), ["x", "y"]);
@@ -245,8 +256,8 @@ fn lost_query_is_retried() {
     let mut net = Net::mesh(&["a", "b"]);
     insert(&mut net, "b", "y");
     net.settle();
-    let refresh = net["b"].begin_refresh().expect("the first");
-    let lost = net.poll("b", "a").expect("a question");
+    let refresh = net["b"].begin_refresh().expect("below the barrier limit");
+    let lost = net.poll("b", "a").expect("a query frame");
     assert_eq!(craft::kind(&lost), craft::QUERY);
     net.settle();
     assert_eq!(names(&net["b"].refreshed_by(refresh)), "b");
@@ -258,22 +269,22 @@ fn lost_query_is_retried() {
     net.pause_link("b", "a");
     net.deliver("b", "a", &lost);
     net.settle();
-    assert_eq!(confirmed(&mut net, "b"), "b", "a has not got z");
+    assert_eq!(confirmed(&mut net, "b"), "b", "a has not received z");
 }
 
 /// Such a response describes the peer's state from before the read started.
 #[test]
 fn response_does_not_count_for_reads_started_after_the_query() {
     let mut net = Net::mesh(&["a", "b"]);
-    let earlier = net["b"].begin_refresh().expect("the first");
-    let question = net.poll("b", "a").expect("a question");
+    let earlier = net["b"].begin_refresh().expect("below the barrier limit");
+    let question = net.poll("b", "a").expect("a query frame");
     assert_eq!(craft::kind(&question), craft::QUERY);
     net.deliver("b", "a", &question);
-    let answer = net.poll("a", "b").expect("an answer");
+    let answer = net.poll("a", "b").expect("a response frame");
     assert_eq!(craft::kind(&answer), craft::ANSWER);
     net.pause_link("a", "b");
     insert(&mut net, "a", "x");
-    let later = net["b"].begin_refresh().expect("the second");
+    let later = net["b"].begin_refresh().expect("below the barrier limit");
     net.deliver("a", "b", &answer);
     assert_eq!(names(&net["b"].refreshed_by(earlier)), "ba");
     assert_eq!(
@@ -302,7 +313,7 @@ fn pending_reads_are_limited() {
         .all(|refresh| names(&net["a"].refreshed_by(*refresh)) == "ab");
     assert!(
         all,
-        "one answer counts for all that were begun before the question"
+        "one response counts for all reads that started before the query"
     );
     assert_eq!(net.sent.len() - since, 2);
     net["a"].end_refresh(*begun.first().expect("many"));
@@ -323,7 +334,7 @@ fn non_voting_process_sends_few_queries() {
     let asked = frames.filter(|kind| *kind == craft::QUERY).count();
     assert!(
         (100..=150).contains(&asked),
-        "{asked} questions in ten minutes, both ways"
+        "{asked} queries in ten minutes, in both directions"
     );
 }
 
@@ -336,7 +347,7 @@ fn stale_response_confirms_nothing() {
     write::<OrSet<String>>(&mut a, Time::ZERO, "key", |set| {
         set.insert("x");
     });
-    let barrier = a.begin_confirm(3).expect("the first");
+    let barrier = a.begin_confirm(3).expect("below the barrier limit");
     let context = a.context().clone();
     for scripted in [&b, &c, &d] {
         let features = scripted.bound(craft::FEATURES, &[16]);
@@ -350,7 +361,7 @@ fn stale_response_confirms_nothing() {
         let question = frames
             .iter()
             .find(|frame| craft::kind(frame) == craft::CONFIRM);
-        craft::number(question.expect("a question"))
+        craft::number(question.expect("a query frame"))
     };
     let answer = |scripted: &ScriptedPeer, a: &mut Replica, number: u64| {
         let yes = [number as u8, 1, 0];
@@ -380,7 +391,7 @@ fn confirmation_does_not_wait_for_later_writes() {
     let mut net = Net::mesh(&TEN);
     insert(&mut net, "a", "x");
     net.settle();
-    let barrier = net["a"].begin_confirm(6).expect("the first");
+    let barrier = net["a"].begin_confirm(6).expect("below the barrier limit");
     insert(&mut net, "a", "y");
     net.settle();
     assert_eq!(elements(&net, "b").concat(), "x", "y is pushed later");
@@ -400,7 +411,7 @@ fn query_response_carries_a_context_delta() {
     insert(&mut net, "a", "later");
     net.settle();
     let since = net.sent.len();
-    let barrier = net["c"].begin_refresh().expect("the first");
+    let barrier = net["c"].begin_refresh().expect("below the barrier limit");
     net.settle();
     let answers = net.frames(since, "b", "c");
     let kinds: Vec<u8> = answers.iter().map(|frame| craft::kind(frame)).collect();

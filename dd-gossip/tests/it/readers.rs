@@ -63,7 +63,7 @@ fn read_replica_gets_each_write_promptly_and_once() {
     assert_eq!(craft::data_bytes(&net.frames(since, "r", "a")), 0);
     net.run_millis(60_000);
     net.assert_equal();
-    assert_eq!(net["a"].nodes(), 3, "they are no members");
+    assert_eq!(net["a"].nodes(), 3, "read replicas are not members");
 }
 
 #[test]
@@ -155,7 +155,7 @@ fn read_replica_with_lost_events_is_reset() {
     assert_eq!(
         net["r"].keys(b"", None, 10).len(),
         1,
-        "it shows what it has"
+        "the read replica still serves its state"
     );
     net.run_millis(20_000);
     assert_eq!(over(&mut net), 1);
@@ -289,7 +289,7 @@ fn read_replica_with_a_member_name_confirms_nothing() {
     net.run_millis(5_000);
     assert_eq!(net["c"].keys(b"", None, 10).len(), 1);
     assert_eq!(net["a"].confirmed_by(confirm), [node("a")]);
-    assert_eq!(net["a"].unshared(), 1, "a reader may begin anew");
+    assert_eq!(net["a"].unshared(), 1, "a read replica may be reset");
     net.release("a", "b");
     net.run_millis(5_000);
     assert_eq!(net["a"].confirmed_by(confirm), [node("a"), node("b")]);

@@ -40,7 +40,7 @@ fn catching_up_in(names: &[&str]) -> Net {
     net.connect("a", "b");
     // The first frames carry no data, because `a` is still finding the events that `b` is missing.
     for _ in 0..20 {
-        net.deliver_one().expect("it is far from the end");
+        net.deliver_one().expect("the sync is far from complete");
     }
     net.sent.clear();
     net
@@ -77,7 +77,7 @@ fn large(net: &Net) -> Option<char> {
     let large = net["b"].view::<LwwRegister<String>>(b"large");
     large
         .get()
-        .expect("a text")
+        .expect("value decodes as a string")
         .and_then(|text| text.chars().next())
 }
 
@@ -87,7 +87,7 @@ fn deliver_until(net: &mut Net, value: i128) -> usize {
         net.deliver_one();
         counted(net) == value
     });
-    frames.expect("it never comes") + 1
+    frames.expect("the update never arrived") + 1
 }
 
 /// Counts the sent frames that were interleaved with another message.
@@ -190,7 +190,7 @@ fn new_events_leave_half_of_the_frames_to_the_backlog() {
     let mut frames = 0;
     while large(&net).is_none() {
         frames += 1;
-        assert!(frames < 3_000, "it is starved");
+        assert!(frames < 3_000, "the backlog is starved");
         count(&mut net);
         net.deliver_one();
     }
@@ -207,7 +207,7 @@ fn sync_ends_under_continuous_writes() {
         late += usize::from(large(&net).is_some());
         assert!(
             frames < 3_000 && late < 6,
-            "{late} after the last of what is old"
+            "{late} after the end of the backlog"
         );
         count(&mut net);
         count(&mut net);
@@ -274,7 +274,8 @@ fn new_transactions_arrive_atomically() {
     });
     while counted(&net) == 0 {
         assert_eq!(large(&net), None);
-        net.deliver_one().expect("it has not come yet");
+        net.deliver_one()
+            .expect("the transaction has not arrived yet");
     }
     assert_eq!(large(&net), Some('z'), "both at once");
     net.settle();

@@ -57,7 +57,7 @@ fn forget(net: &mut Net, key: &str) {
     net.run_millis(120_000);
     put(net, "a", key, "late");
     net.run_millis(1_000);
-    assert_eq!(net["a"].status().records, 0, "all is forgotten");
+    assert_eq!(net["a"].status().records, 0, "all tombstones are collected");
 }
 
 fn is_of_comparison(frame: &Bytes) -> bool {
@@ -83,7 +83,7 @@ fn cost(keys: usize) -> (usize, u64) {
     let there = net["a"]
         .view::<LwwRegister<String>>(b"key 8")
         .get()
-        .expect("a text");
+        .expect("value decodes as a string");
     assert_eq!(there.as_deref(), Some("changed there"));
     let count = net["a"].status().keys;
     assert!((keys - 3..=keys).contains(&count), "{count}");
@@ -235,10 +235,10 @@ fn removed_event_arriving_during_a_reconciliation_does_not_survive() {
 
     net.connect("a", "c");
     while net["c"].counts().ranges_compared == 0 {
-        net.deliver_one().expect("a question");
+        net.deliver_one().expect("a query frame");
     }
     while !net["c"].view::<OrSet<String>>(b"gone").contains("x") {
-        let frame = net.poll("b", "c").expect("what was held up");
+        let frame = net.poll("b", "c").expect("the delayed frames");
         net.deliver("b", "c", &frame);
     }
     assert_eq!(net["c"].counts().comparisons_received, 0);
@@ -267,7 +267,7 @@ fn asked() -> (Replica, ScriptedPeer) {
     write::<OrSet<u64>>(&mut a, Time::ZERO, "gone", |set| {
         set.insert(&1);
     });
-    a.delete(Time::ZERO, b"gone").expect("a key");
+    a.delete(Time::ZERO, b"gone").expect("valid key");
     let later = Time::ZERO + Duration::from_secs(120);
     write::<LwwRegister<u64>>(&mut a, later, "key 11", |r| r.set(&2));
     // Tombstones are collected in batches.
@@ -279,7 +279,11 @@ fn asked() -> (Replica, ScriptedPeer) {
     assert_eq!(scripted.send(&mut a, &scripted.want(true, &seen)), Ok(()));
     let heard = scripted.receive(&mut a);
     let questions = heard.iter().filter(|frame| is_of_comparison(frame));
-    assert_eq!(questions.count(), 2, "a question, and what is lacking");
+    assert_eq!(
+        questions.count(),
+        2,
+        "a range request and the missing events"
+    );
     (a, scripted)
 }
 
@@ -298,7 +302,7 @@ fn invalid_range_response_is_rejected() {
     }
     let (mut a, scripted) = asked();
     let other = scripted.send(&mut a, &scripted.differs(9, 1, &[true]));
-    assert_eq!(other, Ok(()), "of a session that is over");
+    assert_eq!(other, Ok(()), "a response for a finished sync is ignored");
     let most = vec![false; 4097];
     let result = scripted.send(&mut a, &scripted.differs(1, 1, &most));
     assert_eq!(

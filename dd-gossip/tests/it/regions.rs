@@ -256,7 +256,10 @@ fn tombstones_do_not_wait_for_each_member_of_another_region() {
     net.delete("b", "key");
     write_on(&mut net, 10);
     let tombstones = |net: &mut Net| net["a"].status().records;
-    assert!(tombstones(&mut net) > 0, "it has a least time there");
+    assert!(
+        tombstones(&mut net) > 0,
+        "the remote region has a minimum delay"
+    );
     // The tombstone is kept while a node of the remote region is absent.
     let others = || all.iter().filter(|other| **other != "n");
     others().for_each(|other| net.disconnect("n", other));

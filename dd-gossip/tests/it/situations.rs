@@ -60,7 +60,10 @@ fn s17_a_deleted_key_stays_deleted_when_an_older_frame_arrives() {
     );
     for frame in &under_way {
         net.deliver("b", "c", frame);
-        assert!(net["c"].keys(b"", None, 1).is_empty(), "it came back");
+        assert!(
+            net["c"].keys(b"", None, 1).is_empty(),
+            "the deleted key was resurrected"
+        );
     }
     net.release("b", "c");
     net.converge();
@@ -83,7 +86,7 @@ fn s17_a_delete_overtakes_the_write_that_it_deletes() {
     let mut net = Net::mesh(&NAMES);
     net.run_millis(5_000);
     insert(&mut net, "a", "key", "old");
-    let under_way = net.poll("a", "c").expect("a flush");
+    let under_way = net.poll("a", "c").expect("a push frame");
     net.settle();
     net.delete("b", "key");
     net.settle();
@@ -116,7 +119,7 @@ fn s18_deleted_keys_leave_nothing_behind() {
             (0, 0, 0),
             "{name}"
         );
-        assert_eq!(status.fingerprint, 0, "that of nothing");
+        assert_eq!(status.fingerprint, 0, "the fingerprint of an empty store");
     }
 }
 
@@ -318,7 +321,7 @@ fn a_restart_is_another_incarnation() {
     // Frames from the previous process are still in flight when the new one sends its hello.
     net.pause_link("a", "b");
     insert(&mut net, "a", "key", "last words");
-    let last_words = net.poll("a", "b").expect("a flush");
+    let last_words = net.poll("a", "b").expect("a push frame");
     let state = net.take("a").state();
     net.release("a", "b");
     net.put(Replica::restore(restarted("a", 2, &NAMES), state, net.now));
@@ -479,6 +482,6 @@ fn replica_awaiting_a_reset_sends_nothing() {
     assert_eq!(net["c"].status().context.max(incarnation("b", 1)), 1);
     assert!(
         net["b"].has_sent_all(&"c".parse().unwrap()),
-        "a stop waits for nothing"
+        "shutdown does not wait"
     );
 }

@@ -228,7 +228,11 @@ fn behind() -> Net {
         count.add(2);
     });
     net.run_millis(30_000);
-    assert_eq!(net["a"].status().records, 0, "all was forgotten");
+    assert_eq!(
+        net["a"].status().records,
+        0,
+        "all tombstones were collected"
+    );
     net
 }
 
@@ -307,7 +311,7 @@ fn lost_sync_request_is_retried() {
         for frame in frames {
             net.deliver("b", "a", &frame);
         }
-        let frame = net.poll("a", "b").expect("a greets and states its hash");
+        let frame = net.poll("a", "b").expect("a sends a hello and a digest");
         net.deliver("a", "b", &frame);
     };
     assert_eq!(craft::kind(&lost), craft::WANT);

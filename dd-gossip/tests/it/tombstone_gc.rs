@@ -46,7 +46,7 @@ fn tombstones_are_collected_once_every_peer_has_the_removal() {
         assert_eq!(
             floor.get(net["b"].replica_id()),
             1,
-            "what was forgotten is remembered"
+            "the floor records the collected tombstones"
         );
     }
     net.assert_equal();
@@ -88,7 +88,11 @@ fn tombstones_stay_while_an_acknowledgement_is_missing() {
     net.delete("a", "key");
     net.run_millis(60_000);
     let forgot = tombstones(&mut net);
-    assert_eq!(forgot[..2], [1, 1], "c has it, and nobody knows");
+    assert_eq!(
+        forgot[..2],
+        [1, 1],
+        "c has the removal but has not acknowledged it"
+    );
     assert!(net["c"].keys(b"", None, 1).is_empty());
     net.release("c", "a");
     net.release("c", "b");
@@ -211,7 +215,7 @@ fn s19_peer_absent_while_keys_were_created_and_deleted_ends_empty() {
         assert_eq!(
             status.context.origins(),
             2,
-            "what was seen is one range per origin"
+            "the context has one range per origin"
         );
         assert!(
             status
@@ -254,7 +258,11 @@ fn counter_tombstone_waits_indefinitely_for_contributors() {
     insert(&mut net, "a", "other", "x");
     net.delete("a", "other");
     net.run_millis(600_000);
-    assert_eq!(tombstones(&mut net)[..2], [1, 1], "that of the set is gone");
+    assert_eq!(
+        tombstones(&mut net)[..2],
+        [1, 1],
+        "the set's tombstone is collected"
+    );
     net.connect("b", "c");
     net.connect("a", "c");
     net.converge();
@@ -265,7 +273,7 @@ fn counter_tombstone_waits_indefinitely_for_contributors() {
     assert_eq!(
         tombstones(&mut net),
         [0, 0, 0],
-        "now c counts on from the cut"
+        "c continues counting from the cut"
     );
     net.write::<PnCounter>("c", "hits", |hits| hits.add(1));
     net.converge();
@@ -330,7 +338,7 @@ fn reconciliation_skips_removals_that_the_peer_has() {
     assert_eq!(
         tombstones(&mut net)[..2],
         [20, 20],
-        "that of the set is gone"
+        "the set's tombstone is collected"
     );
     net.connect("a", "b");
     net.settle();

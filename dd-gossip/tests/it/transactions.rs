@@ -334,7 +334,7 @@ fn reconciliation_sends_atomic_groups() {
     assert_eq!(net["c"].counts().comparisons_received, 1);
     assert_eq!(text(&net["c"], "l").as_deref(), Some("new"));
     let brought = net["c"].counts().transactions_forgotten;
-    assert_eq!(brought, 1, "c waits for nobody, and had it");
+    assert_eq!(brought, 1, "c has the group and waits for no peer");
 }
 
 // -- retention ----------------------------------------------------------------------------------
@@ -411,7 +411,7 @@ fn atomic_groups_beyond_the_limit_are_collected_without_waiting() {
     assert_eq!(burst(&mut a, MAX_TRANSACTIONS), 0);
     assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
     assert_eq!(a.state().floor().get(replica_id("a")), 0);
-    assert_eq!(burst(&mut a, 1), 1, "the first one went");
+    assert_eq!(burst(&mut a, 1), 1, "the oldest group was collected");
     assert_eq!(a.status().transactions, MAX_TRANSACTIONS);
     assert_eq!(a.state().floor().get(replica_id("a")), 2);
     // Each new transaction evicts one old one, so no call evicts many at once.
@@ -434,7 +434,7 @@ fn replicated_atomic_groups_are_collected_in_batches() {
         let now_left = net["b"].status().transactions;
         assert!(
             left - now_left <= 1024,
-            "{} went at one time",
+            "{} collected in one step",
             left - now_left
         );
         steps += usize::from(now_left < left);

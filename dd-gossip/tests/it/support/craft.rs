@@ -62,11 +62,11 @@ pub(crate) fn data_frame(frame: &[u8]) -> Option<DataFrame> {
     if kind(frame) != DATA {
         return None;
     }
-    let body = Reader::new(&frame[2..]).bytes().expect("a body");
+    let body = Reader::new(&frame[2..]).bytes().expect("frame has a body");
     let mut r = Reader::new(body);
-    r.raw(8).expect("a binding");
-    r.varint().expect("a sync");
-    r.varint().expect("a number");
+    r.raw(8).expect("frame has a binding");
+    r.varint().expect("frame has a sync number");
+    r.varint().expect("frame has a number");
     Some(DataFrame {
         flags: r.byte().expect("flags"),
         chunk: r.rest().to_vec(),
@@ -75,13 +75,15 @@ pub(crate) fn data_frame(frame: &[u8]) -> Option<DataFrame> {
 
 /// Returns the request number in `frame`.
 pub(crate) fn number(frame: &[u8]) -> u64 {
-    let body = Reader::new(&frame[2..]).bytes().expect("a body");
-    Reader::new(&body[8..]).varint().expect("a number")
+    let body = Reader::new(&frame[2..]).bytes().expect("frame has a body");
+    Reader::new(&body[8..])
+        .varint()
+        .expect("frame has a number")
 }
 
 /// Rebuilds the features frame `of` with different `features`.
 pub(crate) fn with_features(of: &[u8], features: u64) -> Bytes {
-    let body = Reader::new(&of[2..]).bytes().expect("a body");
+    let body = Reader::new(&of[2..]).bytes().expect("frame has a body");
     let mut w = Writer::new();
     w.raw(&body[..8]);
     w.varint(features);
@@ -391,6 +393,6 @@ impl ScriptedPeer {
         let fingerprint = to.status().fingerprint as u64;
         let digest = self.digest(context, fingerprint);
         assert_eq!(self.send(to, &digest), Ok(()));
-        assert_eq!(to.status().context, *context, "they have seen the same");
+        assert_eq!(to.status().context, *context, "the contexts must be equal");
     }
 }

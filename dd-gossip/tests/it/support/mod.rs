@@ -15,11 +15,11 @@ use dd_gossip::{ClusterId, Config, NodeId, Replica, Time, UpdateError};
 pub(crate) const WALL: u64 = 1_000;
 
 pub(crate) fn node(name: &str) -> NodeId {
-    name.parse().expect("a name")
+    name.parse().expect("valid name")
 }
 
 pub(crate) fn cluster() -> ClusterId {
-    "test".parse().expect("a name")
+    "test".parse().expect("valid name")
 }
 
 /// Returns the ID of a node's first incarnation.
@@ -94,7 +94,7 @@ pub(crate) fn assert_invariants(replica: &mut Replica) {
     assert_eq!(
         replica.recompute_fingerprint(),
         status.fingerprint,
-        "the fingerprint that is kept is that of the state"
+        "the stored fingerprint matches the state"
     );
     let mut dots: BTreeSet<Dot> = BTreeSet::new();
     state.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -111,7 +111,7 @@ pub(crate) fn assert_invariants(replica: &mut Replica) {
     assert_eq!(
         status.events_indexed,
         dots.len() + state.tombstone_count(),
-        "the index has every event that matters and no other"
+        "the index holds exactly the relevant events"
     );
 }
 

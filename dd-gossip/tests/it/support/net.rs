@@ -87,7 +87,10 @@ impl Net {
         let (name, now) = (replica.node().clone(), self.now);
         self.replicas.insert(name.clone(), replica);
         for (_, to) in self.links.iter().filter(|(from, _)| *from == name) {
-            let replica = self.replicas.get_mut(&name).expect("it was put there");
+            let replica = self
+                .replicas
+                .get_mut(&name)
+                .expect("the replica was just inserted");
             replica.handle_connected(now, to);
         }
     }
@@ -97,7 +100,7 @@ impl Net {
         for other in &others {
             self.disconnect(name, other.as_str());
         }
-        self.replicas.remove(&node(name)).expect("a replica")
+        self.replicas.remove(&node(name)).expect("replica exists")
     }
 
     pub(crate) fn connect(&mut self, a: &str, b: &str) {
@@ -169,7 +172,7 @@ impl Net {
                 return;
             }
         }
-        panic!("the replicas never come to rest");
+        panic!("the replicas never settled");
     }
 
     /// Advances time by `span`, firing each timer at its deadline.
@@ -182,7 +185,7 @@ impl Net {
                 break;
             }
             at_once = if next > self.now { 0 } else { at_once + 1 };
-            assert!(at_once < 100, "something stays due");
+            assert!(at_once < 100, "a timer keeps firing without time advancing");
             self.now = self.now.max(next);
             let now = self.now;
             for replica in self.replicas.values_mut() {
@@ -235,7 +238,7 @@ impl Net {
 
     pub(crate) fn delete(&mut self, name: &str, key: &str) -> bool {
         let now = self.now;
-        self[name].delete(now, key.as_bytes()).expect("a key")
+        self[name].delete(now, key.as_bytes()).expect("valid key")
     }
 
     /// Returns the frames from `from` to `to`, starting at index `since` of the log.
@@ -259,6 +262,6 @@ impl Index<&str> for Net {
 
 impl IndexMut<&str> for Net {
     fn index_mut(&mut self, name: &str) -> &mut Replica {
-        self.replicas.get_mut(&node(name)).expect("a replica")
+        self.replicas.get_mut(&node(name)).expect("replica exists")
     }
 }

@@ -136,7 +136,10 @@ pub(crate) fn comparison() -> Recording {
     });
     net.run(Duration::from_secs(20));
     let floor = net["a"].state().floor().clone();
-    assert!(!floor.is_empty(), "a forgot what c does not have");
+    assert!(
+        !floor.is_empty(),
+        "a collected tombstones that c is missing"
+    );
     net.take("b");
     let again = receiving(restarted("c", 2, &["a"]));
     let now = net.now;
