@@ -14,8 +14,9 @@ use crate::disk::storage::Storage;
 use crate::rng::Rng;
 use crate::{ClusterId, NodeId};
 
-/// File name suffixes for a complete file and for one that is still being written.
+/// File name suffix of a complete data file.
 const COMPLETE_SUFFIX: &str = ".dd";
+/// File name suffix of a data file that is still being written.
 const PARTIAL_SUFFIX: &str = ".new";
 /// Name prefix for files that are unusable or may hold the only copy of some events.
 const ASIDE_PREFIX: &str = "aside-";

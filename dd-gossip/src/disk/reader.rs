@@ -29,7 +29,8 @@ pub struct Restored {
     pub(crate) keys: KeySpace,
     /// Whether the state includes everything that the node ever acknowledged.
     pub(crate) votes: bool,
-    /// It would have a vote, but the file's last commit was dropped and may have been acknowledged.
+    /// Whether the node lost its quorum vote because the file's last commit was dropped and may
+    /// have been acknowledged.
     pub(crate) is_in_doubt: bool,
 }
 
@@ -279,7 +280,7 @@ impl Records<'_> {
     }
 }
 
-/// The end of a file's content.
+/// The last complete commit of a file, with its end offset.
 struct LastCommit {
     at: u64,
     context: Context,

@@ -1,4 +1,4 @@
-//! Tells a torn last commit from a damaged one.
+//! Distinguishes a torn last commit from a damaged one.
 //!
 //! A torn commit was never acknowledged, so the node keeps its vote without it. A commit that was
 //! damaged after its fsync may hold confirmed writes. A power failure leaves a commit that stops
@@ -59,7 +59,7 @@ impl Tail<'_> {
         Ok(at >= self.start && head(&header, Some(self.mark)).is_some_and(is_valid))
     }
 
-    /// Returns true if the tail's share of some sector is all zeros.
+    /// Returns true if the part of any sector that lies in the tail is all zeros.
     fn has_unwritten_sector(&mut self) -> io::Result<bool> {
         let mut buffer = [0; SECTOR as usize];
         let mut at = self.start;

@@ -97,8 +97,8 @@ impl Range {
 
     /// Computes the fingerprint of the live events in this range that `seen` contains.
     ///
-    /// Two fingerprints are equal exactly if the live events and their cuts are equal, apart from a
-    /// collision probability of 2^-64.
+    /// Two fingerprints are equal exactly if the live events and their cuts (partial counter
+    /// resets) are equal, apart from a collision probability of 2^-64.
     pub(crate) fn fingerprint(&self, index: &LiveEvents, seen: &Context) -> RangeFingerprint {
         let mut fingerprint = RangeFingerprint::default();
         for (origin, live_seqs, bounds) in self.live(index) {
@@ -116,11 +116,11 @@ impl Range {
         fingerprint
     }
 
-    /// Compares the peer's fingerprint `fingerprint` of this range with ours. `seen` is the peer's
+    /// Compares the peer's `fingerprint` of this range with ours. `seen` is the peer's
     /// context and `here` is the local one.
     ///
-    /// A verdict that names one differing event is wrong with probability 2^-96 per candidate. The
-    /// candidates are the locally live events and, for unsealed origins, the dead ones. A verdict
+    /// A result that names one differing event is wrong with probability 2^-96 per candidate. The
+    /// candidates are the locally live events and, for unsealed origins, the dead ones. A result
     /// that names two events has the same error probability per pair of live events.
     ///
     /// Only origins with live events are considered. The search for pairs examines at most `budget`

@@ -14,13 +14,14 @@ pub(crate) const IDLE: &[u8] = b"\0idle";
 pub(crate) const DEADLINES: &[u8] = b"\0deadlines";
 /// The key that holds the prefixes of owned keys. All keys that start with this name are reserved.
 pub(crate) const FAMILIES: &[u8] = b"\0owned";
-/// The key that counts the [gaps](crate::replica) in the cluster's memory.
+/// The key that counts [gaps](crate::replica): occasions on which the cluster may have lost
+/// confirmed writes.
 pub(crate) const GAPS: &[u8] = b"\0gaps";
 /// The key that lists the members that are out of memory.
 pub(crate) const OUT_OF_MEMORY: &[u8] = b"\0out-of-memory";
 /// The key that holds the nodes' [profiles](crate::replica).
 pub(crate) const PROFILES: &[u8] = b"\0profiles";
-/// The last key merged from each [set-aside file](crate::Salvage).
+/// The key that records the last key merged from each [set-aside file](crate::Salvage).
 pub(crate) const SALVAGED: &[u8] = b"\0salvaged";
 /// A bound that sorts after all internal keys and before all user keys.
 pub(crate) const USER_KEYS_START: &[u8] = &[0, 0xff];

@@ -1,8 +1,8 @@
 //! Key expiry: how a deadline is stored next to a key's values, and the clock that it refers to.
 //!
-//! A key has at most one *expiry record*, which is either a deadline or
-//! [`NEVER`]. The record is stored under the key as a value with a dedicated shape. The newest
-//! record wins and applies to the whole key. It has no effect while the key has no value.
+//! A key has at most one *expiry record*, which is either a deadline or [`NEVER`]. The record is
+//! stored under the key as a value with a dedicated shape. The newest record wins and applies to
+//! the whole key. It has no effect while the key has no value.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ pub(crate) const NEVER: u64 = i64::MAX as u64;
 /// would write the key again.
 pub(crate) const TAKEN: u64 = 0;
 
-/// Returns the newest expiry record among a key's children `children`.
+/// Returns the newest expiry record among a key's `children`.
 pub(crate) fn word_of(children: ChildrenRef<'_>) -> Option<u64> {
     let node = children.get(DEADLINE)?;
     LwwRegister::<u64>::view(Some(node)).get().ok()?
 }
 
-/// Returns the deadline among a key's children `children`, or `None` if the key does not expire.
+/// Returns the deadline among a key's `children`, or `None` if the key does not expire.
 pub(crate) fn deadline_of(children: ChildrenRef<'_>) -> Option<u64> {
     word_of(children).filter(|at| *at < NEVER)
 }
 
-/// Returns whether a key's children `children` include a value, and not just an expiry record.
+/// Returns whether a key's `children` include a value, and not just an expiry record.
 pub(crate) fn has_value(children: ChildrenRef<'_>) -> bool {
     children.iter().any(|(shape, _)| shape != DEADLINE)
 }
@@ -95,7 +95,7 @@ pub(crate) struct MembersClock {
 }
 
 impl MembersClock {
-    /// Converts the local time `local` to cluster time.
+    /// Converts the time `local` to cluster time.
     pub(crate) fn to_members(self, local: u64) -> u64 {
         local.saturating_add_signed(self.ahead).min(NEVER - 1)
     }

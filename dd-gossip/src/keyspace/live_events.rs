@@ -17,7 +17,8 @@ const PREFIX_SUM_STRIDE: usize = 64;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LiveEvents {
     origins: BTreeMap<ReplicaId, LiveSeqs>,
-    /// Counter runs that have a cut. Maps the run's dot and its last cut event to its path.
+    /// Counter runs that have a cut, meaning that a prefix of the run was reset. Maps the run's dot
+    /// and its last cut event to its path.
     cuts: CowMap<(Dot, u64), Path, EventSums>,
 }
 

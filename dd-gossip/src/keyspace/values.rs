@@ -63,7 +63,7 @@ impl<'a> Values<'a> {
         Self { touched, ..self }
     }
 
-    /// Returns whether a key with the children `children` has a visible value.
+    /// Returns whether a key with these `children` has a visible value.
     fn is_visible(self, children: ChildrenRef<'_>) -> bool {
         let is_expired = || deadline_of(children).is_some_and(|at| at <= self.moment.wall);
         self.moment.wall == 0 || has_value(children) && !is_expired()

@@ -9,7 +9,7 @@
 //!
 //! * `request` asks the recipient to be the sender's source. A read replica repeats it every second
 //!   while it is being served. `address` is where other read replicas can reach the sender.
-//! * `response` is the response. It says whether the request is accepted, how many milliseconds ago
+//! * `response` says whether the request is accepted, how many milliseconds ago
 //!   the responder heard from a member, and which nodes to try, starting with the responder.
 //! * `readers` lists the read replicas served by `source`, which is the sender or a read replica
 //!   downstream of it. A read replica sends this to its source, and a member to all other members,

@@ -222,7 +222,8 @@ impl Swim {
             self.update_local_entry(now);
         }
         self.refresh_states(now);
-        // Otherwise, two nodes that have declared each other down would never talk again.
+        // A node without live peers announces itself. Otherwise, two nodes that have declared each
+        // other down would never talk again.
         let is_isolated =
             holds!("isolated-node-announces-itself") && !self.left && self.foca.num_members() == 0;
         let should_announce = is_isolated && self.connected_and_down().next().is_some();

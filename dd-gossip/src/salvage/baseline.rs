@@ -1,4 +1,4 @@
-//! What the cluster had of a node's writes when the node's data file was set aside.
+//! Records which of a node's writes had reached the cluster when its data file was set aside.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ const FORMAT: u8 = 1;
 /// Maximum number of prefixes that are compared with a seal's digest. This takes a few seconds.
 const MAX_DIGEST_SEARCH: usize = 1 << 25;
 
-/// The cluster's share of one node's writes, recorded right after that node was reset.
+/// The writes of one node that had reached the cluster, recorded right after that node was reset.
 ///
 /// It has to be stored with the set-aside file, because later seals and counter inheritance erase
 /// this information from the replica.
@@ -27,7 +27,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// Records what `state` has of the writes of `node`. Walks the whole store.
+    /// Records which writes of `node` are in `state`. Walks the whole store.
     pub fn new(state: &DotStore, node: &NodeId) -> Self {
         let node_hash = node.hashed();
         let mut live = Context::new();
@@ -106,7 +106,8 @@ impl Baseline {
         })
     }
 
-    /// Returns the events of node `node_hash` that are in `file` and never reached the cluster.
+    /// Returns the events in `file` that never reached the cluster, for the node whose name hashes
+    /// to `node_hash`.
     pub(super) fn missing(&self, file: &Context, node_hash: u64) -> Context {
         let origins = file.iter().map(|(origin, _)| origin);
         let origins: Vec<_> = origins

@@ -32,7 +32,7 @@ pub struct Salvage {
     pub(crate) id: u64,
     /// The node's events that never reached the cluster.
     missing: Context,
-    /// What those events took away from counters.
+    /// The counter resets that the `missing` events made.
     cuts: BTreeMap<CutKey, Cut>,
     /// The nodes whose seals in the file hide no events that the cluster has.
     trusted_seals: BTreeSet<u64>,
@@ -44,12 +44,12 @@ pub struct Salvage {
 pub struct SalvageKeys {
     /// Keys to merge.
     pub changed: Vec<Name>,
-    /// Keys with a counter whose missing increments can't be told from those that the cluster has
-    /// since reset. These increments are left out.
+    /// Keys with a counter whose missing increments can't be distinguished from those that the
+    /// cluster has since reset. These increments are left out.
     pub incomplete: Vec<Name>,
 }
 
-/// One event to make at a path.
+/// One event to create at a path.
 #[derive(Debug)]
 pub(crate) enum Step {
     Remove,

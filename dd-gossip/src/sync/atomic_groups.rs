@@ -118,7 +118,7 @@ impl ConnectedGroups {
     /// Returns the index of the part that contains `path`, if any.
     pub(crate) fn part_of(&self, path: &Path) -> Option<usize> {
         let (above, part) = self.by_path.range::<Path, _>(..=path).next_back()?;
-        // Otherwise readers would see half of a transaction.
+        // Send the part as a whole. Otherwise readers would see half of a transaction.
         (holds!("transaction-is-one-unit") && path.starts_with(above)).then_some(*part)
     }
 
@@ -170,7 +170,8 @@ impl Part {
 fn outermost_missing_tombstone(store: &DotStore, path: &Path, peer: &Context) -> Path {
     let has_missing_tombstone = |depth: &usize| {
         let tombstones = store.tombstones_at(&path[..*depth]);
-        // Otherwise a removal would arrive without the same transaction's write under it.
+        // Link such tombstones too. Otherwise a removal would arrive without the same transaction's
+        // write under it.
         holds!("transaction-links-ancestor-tombstones")
             && tombstones
                 .iter()
@@ -200,7 +201,8 @@ impl UnionFind {
 
     fn union(&mut self, a: usize, b: usize) {
         let (a, b) = (self.find(a), self.find(b));
-        // Otherwise a transaction would carry half of another one that wrote the same key.
+        // Merge overlapping groups. Otherwise a transaction would carry half of another one that
+        // wrote the same key.
         if holds!("overlapping-transactions-are-linked") {
             self.0[a.max(b)] = a.min(b);
         }

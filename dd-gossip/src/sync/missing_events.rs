@@ -72,7 +72,7 @@ impl MissingPaths {
         })
     }
 
-    /// Returns the next path. Returns `None` at the end, or when the `budget` budget is exhausted.
+    /// Returns the next path. Returns `None` at the end, or when `budget` is exhausted.
     fn next(
         &mut self,
         store: &DotStore,
@@ -239,7 +239,7 @@ pub(crate) struct MissingEvents {
     first: VecDeque<AtomicGroup>,
     connected: ConnectedGroups,
     /// The first snapshot's context, if the walk has been rebased. Events outside it are sent as
-    /// news.
+    /// new events.
     old: Option<Context>,
     /// The unsent changes since the previous snapshot.
     news: Option<NewEvents>,
@@ -276,7 +276,7 @@ impl MissingEvents {
         }
     }
 
-    /// Like [`atomic`](Self::as_one), for a push or a commit. These usually contain only the newest
+    /// Like [`atomic`](Self::atomic), for a push or a commit. These usually contain only the newest
     /// events, whose paths are known without a tree pass.
     pub(crate) fn for_newest(
         atomic_groups: VecDeque<AtomicGroup>,
@@ -297,7 +297,8 @@ impl MissingEvents {
     pub(crate) fn rebase(&mut self, before: Context, connected: ConnectedGroups) {
         self.old.get_or_insert_with(|| before.clone());
         let paths = MissingPaths::from(Range::ALL.first());
-        // Otherwise events since the previous snapshot would count as seen but never be sent.
+        // Track the changes. Otherwise events since the previous snapshot would count as seen but
+        // never be sent.
         self.news = holds!("rebased-sync-sends-changes").then_some(NewEvents { before, paths });
         self.connected = connected;
     }
@@ -330,7 +331,7 @@ impl MissingEvents {
         (!unit.is_empty()).then_some(unit)
     }
 
-    /// Returns true if an [atomic](Self::as_one) walk has, or may have, more
+    /// Returns true if an [atomic](Self::atomic) walk has, or may have, more
     /// [`pieces`](Self::pieces).
     pub(crate) fn has_pieces(&mut self, snapshot: &Snapshot, peer: &Context) -> bool {
         !self.first.is_empty() || self.paths.has_next(&snapshot.store, peer)
@@ -363,7 +364,8 @@ impl MissingEvents {
                 if self.is_searching {
                     break;
                 }
-                // Send the news before the remaining groups: all events of a group may be news.
+                // Send the new events before the remaining groups, which may consist only of new
+                // events.
                 if self.news.is_some() {
                     break;
                 }
@@ -479,7 +481,7 @@ impl LiveListing {
     }
 }
 
-/// Adds the live dots at `path` that match `matches` to `unit`. Returns their approximate size in
+/// Adds the live dots at `path` that satisfy `matches` to `unit`. Returns their approximate size in
 /// bytes.
 fn add_live(
     store: &DotStore,
@@ -501,8 +503,8 @@ fn add_live(
     bytes
 }
 
-/// Adds the tombstones at `path` that match `matches` to `unit`. Returns their approximate size in
-/// bytes.
+/// Adds the tombstones at `path` that satisfy `matches` to `unit`. Returns their approximate size
+/// in bytes.
 fn add_tombstones(
     store: &DotStore,
     path: &Path,

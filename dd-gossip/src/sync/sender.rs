@@ -241,7 +241,7 @@ impl OutgoingSync {
         }
         // A reconciliation is committed atomically, so its atomic groups need not be connected.
         let atomic_groups = store.atomic_groups_lacked_by(&peer_context).cloned();
-        // Otherwise the peer would forward a transaction's events one by one.
+        // Send the groups too. Otherwise the peer would forward a transaction's events one by one.
         let atomic_groups = atomic_groups.filter(|_| holds!("reconciliation-sends-transactions"));
         let walk = MissingEvents::atomic(atomic_groups.collect());
         let missing = store.context().difference(&peer_context).len();
@@ -273,7 +273,7 @@ impl OutgoingSync {
             return None;
         }
         let atomic_groups = snapshot.store.atomic_groups_lacked_by(&peer_context);
-        // Otherwise the peer would forward half of a transaction.
+        // Send the groups first. Otherwise the peer would forward half of a transaction.
         let atomic_groups = atomic_groups.filter(|group| {
             holds!("push-sends-transactions-first") && group.is_news(context, &peer_context)
         });
@@ -381,7 +381,8 @@ impl OutgoingSync {
     /// the seals prevent it or atomic groups link too much data.
     pub(crate) fn renew(&mut self, snapshot: Snapshot) -> bool {
         let (later, store) = (&snapshot.store, &self.snapshot.store);
-        // Otherwise the peer would keep values whose tombstones have since been collected.
+        // Stop if the floor has passed the peer. Otherwise the peer would keep values whose
+        // tombstones have since been collected.
         self.rebasing.is_stopped = holds!("rebase-needs-uncollected-tombstones")
             && later.is_behind_floor(&self.peer_context)
             || later.context().seals() != store.context().seals();

@@ -1,4 +1,4 @@
-//! Optional fields behind the bits of a features frame, where older versions skip them.
+//! Optional fields that follow the bits of a features frame, where older versions skip them.
 
 use crdt_core::ReplicaId;
 use crdt_core::codec::{DecodeError, Reader, Writer};
@@ -22,7 +22,7 @@ pub(crate) struct NodeState {
     pub(crate) clock: ClockState,
 }
 
-/// The sender's part in agreeing on the cluster clock.
+/// The sender's state in the cluster clock protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClockState {
     /// How many milliseconds the sender's cluster clock is ahead of the readings that follow.

@@ -36,21 +36,21 @@ impl Unsettled {
         }
     }
 
-    /// Prepares for taking over a peer's state, of which `theirs` is unsettled.
+    /// Prepares for adopting a peer's state, whose unsettled events are `theirs`.
     pub(crate) fn inherit(&mut self, theirs: &Self, here: &Context) {
         for origin in theirs.0.keys() {
             self.lower(*origin, here.max(*origin));
         }
     }
 
-    /// Marks everything as unsettled that is unsettled in `other`.
+    /// Adds the events that are unsettled in `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
         for (origin, settled) in &other.0 {
             self.lower(*origin, *settled);
         }
     }
 
-    /// Settles what a peer had settled, now that its whole `context` is present.
+    /// Marks the events that a peer had settled as settled, now that we have its whole `context`.
     pub(crate) fn settle(&mut self, context: &Context, theirs: &Self) {
         for (origin, settled) in &mut self.0 {
             let limit = theirs.0.get(origin).copied().unwrap_or(u64::MAX);
@@ -58,10 +58,10 @@ impl Unsettled {
         }
     }
 
-    /// Drops the origins that have nothing left to wait for.
+    /// Drops the origins that have no unsettled events left.
     ///
-    /// That includes sealed origins, whose missing events can no longer arrive, and `own`: a replica
-    /// has everything that it had seen, and no peer could settle its events for it.
+    /// That includes sealed origins, whose missing events can no longer arrive, and `own`: a
+    /// replica has everything that it had seen, and no peer could settle its events for it.
     pub(crate) fn prune(&mut self, here: &Context, own: ReplicaId) {
         self.0.retain(|origin, settled| {
             *origin != own && *settled < here.max(*origin) && !here.is_sealed(*origin)

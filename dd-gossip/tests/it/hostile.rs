@@ -1,5 +1,5 @@
 //! Corrupt, truncated, random and misplaced frames must be rejected or ignored without changing the
-//! state. `untrue` covers well-formed frames that violate the protocol.
+//! state. `protocol_violations` covers well-formed frames that violate the protocol.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
@@ -328,7 +328,7 @@ fn frames_bound_to_another_process_are_ignored() {
 fn exchange(scripted: &mut ScriptedPeer, padding: usize) -> Vec<Bytes> {
     let a = scripted.replica;
     let set = crdt_core::Shape::of::<OrSet<String>>();
-    // Enough empty units in front make the sync long, so that it is applied piece by piece.
+    // Enough leading empty units make the sync long, so that it is applied piece by piece.
     let mut messages = vec![craft::unit(&Default::default()); padding];
     for n in 1..=3 {
         let path = craft::path(&[b"key", set.name().as_bytes(), &[b'0' + n as u8]]);

@@ -227,7 +227,7 @@ fn sync_ends_under_continuous_writes() {
 #[test]
 fn longer_syncs_are_rebased_less_often() {
     let mut net = catching_up();
-    // After 1024 s of syncing, renewals must be at least one second apart.
+    // After 1024 s of syncing, rebases must be at least one second apart.
     count(&mut net);
     net.deliver_one();
     net.now = net.now + Duration::from_secs(1024);

@@ -1,7 +1,7 @@
 //! Exempts the members of an oversized cluster from automatic removal.
 //!
 //! A member that is down counts as replaced once the configured number of members is up. That is
-//! wrong if the cluster was running with more members than that: nobody has taken its place.
+//! wrong if the cluster was running with more members than that: no new node has taken its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ const MIN_SURPLUS_FACTOR: u32 = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct Surplus {
-    /// Since when each member has been up while too many were.
+    /// For each member, since when it has been up in a cluster with more members up than
+    /// configured.
     since: BTreeMap<NodeId, Time>,
     /// The members that only an operator may remove.
     pub(super) exempt: BTreeSet<NodeId>,
