@@ -21,36 +21,39 @@ use std::fmt;
 use crdt_core::kernel::DotStore;
 use crdt_core::{HybridClock, Limits, ReplicaId};
 
+use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::changed_keys::Changed;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::expiry::Expiry;
 use crate::replica::expiry::cluster_clock::ClusterClock;
+use crate::replica::expiry::deadlines::Deadlines;
 use crate::replica::expiry::delete_barrier::Gate;
+use crate::replica::expiry::expired_keys::ExpiredKeys;
+use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::owned::Owned;
 use crate::replica::local::disk::Disk;
+use crate::replica::maintenance::counter_inheritance::Inheritance;
 use crate::replica::maintenance::scrub::Scrub;
 use crate::replica::maintenance::sealing::Sealing;
 use crate::replica::maintenance::tombstone_gc::TombstoneGc;
-use crate::replica::peer::{Peer, Process};
+use crate::replica::peer::Peer;
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::Quorum;
 use crate::replica::replication::anti_entropy::AntiEntropy;
 use crate::replica::replication::catch_up::Start;
+use crate::replica::replication::pushes::PushCache;
 use crate::replica::replication::syncing::Syncing;
 use crate::replica::topology::read_replicas::Role;
 use crate::replica::topology::regions::Regions;
 use crate::rng::Rng;
-use crate::sync::sender::SharedPush;
 use crate::time::Time;
 use crate::wire::frame::SyncKind;
 use crate::wire::traffic::TrafficByKind;
-use crate::{FrameError, NodeId};
 
 pub use expiry::expired_keys::MAX_WAITING;
+pub use expiry::idle_timeouts::{MAX_IDLE, MAX_IDLE_FAMILIES};
 pub use expiry::owned::MAX_FAMILIES;
-pub use expiry::{MAX_IDLE, MAX_IDLE_FAMILIES};
 pub use local::transaction::Transaction;
 pub use local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_key};
 pub use maintenance::scrub::Damage;
@@ -94,16 +97,17 @@ pub struct Replica {
     quorum: Quorum,
     gate: Gate,
     sealing: Sealing,
+    inheritance: Inheritance,
     tombstone_gc: TombstoneGc,
     scrub: Scrub,
     owned: Owned,
-    expiry: Expiry,
+    deadlines: Deadlines,
+    idle: IdleTimeouts,
+    expired_keys: ExpiredKeys,
     cluster_clock: ClusterClock,
-    /// When to ask again for the clock readings that were held back.
-    recheck_clocks_at: Option<Time>,
+
     regions: Regions,
-    /// The latest push for ordinary peers and for peers that we forward to, cached for reuse.
-    shared_pushes: [Option<SharedPush>; 2],
+    push_cache: PushCache,
     events: VecDeque<Event>,
     counts: Counts,
 }
@@ -233,19 +237,22 @@ impl Replica {
             quorum: Quorum::new(config.bootstrap),
             gate: Gate::default(),
             sealing: Sealing::new(now + timing.seal),
+            inheritance: Inheritance::default(),
             tombstone_gc: TombstoneGc::default(),
             scrub: Scrub::new(now + timing.scrub),
             owned: Owned::default(),
-            expiry: Expiry::default(),
+            deadlines: Deadlines::default(),
+            idle: IdleTimeouts::default(),
+            expired_keys: ExpiredKeys::default(),
             cluster_clock: ClusterClock::default(),
-            recheck_clocks_at: None,
+
             regions: Regions::default(),
-            shared_pushes: [None, None],
+            push_cache: PushCache::default(),
             events: VecDeque::new(),
             counts: Counts::default(),
             config,
         };
-        replica.begin_owned();
+        replica.read_families();
         replica.begin_expiry(now);
         replica.mark_keys();
         replica.drop_what_a_former_process_owned(now);
@@ -268,7 +275,7 @@ impl Replica {
     /// Only one of the two copies may be used for real, because both write under the same ID.
     pub fn fork(&self) -> Self {
         Self {
-            shared_pushes: [None, None],
+            push_cache: PushCache::default(),
             counts: Counts::default(),
             ..self.clone()
         }
@@ -291,11 +298,12 @@ impl Replica {
             &self.rng,
             &self.clock,
         );
-        let start = (self.is_caught_up(), self.start.inherits, self.role);
+        let start = (self.is_caught_up(), &self.inheritance, self.role);
         let peers = (&self.peers, self.peers.marked(Mark::Fed), &self.regions);
         let timers = (&self.anti_entropy, &self.tombstone_gc, &self.sealing);
-        let rest = (&self.quorum, &self.gate, &self.owned, &self.expiry);
-        let (scrub, events) = ((&self.scrub, &self.syncing.unsettled), &self.events);
+        let expiry = (&self.deadlines, &self.idle, &self.expired_keys);
+        let rest = (&self.quorum, &self.gate, &self.owned, expiry);
+        let (scrub, events) = ((&self.scrub, self.syncing.unsettled()), &self.events);
         write!(
             out,
             "{process:?}{start:?}{peers:?}{timers:?}{rest:?}{scrub:?}{events:?}"
@@ -337,11 +345,6 @@ impl Replica {
         } else {
             self.counts.events_dropped += 1;
         }
-    }
-
-    fn process(&mut self, node: &NodeId) -> Result<&mut Process, FrameError> {
-        let peer = self.peers.get_mut(node).ok_or(FrameError::NotConnected)?;
-        peer.process.as_mut().ok_or(FrameError::NotConnected)
     }
 }
 

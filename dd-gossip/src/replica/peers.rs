@@ -8,8 +8,10 @@ use std::fmt;
 use std::ops::Deref;
 
 use crate::NodeId;
+use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Process};
 use crate::time::Time;
+use crate::wire::frame::FrameError;
 
 /// A flag for peers that need extra work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,8 @@ pub(crate) struct Peers {
     /// The earliest timer of each untouched peer that has one.
     dues: BTreeMap<NodeId, Time>,
     by_due: BTreeSet<(Time, NodeId)>,
+    /// Counts joins and departures. A multi-step protocol is void if this changes while it runs.
+    membership_epoch: u64,
 }
 
 impl Deref for Peers {
@@ -60,10 +64,10 @@ impl FromIterator<(NodeId, Peer)> for Peers {
     }
 }
 
-/// Prints only the peers, since the other fields are derived from them.
+/// Prints only the peers and the membership epoch, without the indexes.
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.all.fmt(f)
+        (&self.all, self.membership_epoch).fmt(f)
     }
 }
 
@@ -99,6 +103,29 @@ impl Peers {
 
     pub(crate) fn process(&self, node: &NodeId) -> Option<&Process> {
         self.all.get(node)?.process.as_ref()
+    }
+
+    /// Returns the process of `node` and marks the peer as touched, or fails if it is not up.
+    pub(crate) fn process_mut(&mut self, node: &NodeId) -> Result<&mut Process, FrameError> {
+        let peer = self.get_mut(node).ok_or(FrameError::NotConnected)?;
+        peer.process.as_mut().ok_or(FrameError::NotConnected)
+    }
+
+    /// Queues the control frame `frame` for every peer that is up.
+    pub(crate) fn queue_for_all(&mut self, frame: &Due) {
+        for process in self.processes_mut() {
+            process.due.add(frame.clone());
+        }
+    }
+
+    pub(crate) fn membership_epoch(&self) -> u64 {
+        self.membership_epoch
+    }
+
+    /// Records that `nodes` nodes joined, left or became responsive again. Only nodes that [must
+    /// answer](Peer::must_answer) count.
+    pub(crate) fn advance_membership_epoch(&mut self, nodes: u64) {
+        self.membership_epoch += nodes;
     }
 
     pub(crate) fn processes(&self) -> impl Iterator<Item = &Process> {

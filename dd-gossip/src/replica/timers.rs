@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use crdt_core::Context;
 
+use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::peer::comparison::ConfirmQuestion;
 use crate::replica::peer::due::Due;
 use crate::replica::peers::Mark;
+use crate::replica::quorum::Quorum;
 use crate::sync::sender::OutgoingSync;
 use crate::time::Time;
 use crate::{NodeId, Timing};
@@ -38,56 +40,16 @@ enum Timer {
     Asked,
 }
 
-impl Replica {
-    /// Runs all work that is due at `now`. Call this at the deadline returned by
-    /// [`poll_timeout`](Self::poll_timeout). Calling it early or late is harmless.
-    pub fn handle_timeout(&mut self, now: Time) {
-        for node in self.peers.to_look_at(now) {
-            self.handle_peer_timeout(now, &node);
-        }
-        self.recheck_clocks(now);
-        self.compare_contexts(now);
-        self.look_after_regions(now);
-        self.lose_patience(now);
-        if self.is_reader() {
-            self.hide_what_is_over(now);
-            self.begin_anew(now);
-        } else {
-            self.delete_orphans(now);
-            self.look_for_seals(now);
-            self.delete_expired(now);
-        }
-        self.scrub(now);
-        self.forget_if_due(now);
-        self.publish_unsettled();
-    }
-
-    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or a frame
-    /// becomes due.
-    pub fn poll_timeout(&self) -> Time {
-        let own = [
-            self.tombstone_gc.poll_timeout(),
-            self.scrub.poll_timeout(),
-            self.poll_regions(),
-            self.recheck_clocks_at,
-        ];
-        let of_role = if self.is_reader() {
-            [self.poll_deadlines(), self.begins_anew_at(), None]
-        } else {
-            let seals = Some(self.sealing.poll_timeout());
-            [self.poll_expiry(), self.owned.poll_timeout(), seals]
-        };
-        let touched = self.peers.touched().map(|peer| self.first_timer(peer));
-        let of_peers = touched.chain([self.peers.first_due()]);
-        let all = own.into_iter().chain(of_role).chain(of_peers).flatten();
-        all.fold(self.anti_entropy.poll_timeout(), Time::min)
-    }
-
-    /// Returns the active timers of `peer` with their deadlines.
-    fn timers(&self, peer: &Peer) -> impl Iterator<Item = (Timer, Time)> + use<> {
-        let Timing { hold, retry, .. } = self.config.timing;
-        let hello = peer.hello_sent.filter(|_| peer.process.is_none());
-        let of_process = peer.process.as_ref().map(|process| {
+impl Peer {
+    /// Returns the peer's active timers with their deadlines.
+    fn timers(
+        &self,
+        config: &Config,
+        quorum: &Quorum,
+    ) -> impl Iterator<Item = (Timer, Time)> + use<> {
+        let Timing { hold, retry, .. } = config.timing;
+        let hello = self.hello_sent.filter(|_| self.process.is_none());
+        let of_process = self.process.as_ref().map(|process| {
             let (catch_up, incoming) = (&process.catch_up, &process.catch_up.incoming);
             let confirm = process.comparison.confirm.filter(|question| {
                 let (number, newest) = (question.number, question.newest);
@@ -100,7 +62,11 @@ impl Replica {
                 (Timer::Stuck, incoming.burdens_since(), retry * 5),
                 (Timer::Push, process.push.due_at, Duration::ZERO),
                 (Timer::Relay, process.push.relay_at, Duration::ZERO),
-                (Timer::Query, self.ask_again_at(peer), Duration::ZERO),
+                (
+                    Timer::Query,
+                    quorum.next_query_at(self, config),
+                    Duration::ZERO,
+                ),
                 (Timer::Lacking, lacking.map(|(at, _)| *at), hold),
                 (
                     Timer::Answer,
@@ -116,15 +82,83 @@ impl Replica {
         all.filter_map(|(timer, since, wait)| Some((timer, since? + wait)))
     }
 
-    /// Returns the earliest timer deadline of `peer`.
-    fn first_timer(&self, peer: &Peer) -> Option<Time> {
-        let timers = self.timers(peer).filter(|_| peer.connected);
+    /// Returns the deadline of the peer's earliest timer.
+    fn first_timer(&self, config: &Config, quorum: &Quorum) -> Option<Time> {
+        let timers = self.timers(config, quorum).filter(|_| self.connected);
         timers.map(|(_, at)| at).min()
+    }
+}
+
+impl Replica {
+    /// Runs all work that is due at `now`. Call this at the deadline returned by
+    /// [`poll_timeout`](Self::poll_timeout). Calling it early or late is harmless.
+    pub fn handle_timeout(&mut self, now: Time) {
+        for node in self.peers.to_look_at(now) {
+            self.handle_peer_timeout(now, &node);
+        }
+        self.cluster_clock.handle_timeout(now, &mut self.peers);
+        self.compare_contexts(now);
+        self.look_after_regions(now);
+        if self.start.handle_timeout(now) {
+            self.give_up_waiting_for_peers();
+        }
+        if self.is_reader() {
+            self.hide_what_is_over(now);
+            self.begin_anew(now);
+        } else {
+            self.delete_orphans(now);
+            self.look_for_seals(now);
+            self.delete_expired(now);
+        }
+        if let Some(outcome) =
+            self.scrub
+                .handle_timeout(now, &self.config, &self.keys, &mut self.rng)
+        {
+            self.counts.scrubs += 1;
+            if let Err(damage) = outcome {
+                self.be_damaged(damage);
+            }
+        }
+        self.forget_if_due(now);
+        self.syncing
+            .publish(&self.config, self.keys.context(), &mut self.peers);
+    }
+
+    /// Returns when [`handle_timeout`](Self::handle_timeout) should next be called, or a frame
+    /// becomes due.
+    pub fn poll_timeout(&self) -> Time {
+        let own = [
+            self.tombstone_gc.poll_timeout(),
+            self.scrub.poll_timeout(),
+            self.regions.poll_timeout(),
+            self.cluster_clock.poll_timeout(),
+        ];
+        let of_role = if self.is_reader() {
+            [
+                self.deadlines
+                    .poll_timeout(&self.cluster_clock, &self.peers),
+                self.role.reset_at(),
+                None,
+            ]
+        } else {
+            let seals = Some(self.sealing.poll_timeout());
+            [self.poll_expiry(), self.owned.poll_timeout(), seals]
+        };
+        let touched = self
+            .peers
+            .touched()
+            .map(|peer| peer.first_timer(&self.config, &self.quorum));
+        let of_peers = touched.chain([self.peers.first_due()]);
+        let all = own.into_iter().chain(of_role).chain(of_peers).flatten();
+        all.fold(self.anti_entropy.poll_timeout(), Time::min)
     }
 
     /// Marks `node` as having nothing to send until its next timer expires.
     pub(super) fn settle_peer(&mut self, node: &NodeId) {
-        let due = self.peers.get(node).and_then(|peer| self.first_timer(peer));
+        let due = self
+            .peers
+            .get(node)
+            .and_then(|peer| peer.first_timer(&self.config, &self.quorum));
         self.peers.settle(node, due);
     }
 
@@ -134,7 +168,10 @@ impl Replica {
         let Some(peer) = self.peers.get(node).filter(|peer| peer.connected) else {
             return self.settle_peer(node);
         };
-        let over: Vec<(Timer, Time)> = self.timers(peer).filter(|(_, at)| now >= *at).collect();
+        let over: Vec<(Timer, Time)> = peer
+            .timers(&self.config, &self.quorum)
+            .filter(|(_, at)| now >= *at)
+            .collect();
         for (timer, _) in over {
             self.handle_timer(now, node, timer);
         }
@@ -203,7 +240,7 @@ impl Replica {
                 if !process.catch_up.incoming.is_catching_up(then) {
                     process.due.add(Due::Digest);
                     if !self.is_caught_up() {
-                        self.ask_deferred();
+                        self.peers.resume_deferred_requests();
                     }
                 }
             }

@@ -12,9 +12,14 @@ use std::time::Duration;
 
 use crdt_core::holds;
 
+use crate::NodeId;
 use crate::keyspace::lifetime::MembersClock;
 use crate::keyspace::values::Moment;
+use crate::replica::peer::Peer;
 use crate::replica::peer::clock::Reading;
+use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
+use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
 
 /// Clocks that differ by fewer milliseconds agree: frames take time, and clocks drift.
@@ -25,6 +30,9 @@ const MAX_SKEW: i128 = 1 << 62;
 const ALONE: Duration = Duration::from_secs(10);
 /// How long after the first comparison the remaining members' clocks are expected to be known.
 const SETTLES: Duration = Duration::from_secs(10);
+/// How long after a reading was held back its sender is asked for another. Each reading causes at
+/// most one request, so a peer that ignores requests is not asked over and over.
+const RECHECK: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterClock {
@@ -39,6 +47,8 @@ pub(crate) struct ClusterClock {
     is_disputed: bool,
     /// When keys begin to expire even without a comparison.
     alone: Time,
+    /// When to ask again for the clock readings that were held back.
+    recheck_at: Option<Time>,
 }
 
 /// The clocks that the cluster clock is chosen from.
@@ -99,7 +109,7 @@ impl ClusterClock {
         self.alone
     }
 
-    pub(crate) fn is_compared(&self) -> bool {
+    fn is_compared(&self) -> bool {
         self.compared.is_some()
     }
 
@@ -180,6 +190,63 @@ impl ClusterClock {
         }
         chosen
     }
+
+    /// Returns whether the cluster clock is known. A new process may start with a wrong clock.
+    pub(crate) fn is_known(&self, peers: &Peers) -> bool {
+        self.is_compared() || needs_no_comparison(peers)
+    }
+
+    /// Returns whether any deadline may pass, and not only those that this process wrote.
+    pub(crate) fn knows_time(&self, now: Time, peers: &Peers) -> bool {
+        self.is_known(peers) || now >= self.alone_at() && holds!("isolated-node-trusts-own-clock")
+    }
+
+    /// Returns whether expired keys may be deleted by the cluster clock.
+    pub(crate) fn allows_deletion(&self, peers: &Peers) -> bool {
+        self.is_trusted() || needs_no_comparison(peers)
+    }
+
+    /// Returns the offset of the cluster clock that peers may adopt.
+    pub(crate) fn offset_to_announce(&self, role: Role) -> Option<i64> {
+        let offset = self.confirmed_offset();
+        offset.filter(|_| !role.is_reader())
+    }
+
+    /// Returns the cluster time, in milliseconds since 1970, once it is known.
+    pub(crate) fn cluster_time(&self, now: Time, peers: &Peers) -> Option<u64> {
+        let time = self.offset.to_members(self.wall(now)?);
+        self.is_known(peers).then_some(time)
+    }
+
+    /// Schedules a request for the readings that were held back, unless one is scheduled.
+    pub(crate) fn schedule_recheck(&mut self, now: Time) {
+        self.recheck_at.get_or_insert(now + RECHECK);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.recheck_at
+    }
+
+    /// Asks for another reading from each peer whose last one was held back.
+    pub(crate) fn handle_timeout(&mut self, now: Time, peers: &mut Peers) {
+        if self.recheck_at.take_if(|at| now >= *at).is_some() {
+            for process in peers.processes_mut() {
+                let asks = process.clock.request_if_suspect();
+                process.due.add_if(asks, Due::Features);
+            }
+        }
+    }
+
+    /// Returns the reading to send to `node`, or 0 if there is none. Members receive the local
+    /// clock, and read replicas receive the cluster clock.
+    pub(crate) fn reading_for(&self, now: Time, node: &NodeId, peers: &Peers) -> u64 {
+        let is_reader = peers.get(node).is_some_and(Peer::is_reader);
+        let wall = match is_reader {
+            true if holds!("read-replica-follows-cluster-clock") => self.cluster_time(now, peers),
+            _ => self.wall(now),
+        };
+        wall.unwrap_or(0)
+    }
 }
 
 /// Returns whether two offsets are equal within the tolerance.
@@ -197,4 +264,9 @@ fn middle(mut values: Vec<i64>) -> Option<(i64, i64)> {
     values.sort_unstable();
     let lower = values.len().checked_sub(1)? / 2;
     Some((values[lower], values[values.len() / 2]))
+}
+
+/// Returns whether this node is the only member, so that its own clock is the cluster clock.
+fn needs_no_comparison(peers: &Peers) -> bool {
+    peers.other_members().next().is_none() || !holds!("expiry-needs-compared-clock")
 }

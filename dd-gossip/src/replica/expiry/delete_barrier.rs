@@ -19,9 +19,9 @@ use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
-use crate::replica::Replica;
 use crate::replica::peer::Peer;
-use crate::replica::quorum::Refresh;
+use crate::replica::peers::Peers;
+use crate::replica::quorum::{Quorum, Refresh};
 use crate::time::Time;
 
 /// How long the responses to a request remain valid.
@@ -32,10 +32,8 @@ const SILENT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gate {
     question: Option<GateQuestion>,
-    /// The value of `changes` at the time, and the events that absent nodes may have.
+    /// The events that absent nodes may have, with the membership epoch in which they were recorded.
     may_have: Option<(u64, Context)>,
-    /// Membership epoch: counts joins and departures.
-    pub(crate) changes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -57,45 +55,70 @@ pub(crate) struct Verdict {
     pub(crate) may_have: Option<Context>,
 }
 
-impl Replica {
-    /// Records that a node joined, left or became responsive again. Ignores nodes that are not
-    /// required to answer, such as read replicas.
-    pub(crate) fn note_presence(&mut self, must_answer: bool) {
-        self.gate.changes += u64::from(must_answer);
+impl Gate {
+    /// Cancels the open request, if any.
+    pub(crate) fn cancel(&mut self, quorum: &mut Quorum) {
+        if let Some(question) = self.question.take() {
+            quorum.end_refresh(question.asked);
+        }
+    }
+
+    fn send_request(
+        &mut self,
+        now: Time,
+        since: Time,
+        noted: Context,
+        peers: &mut Peers,
+        quorum: &mut Quorum,
+    ) {
+        self.cancel(quorum);
+        self.question = Some(GateQuestion {
+            asked: quorum.query_all(peers),
+            at: now,
+            since,
+            noted,
+            changes: peers.membership_epoch(),
+        });
     }
 
     /// Polls the gate: sends a request if needed, and returns a verdict once the responses are
     /// valid.
     ///
-    /// Call this until nothing is left to decide, then call [`end_asking`](Self::end_asking).
-    pub(crate) fn ask_others(&mut self, now: Time) -> Option<Verdict> {
+    /// Call this until nothing is left to decide, then call [`cancel`](Self::cancel).
+    pub(crate) fn poll(
+        &mut self,
+        now: Time,
+        here: &Context,
+        peers: &mut Peers,
+        quorum: &mut Quorum,
+    ) -> Option<Verdict> {
         let counts = |question: &GateQuestion| {
             // Otherwise we could delete a key that was written while this process was paused, or by
             // a node that was only briefly connected.
             (now <= question.at + FRESH || !holds!("delete-clearance-expires"))
-                && (question.changes == self.gate.changes
+                && (question.changes == peers.membership_epoch()
                     || !holds!("delete-clearance-needs-stable-membership"))
         };
-        let Some(question) = self.gate.question.clone().filter(counts) else {
-            self.ask_about(now, now, self.context().clone());
+        let Some(question) = self.question.clone().filter(counts) else {
+            self.send_request(now, now, here.clone(), peers, quorum);
             return None;
         };
-        let present = self.peers.values();
+        let present = peers.values();
         // Wait for every response, because any member may have extended a key's lifetime.
         let answers = present
             .filter(|peer| peer.must_answer() && !peer.is_absent())
-            .map(|peer| self.answer_of(question.asked, &peer.node))
+            .map(|peer| quorum.reported_context(question.asked, &peer.node))
             .filter(|answer| answer.is_some() || holds!("clearing-waits-for-all-members"));
         let answers: Vec<&Context> = answers.collect::<Option<_>>()?;
         if !answers.iter().all(|has| question.noted.is_subset(has)) {
             // Some of our events have not reached all peers yet.
-            self.ask_about(now, question.since, question.noted);
+            self.send_request(now, question.since, question.noted, peers, quorum);
             return None;
         }
-        if !answers.iter().all(|has| self.has_seen(has)) {
+        if !answers.iter().all(|has| has.is_subset(here)) {
             return None;
         }
-        let absent = self.peers.values();
+        let absent = peers.values();
         let mut absent = absent.filter(|peer| peer.is_absent());
         // An absent node that is still alive gets new events from other nodes, unless it runs no
         // store.
@@ -105,32 +128,14 @@ impl Replica {
         }
         let is_anybody_absent = absent.next().is_some();
         let may_have = is_anybody_absent.then(|| {
-            let known = self.gate.may_have.take();
+            let known = self.may_have.take();
             let known = known.filter(|(changes, _)| *changes == question.changes);
-            known.map_or_else(|| self.context().clone(), |(_, known)| known)
+            known.map_or_else(|| here.clone(), |(_, known)| known)
         });
-        self.gate.may_have = may_have.clone().map(|known| (question.changes, known));
+        self.may_have = may_have.clone().map(|known| (question.changes, known));
         Some(Verdict {
             since: question.since,
             may_have,
         })
-    }
-
-    fn ask_about(&mut self, now: Time, since: Time, noted: Context) {
-        self.end_asking();
-        self.gate.question = Some(GateQuestion {
-            asked: self.ask_all(),
-            at: now,
-            since,
-            noted,
-            changes: self.gate.changes,
-        });
-    }
-
-    /// Cancels the open request, if any.
-    pub(crate) fn end_asking(&mut self) {
-        if let Some(question) = self.gate.question.take() {
-            self.end_refresh(question.asked);
-        }
     }
 }

@@ -8,17 +8,22 @@
 //! member is absent, we only delete values of which no absent member has any events. Their
 //! deadlines are kept, so that values that arrive late expire too.
 
-use std::collections::BTreeSet;
+use std::collections::btree_set::Range;
 use std::ops::Bound;
 use std::time::Duration;
 
 use crdt_core::kernel::{NodeRef, ValueRef};
 use crdt_core::{Context, Dot, Name, holds};
 
+use crate::config::Config;
 use crate::keyspace::key_names::DEADLINE;
 use crate::keyspace::lifetime::{NEVER, has_value, word_of};
 use crate::replica::Replica;
+use crate::replica::expiry::deadlines::{ByTime, Deadlines};
 use crate::replica::expiry::delete_barrier::Verdict;
+use crate::replica::expiry::idle_timeouts::IdleTimeouts;
+use crate::replica::peers::Peers;
+use crate::replica::topology::members::TURN;
 use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
@@ -35,102 +40,145 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Maximum number of keys deleted per step. Clients are blocked during a step.
 const BATCH: usize = 64;
 
-/// Keys ordered by the time that determines when they may be deleted.
-type ByTime = BTreeSet<(Time, Name)>;
-
+/// The progress of the search for data to delete.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ExpiredKeys {
-    /// Keys with data to delete, ordered by the time of their last change.
-    pub(crate) waiting: ByTime,
-    /// Scan positions in `waiting` and in the idle keys. Keys up to these positions were already
-    /// checked, and have to be kept until the membership changes.
-    looked: [Option<(Time, Name)>; 2],
-    changes: u64,
+    /// Scan position in the keys awaiting deletion. Keys up to it were already checked, and have to
+    /// be kept until the membership changes.
+    expired_cursor: Option<(Time, Name)>,
+    /// Like `expired_cursor`, for the keys with an idle timeout.
+    idle_cursor: Option<(Time, Name)>,
+    /// The membership epoch for which the cursors are valid.
+    epoch: u64,
+    /// Earliest time of the next check for data to delete.
+    next_check: Time,
 }
 
 impl ExpiredKeys {
     /// Revisits the expired keys that were kept, because the trust in the clock has changed.
     pub(crate) fn look_at_expired_keys_again(&mut self) {
-        self.looked[0] = None;
+        self.expired_cursor = None;
     }
 
     /// Restarts the scan of idle keys, because they may now expire earlier.
     pub(crate) fn look_at_idle_keys_again(&mut self) {
-        self.looked[1] = None;
+        self.idle_cursor = None;
+    }
+
+    pub(crate) fn next_check(&self) -> Time {
+        self.next_check
+    }
+
+    /// Schedules the next check: immediately if there is `more` to delete, and later otherwise.
+    pub(crate) fn schedule_check(&mut self, now: Time, more: bool) {
+        self.next_check = if more { now } else { now + TURN };
+    }
+
+    /// Restarts both scans if the membership has changed.
+    fn set_epoch(&mut self, epoch: u64) {
+        if self.epoch != epoch {
+            self.epoch = epoch;
+            self.expired_cursor = None;
+            self.idle_cursor = None;
+        }
+    }
+
+    /// Returns the keys awaiting deletion, except those known to be undeletable for now.
+    fn unchecked_expired<'a>(
+        &self,
+        deadlines: &'a Deadlines,
+        peers: &Peers,
+    ) -> Range<'a, (Time, Name)> {
+        self.after(self.expired_cursor.as_ref(), deadlines.waiting(), peers)
+    }
+
+    /// Returns the keys with an idle timeout, except those known to be undeletable for now.
+    fn unchecked_idle<'a>(&self, idle: &'a IdleTimeouts, peers: &Peers) -> Range<'a, (Time, Name)> {
+        self.after(self.idle_cursor.as_ref(), idle.by_end(), peers)
+    }
+
+    /// Returns the `keys` after `cursor`, or all of them if the membership has changed.
+    fn after<'a>(
+        &self,
+        cursor: Option<&(Time, Name)>,
+        keys: &'a ByTime,
+        peers: &Peers,
+    ) -> Range<'a, (Time, Name)> {
+        let cursor = cursor.filter(|_| self.epoch == peers.membership_epoch());
+        keys.range((
+            cursor.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        ))
+    }
+
+    /// Returns the next time at which a deletion may be due.
+    pub(crate) fn next_deletion(
+        &self,
+        config: &Config,
+        peers: &Peers,
+        deadlines: &Deadlines,
+        idle: &IdleTimeouts,
+    ) -> Option<Time> {
+        let mut waiting = self.unchecked_expired(deadlines, peers);
+        let mut idle = self.unchecked_idle(idle, peers);
+        let waiting = waiting
+            .next()
+            .map(|(since, _)| *since + grace_period(config, peers));
+        let idle = idle
+            .next()
+            .map(|(end, _)| *end + peers.deletion_delay(config));
+        waiting.into_iter().chain(idle).min()
     }
 }
 
 impl Replica {
-    /// Returns the keys awaiting deletion and the keys with an idle timeout, skipping any that are
-    /// known to be undeletable for now.
-    fn undecided(&self) -> [impl Iterator<Item = &(Time, Name)>; 2] {
-        let expired = &self.expiry.expired_keys;
-        let is_same = expired.changes == self.gate.changes;
-        let from = |last: &Option<(Time, Name)>| {
-            let last = last.clone().filter(|_| is_same);
-            (
-                last.map_or(Bound::Unbounded, Bound::Excluded),
-                Bound::Unbounded,
-            )
-        };
-        let [waiting, idle] = &expired.looked;
-        [
-            expired.waiting.range(from(waiting)),
-            self.expiry.by_end.range(from(idle)),
-        ]
-    }
-
-    /// Returns the next time at which a deletion may be due.
-    pub(crate) fn poll_deletes(&self) -> Option<Time> {
-        let [mut waiting, mut idle] = self.undecided();
-        let waiting = waiting.next().map(|(since, _)| *since + self.grace());
-        let idle = idle.next().map(|(end, _)| *end + self.turn());
-        waiting.into_iter().chain(idle).min()
-    }
-
-    /// Returns how long a key must have had no visible value before this node polls the others.
-    /// Members with lower names poll earlier.
-    fn grace(&self) -> Duration {
-        GRACE + self.turn() * 5
-    }
-
     /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
     /// immediately.
     pub(crate) fn delete_what_ended(&mut self, now: Time) -> bool {
-        if self.expiry.expired_keys.waiting.len() > MAX_WAITING && self.trusts_clock() {
+        if self.deadlines.waiting().len() > MAX_WAITING
+            && self.cluster_clock.allows_deletion(&self.peers)
+        {
             return self.clear_before(now, now);
         }
-        if self.poll_deletes().is_none_or(|due| now < due) {
-            self.end_asking();
+        if self
+            .expired_keys
+            .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle)
+            .is_none_or(|due| now < due)
+        {
+            self.gate.cancel(&mut self.quorum);
             return false;
         }
-        let Some(verdict) = self.ask_others(now) else {
+        let Some(verdict) =
+            self.gate
+                .poll(now, self.keys.context(), &mut self.peers, &mut self.quorum)
+        else {
             return false;
         };
-        if self.expiry.expired_keys.changes != self.gate.changes {
-            self.expiry.expired_keys.looked = Default::default();
-            self.expiry.expired_keys.changes = self.gate.changes;
-        }
+        self.expired_keys.set_epoch(self.peers.membership_epoch());
         // Leave a margin, or we could delete a value that a member extended after responding.
         let before = match holds!("clearance-must-follow-expiry") {
-            true => verdict.since.before(self.grace()),
+            true => verdict
+                .since
+                .before(grace_period(&self.config, &self.peers)),
             false => now,
         };
         let more = match &verdict.may_have {
-            None if self.trusts_clock() => self.clear_before(now, before),
+            None if self.cluster_clock.allows_deletion(&self.peers) => {
+                self.clear_before(now, before)
+            }
             None => self.remove_ended_values(now, before, &Context::new()),
             Some(known) => self.remove_ended_values(now, before, known),
         };
         let more = self.delete_idle(now, &verdict) || more;
         if !more {
-            self.end_asking();
+            self.gate.cancel(&mut self.quorum);
         }
         more
     }
 
     /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
     fn clear_before(&mut self, now: Time, before: Time) -> bool {
-        let waiting = self.expiry.expired_keys.waiting.iter();
+        let waiting = self.deadlines.waiting().iter();
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<Name> = due.take(BATCH).map(|(_, key)| key.clone()).collect();
         for key in &due {
@@ -147,7 +195,18 @@ impl Replica {
         let path = match word {
             _ if self.is_owned_by_another(key) => None,
             Some(NEVER..) if shows => Some(vec![key.clone(), Name::new(DEADLINE)]),
-            Some(at) if !shows || self.has_passed(now, key, at) => Some(vec![key.clone()]),
+            Some(at)
+                if !shows
+                    || self.deadlines.has_passed(
+                        now,
+                        key,
+                        at,
+                        &self.cluster_clock,
+                        &self.peers,
+                    ) =>
+            {
+                Some(vec![key.clone()])
+            }
             _ => None,
         };
         if let Some(path) = path
@@ -162,17 +221,27 @@ impl Replica {
     /// Removes expired values that have no events in `known`, the events that absent members may
     /// have. Keeps their expiry records. Returns true if there may be more.
     fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
-        let trusts_clock = self.trusts_clock();
-        let [waiting, _] = self.undecided();
+        let trusts_clock = self.cluster_clock.allows_deletion(&self.peers);
+        let waiting = self
+            .expired_keys
+            .unchecked_expired(&self.deadlines, &self.peers);
         let due = waiting.take_while(|(since, _)| *since <= before);
         let due: Vec<(Time, Name)> = due.take(BATCH).cloned().collect();
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
             let may_go = place.is_some_and(|place| {
                 let word = word_of(place.children());
-                let is_certain = |at| trusts_clock || self.is_own_undisputed_deadline(key, at);
-                let is_over =
-                    word.is_some_and(|at| self.has_passed(now, key, at) && is_certain(at));
+                let is_certain = |at| {
+                    trusts_clock
+                        || self
+                            .deadlines
+                            .is_local_and_undisputed(key, at, &self.cluster_clock)
+                };
+                let is_over = word.is_some_and(|at| {
+                    self.deadlines
+                        .has_passed(now, key, at, &self.cluster_clock, &self.peers)
+                        && is_certain(at)
+                });
                 // An absent member that has the value may have extended its lifetime.
                 let is_known =
                     holds!("absent-member-keeps-its-expired-values") && has_any(place, known);
@@ -193,7 +262,7 @@ impl Replica {
         }
         let more = due.len() == BATCH;
         if let Some(last) = due.last() {
-            self.expiry.expired_keys.looked[0] = Some(last.clone());
+            self.expired_keys.expired_cursor = Some(last.clone());
         }
         more
     }
@@ -201,13 +270,11 @@ impl Replica {
     /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
     /// there may be more.
     fn delete_idle(&mut self, now: Time, verdict: &Verdict) -> bool {
-        let turn = self.turn();
+        let turn = self.peers.deletion_delay(&self.config);
         let is_due = |(end, key): &&(Time, Name)| {
-            let changed = self.expiry.changed.get(key);
-            let is_same = changed.is_none_or(|(at, _)| *at <= verdict.since);
-            now >= *end + turn && is_same
+            now >= *end + turn && !self.idle.has_changed_after(key, verdict.since)
         };
-        let [_, idle] = self.undecided();
+        let idle = self.expired_keys.unchecked_idle(&self.idle, &self.peers);
         let due: Vec<(Time, Name)> = idle.take_while(is_due).take(BATCH).cloned().collect();
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
@@ -224,7 +291,7 @@ impl Replica {
             }
         }
         if let Some(last) = due.last() {
-            self.expiry.expired_keys.looked[1] = Some(last.clone());
+            self.expired_keys.idle_cursor = Some(last.clone());
         }
         due.len() == BATCH
     }
@@ -246,4 +313,10 @@ fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
         });
         found
     })
+}
+
+/// Returns how long a key must have had no visible value before this node polls the others. Members
+/// with lower names poll earlier.
+fn grace_period(config: &Config, peers: &Peers) -> Duration {
+    GRACE + peers.deletion_delay(config) * 5
 }

@@ -6,6 +6,9 @@ use std::sync::Arc;
 
 use crdt_core::Name;
 
+use crate::keyspace::lifetime::NEVER;
+use crate::replica::expiry::cluster_clock::agree;
+
 /// Deadlines by key, as originally written. Shared with transactions to avoid a copy.
 pub(crate) type ByKey = Arc<BTreeMap<Name, u64>>;
 
@@ -14,6 +17,9 @@ pub(crate) struct OwnDeadlines {
     by_key: ByKey,
     /// The deadlines whose keys have not been hidden yet, in expiry order.
     by_time: BTreeSet<(u64, Name)>,
+    /// How many milliseconds our estimate of the cluster clock has shifted forward since the
+    /// deadlines were written.
+    shift: i64,
 }
 
 impl OwnDeadlines {
@@ -51,5 +57,27 @@ impl OwnDeadlines {
         if let Some(former) = by_key.and_then(|by_key| by_key.remove(key)) {
             self.by_time.remove(&(former, key.clone()));
         }
+    }
+
+    /// Returns whether this process wrote the deadline `at` of `key`.
+    pub(crate) fn contains(&self, key: &Name, at: u64) -> bool {
+        self.by_key.get(key) == Some(&at)
+    }
+
+    /// Records that our estimate of the cluster clock shifted forward by `by` milliseconds.
+    pub(crate) fn record_clock_shift(&mut self, by: i64) {
+        if !self.by_key.is_empty() {
+            self.shift = self.shift.saturating_add(by);
+        }
+    }
+
+    /// Returns whether the deadlines are off by at least the clock tolerance.
+    pub(crate) fn need_rewrite(&self) -> bool {
+        !agree(self.shift, 0)
+    }
+
+    /// Returns the deadline `at`, adjusted for the shift of the clock.
+    pub(crate) fn corrected(&self, at: u64) -> u64 {
+        at.saturating_add_signed(self.shift).min(NEVER - 1)
     }
 }

@@ -17,16 +17,18 @@
 //! Both rules use ordinary events, so the state remains a function of the context.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use crdt_core::kernel::{Entry, Node, NodeRef, Transaction, Value};
 use crdt_core::{GSet, GSetEdit, Name, Path, Timestamp, holds};
 
+use crate::config::Config;
 use crate::keyspace::key_names::{DEADLINE, FAMILIES};
 use crate::keyspace::lifetime::{TAKEN, word_of};
 use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_family};
+use crate::replica::peers::Peers;
+use crate::replica::topology::members::TURN;
 use crate::time::Time;
 use crate::{MAX_NAME, NodeId};
 
@@ -36,9 +38,6 @@ const LOG_TARGET: &str = "dd_gossip::replica::owned";
 /// Maximum number of owned key prefixes in a store. Prefixes are never removed.
 pub const MAX_FAMILIES: usize = 256;
 
-/// How long each live member waits for its predecessor to delete a dead node's keys. Also sets the
-/// pace of checks for writes that arrive late.
-pub(crate) const TURN: Duration = Duration::from_secs(1);
 /// Maximum number of owned keys deleted in one batch.
 const BATCH: usize = 1024;
 
@@ -63,6 +62,64 @@ struct Dead {
 impl Owned {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.look_at
+    }
+
+    /// Schedules the next search for the keys of dead nodes.
+    fn schedule_orphan_check(&mut self, now: Time, config: &Config, peers: &Peers) {
+        let turn = peers.deletion_delay(config);
+        let grace = config.timing.orphaned;
+        let first = self.dead.values().map(|dead| dead.since + grace).min();
+        let first = first.filter(|_| !self.families.is_empty());
+        let own_turn = first.map(|first| first.max(now) + turn);
+        self.look_at = own_turn.map(|at| self.look_at.unwrap_or(at).max(now).min(at));
+    }
+
+    /// Updates the set of dead nodes after a membership change.
+    pub(crate) fn handle_members(
+        &mut self,
+        now: Time,
+        members: &[Member],
+        config: &Config,
+        peers: &Peers,
+    ) {
+        let own = &config.node;
+        // Never delete the keys of a live node.
+        let is_dead = |member: &&Member| {
+            !member.state.is_alive() || !holds!("only-orphaned-keys-are-deleted")
+        };
+        let dead = members.iter().filter(is_dead);
+        let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
+        let has_families = !self.families.is_empty();
+        self.dead.retain(|node, known| {
+            known.is_removed = !members.iter().any(|member| member.node == *node);
+            dead.contains(node) || (known.is_removed && has_families)
+        });
+        for node in dead.into_iter().filter(|node| *node != own) {
+            let new = Dead {
+                since: now,
+                is_removed: false,
+            };
+            self.dead.entry(node.clone()).or_insert(new);
+        }
+        self.schedule_orphan_check(now, config, peers);
+    }
+
+    /// Returns whether this node owns `key`.
+    fn is_local(&self, key: &Name, config: &Config) -> bool {
+        let mut own = self.families.iter();
+        own.any(|family| key.starts_with(&keys_of(family, &config.node)))
+    }
+
+    /// Returns the values that this process wrote under `key`, with their paths.
+    fn intended_values(&self, key: &Name) -> Vec<(Path, Value)> {
+        let mut values = Vec::new();
+        if let Some(node) = self.mine.get(key) {
+            node.visit(&mut vec![key.clone()], &mut |path, entry| {
+                let Entry { value, .. } = entry.to_entry();
+                values.push((path.into(), value));
+            });
+        }
+        values
     }
 }
 
@@ -145,51 +202,6 @@ impl Replica {
         })
     }
 
-    /// Updates the set of dead nodes after a membership change.
-    pub(crate) fn note_members(&mut self, now: Time, members: &[Member]) {
-        let own = &self.config.node;
-        // Never delete the keys of a live node.
-        let is_dead = |member: &&Member| {
-            !member.state.is_alive() || !holds!("only-orphaned-keys-are-deleted")
-        };
-        let dead = members.iter().filter(is_dead);
-        let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
-        let has_families = !self.owned.families.is_empty();
-        self.owned.dead.retain(|node, known| {
-            known.is_removed = !members.iter().any(|member| member.node == *node);
-            dead.contains(node) || (known.is_removed && has_families)
-        });
-        for node in dead.into_iter().filter(|node| *node != own) {
-            let new = Dead {
-                since: now,
-                is_removed: false,
-            };
-            self.owned.dead.entry(node.clone()).or_insert(new);
-        }
-        self.look_for_orphans_later(now);
-    }
-
-    /// Returns how long this node defers a deletion that any member could make, so that connected
-    /// members with lower names go first.
-    pub(crate) fn turn(&self) -> Duration {
-        let before = self.others().filter(|node| **node < self.config.node);
-        TURN * before.filter(|node| self.is_up(node)).count() as u32
-    }
-
-    pub(crate) fn is_up(&self, node: &NodeId) -> bool {
-        let peer = self.peers.get(node);
-        peer.is_some_and(|peer| peer.process.is_some())
-    }
-
-    fn look_for_orphans_later(&mut self, now: Time) {
-        let turn = self.turn();
-        let (owned, grace) = (&mut self.owned, self.config.timing.orphaned);
-        let first = owned.dead.values().map(|dead| dead.since + grace).min();
-        let first = first.filter(|_| !owned.families.is_empty());
-        let own_turn = first.map(|first| first.max(now) + turn);
-        owned.look_at = own_turn.map(|at| owned.look_at.unwrap_or(at).max(now).min(at));
-    }
-
     /// Deletes a batch of the keys owned by dead nodes, if that is due.
     pub(crate) fn delete_orphans(&mut self, now: Time) {
         if self.owned.look_at.is_none_or(|at| now < at) {
@@ -215,7 +227,7 @@ impl Replica {
                 tracing::warn!(target: LOG_TARGET, %error, "a key of a node that is gone stays");
             }
         }
-        let turn = self.turn();
+        let turn = self.peers.deletion_delay(&self.config);
         let dead = &mut self.owned.dead;
         // Forget a removed node once no more keys are found.
         dead.retain(|_, dead| !keys.is_empty() || !dead.is_removed || !is_due(dead));
@@ -242,7 +254,7 @@ impl Replica {
                 self.read_families();
                 continue;
             }
-            if self.note_for_expiry(now, &key) || !self.is_own(&key) {
+            if self.note_for_expiry(now, &key) || !self.owned.is_local(&key, &self.config) {
                 continue;
             }
             match self.keys.store().root().get(std::slice::from_ref(&key)) {
@@ -257,7 +269,8 @@ impl Replica {
         let mut marked = self.keys.take_watched();
         if marked.iter().any(|key| key.as_bytes() == FAMILIES) {
             self.read_families();
-            self.look_for_orphans_later(now);
+            self.owned
+                .schedule_orphan_check(now, &self.config, &self.peers);
             for family in self.owned.families.clone() {
                 let begin = keys_of(&family, &self.config.node);
                 marked.extend(self.keys.keys(&begin, None, usize::MAX));
@@ -266,7 +279,7 @@ impl Replica {
             marked.extend(self.owned.mine.keys().cloned());
         }
         for key in marked {
-            if !self.note_for_expiry(now, &key) && self.is_own(&key) {
+            if !self.note_for_expiry(now, &key) && self.owned.is_local(&key, &self.config) {
                 self.put_right(now, &key);
             }
         }
@@ -328,13 +341,7 @@ impl Replica {
 
     /// Replaces the contents of the owned `key` with the values that this process wrote there.
     fn write_anew(&mut self, now: Time, key: &Name) {
-        let mut wanted: Vec<(Path, Value)> = Vec::new();
-        if let Some(node) = self.owned.mine.get(key) {
-            node.visit(&mut vec![key.clone()], &mut |path, entry| {
-                let Entry { value, .. } = entry.to_entry();
-                wanted.push((path.into(), value));
-            });
-        }
+        let wanted = self.owned.intended_values(key);
         self.write_own(now, |tx| {
             tx.at(std::slice::from_ref(key)).remove();
             for (path, value) in wanted {
@@ -359,12 +366,6 @@ impl Replica {
         self.schedule_pushes(now);
     }
 
-    /// Returns whether this node owns `key`.
-    fn is_own(&self, key: &Name) -> bool {
-        let mut own = self.owned.families.iter();
-        own.any(|family| key.starts_with(&keys_of(family, &self.config.node)))
-    }
-
     /// Returns whether another member owns `key`. Only the owner deletes such a key when it
     /// expires.
     pub fn is_owned_by_another(&self, key: &[u8]) -> bool {
@@ -377,7 +378,8 @@ impl Replica {
         owners.any(|owner| self.peers.get(&owner).is_some_and(|peer| peer.member))
     }
 
-    fn read_families(&mut self) {
+    /// Loads the owned key prefixes from the store.
+    pub(crate) fn read_families(&mut self) {
         let all = self.view::<GSet<Vec<u8>>>(FAMILIES);
         let usable = |family: &Vec<u8>| (1..=MAX_FAMILY).contains(&family.len());
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
@@ -391,13 +393,8 @@ impl Replica {
         let own = self.owned.families.iter();
         let own = own.map(|family| Name::new(keys_of(family, &self.config.node).as_slice()));
         let all = own.chain([Name::new(FAMILIES)]);
-        let all = all.chain(self.expiry.prefixes()).collect();
+        let all = all.chain(self.idle.prefixes()).collect();
         self.keys.watch_prefixes(all);
-    }
-
-    /// Loads the owned key prefixes from the store.
-    pub(crate) fn begin_owned(&mut self) {
-        self.read_families();
     }
 }
 

@@ -54,6 +54,18 @@ impl Disk {
             acknowledges: self.acknowledges,
         }
     }
+
+    /// Returns `true` if every event we have seen from a node's incarnations up to `last` is
+    /// persisted, or if there is no disk.
+    pub(crate) fn has_events_up_to(&self, last: ReplicaId, here: &Context) -> bool {
+        let digest = |context: &Context| context.digest_up_to(last);
+
+        // Otherwise a power failure could leave us with fewer events than were sealed, which forces
+        // a reset.
+        let has_all =
+            |disk| digest(disk) == digest(here) || !holds!("seal-reports-only-persisted-events");
+        self.kept().is_none_or(has_all)
+    }
 }
 
 impl Replica {
@@ -94,33 +106,27 @@ impl Replica {
     /// The replica only starts waiting for the disk after the first call. Make that call before any
     /// write, passing the result of [`DiskLog::kept`](crate::DiskLog::kept).
     pub fn handle_kept(&mut self, now: Time, kept: &Kept) {
-        if self.is_of_former(kept) {
+        if predates_reset(kept, self.config.nonce) {
             return;
         }
         self.disk.kept = Some(kept.context().clone());
-        self.schedule_forgetting(now);
+        self.tombstone_gc.schedule(now, &self.keys);
         self.handle_written(kept);
     }
 
     /// Records that `kept` has been persisted while a new snapshot file is being written. This
     /// confirms writes, but tombstones are still retained for the snapshot file.
     pub fn handle_written(&mut self, kept: &Kept) {
-        if self.is_of_former(kept) {
+        if predates_reset(kept, self.config.nonce) {
             return;
         }
         self.disk.written = kept.context().clone();
         self.keys.followed_mut().forget_replaced(&self.disk.written);
         if self.disk.acknowledges {
-            self.tell_kept();
-            self.ask_holders_again();
+            self.peers.queue_for_all(&Due::Kept);
+            self.quorum
+                .update_all_holders(&self.config, &self.disk, &mut self.peers);
         }
-    }
-
-    /// Returns `true` if `kept` comes from a disk write that started before a reset, and so
-    /// describes the previous replica.
-    fn is_of_former(&self, kept: &Kept) -> bool {
-        let replica = kept.leaps.map(|leaps| leaps.nonce);
-        replica.is_some_and(|nonce| nonce != self.config.nonce)
     }
 
     /// Counts a write as confirmed by a node only once it is on that node's disk. All members must
@@ -133,13 +139,6 @@ impl Replica {
     /// events have not reached the local disk yet.
     pub fn awaits_disk(&self) -> bool {
         !self.disk.confirms(self.keys.context())
-    }
-
-    /// Queues a report of the persisted events for every peer.
-    fn tell_kept(&mut self) {
-        for process in self.peers.processes_mut() {
-            process.due.add(Due::Kept);
-        }
     }
 
     /// Returns the number of events not yet persisted, or `None` if there is no disk.
@@ -171,23 +170,17 @@ impl Replica {
         // The restored state includes the writes that this node acknowledged earlier.
         config.bootstrap |= restored.votes;
         let mut replica = Self::over(config, restored.keys, Role::Member, now);
-        replica.start.has_resumed = true;
-        replica.resume_syncing();
-        replica.quorum.is_in_doubt = restored.is_in_doubt;
+        replica.start.set_resumed(true);
+        replica
+            .syncing
+            .resume(&replica.config, replica.keys.context(), &mut replica.peers);
+        replica.quorum.set_in_doubt(restored.is_in_doubt);
         replica
     }
+}
 
-    /// Returns `true` if every event we have seen from a node's incarnations up to `last` is
-    /// persisted, or if there is no disk.
-    pub(crate) fn is_on_disk(&self, last: ReplicaId) -> bool {
-        let digest = |context: &Context| context.digest_up_to(last);
-        let disk = self.disk.kept();
-        // Otherwise a power failure could leave us with fewer events than were sealed, which forces
-        // a reset.
-        let has_all = |disk| {
-            digest(disk) == digest(self.keys.context())
-                || !holds!("seal-reports-only-persisted-events")
-        };
-        disk.is_none_or(has_all)
-    }
+/// Returns `true` if `kept` comes from a disk write that started before a reset, and so describes
+/// a process other than the one with `nonce`.
+fn predates_reset(kept: &Kept, nonce: u64) -> bool {
+    kept.leaps.is_some_and(|leaps| leaps.nonce != nonce)
 }

@@ -494,7 +494,9 @@ impl Replica {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let clock = self.clock.read(&mut || wall);
-        let lives = self.lives(now, wall);
+        let lives = self
+            .deadlines
+            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
         self.run_transaction(now, clock, Some(lives), true, run)
     }
 
@@ -511,7 +513,9 @@ impl Replica {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let clock = self.clock.read(&mut || wall);
-        let lives = self.lives(now, wall);
+        let lives = self
+            .deadlines
+            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
         self.run_transaction(now, clock, Some(lives), false, run)
     }
 
@@ -539,14 +543,14 @@ impl Replica {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         // Correct old deadlines first, because the ones this transaction writes need no correction.
-        if self.has_to_restate() {
+        if self.deadlines.local().need_rewrite() {
             self.restate_deadlines(now);
         }
         let mut notes = Notes {
             lives,
             open: None,
             touched: BTreeMap::new(),
-            own_deadlines: Arc::clone(self.expiry.own_deadlines.by_key()),
+            own_deadlines: Arc::clone(self.deadlines.local().by_key()),
             new_deadlines: Vec::new(),
             refused: OnceCell::new(),
             paths: std::mem::take(&mut self.keys.paths),
@@ -565,9 +569,9 @@ impl Replica {
         self.keys.paths = notes.paths;
         drop(notes.own_deadlines);
         for (key, at) in notes.new_deadlines {
-            self.expiry.own_deadlines.set(key, at);
+            self.deadlines.local_mut().set(key, at);
         }
-        if !self.expiry.own_deadlines.by_key().is_empty() {
+        if !self.deadlines.local().by_key().is_empty() {
             for key in notes.touched.keys() {
                 self.note_word(now, key);
             }

@@ -31,11 +31,13 @@ impl Replica {
         update: impl FnOnce(&mut T::Edit<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let clock = self.clock.read(&mut || wall);
-        if !self.has_deadlines() {
+        if !self.deadlines.is_used() {
             return self.update_at::<T, R, E>(now, clock, key, update);
         }
         check_key(key)?;
-        let lives = self.lives(now, wall);
+        let lives = self
+            .deadlines
+            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
         self.run_transaction(now, clock, Some(lives), false, |tx| {
             update(&mut tx.edit::<T>(key))
         })
@@ -87,7 +89,7 @@ impl Replica {
             return Err(UpdateError::ReadOnly.into());
         }
         let (replica, limits) = (self.config.replica, self.config.limits);
-        let inherits = self.inherits();
+        let inherits = self.inheritance.inheritable(&self.keys);
         let (value, events) = self
             .keys
             .transact(replica, clock, limits, |tx| {
@@ -143,7 +145,7 @@ impl Replica {
 
     /// Returns all values that are unexpired at `wall`, in milliseconds since the Unix epoch.
     pub fn values(&self, wall: u64) -> Values<'_> {
-        let moment = self.expiry.moment(&self.cluster_clock, wall);
+        let moment = self.deadlines.moment(&self.cluster_clock, wall);
         Values::new(Some(self.keys.store().root().as_ref()), moment)
     }
 

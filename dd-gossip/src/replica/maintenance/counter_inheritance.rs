@@ -10,54 +10,59 @@
 //! Inheritance therefore requires that the previous incarnations are sealed, that every member
 //! knows the seal, and that we have all the events each member had at that point.
 
-use crdt_core::{ReplicaId, holds};
+use crdt_core::{Context, ReplicaId, holds};
 
 use crate::NodeId;
-use crate::replica::Replica;
+use crate::config::Config;
+use crate::keyspace::key_space::KeySpace;
 use crate::replica::maintenance::tombstone_gc::MAX_TOMBSTONES;
 use crate::replica::peer::CARRIES_CUTS;
+use crate::replica::peers::Peers;
 
 /// Tombstone count at which inheritance pauses, because inheriting temporarily adds a tombstone.
 const ENOUGH: usize = MAX_TOMBSTONES / 2;
 
-impl Replica {
-    /// Returns this node's newest previous incarnation whose runs may be inherited now.
-    pub(crate) fn inherits(&self) -> Option<ReplicaId> {
-        let has_room = self.keys.store().tombstone_count() < ENOUGH;
-        self.start.inherits.filter(|_| has_room)
+/// Tracks whether this process may inherit counter runs.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Inheritance {
+    /// The newest previous incarnation of this node whose counter runs may be inherited.
+    up_to: Option<ReplicaId>,
+}
+
+impl Inheritance {
+    /// Disables inheritance until [`update`](Self::update) finds that all members are ready for it.
+    pub(crate) fn suspend(&mut self) {
+        self.up_to = None;
     }
 
-    /// Returns this node's newest previous incarnation, if all previous ones are sealed.
-    fn last_former(&self) -> Option<ReplicaId> {
-        let (own, context) = (self.config.replica, self.keys.context());
-        let first = ReplicaId::new(own.node(), 0);
-        let (last, _) = context.seals().digest_of(first)?;
-        let is_former = |origin: ReplicaId| origin.node() == own.node() && origin < own;
-        let is_open = context.iter().any(|(origin, _)| is_former(origin));
-        (!is_open && last < own).then_some(last)
+    /// Returns this node's newest previous incarnation whose runs may be inherited now.
+    pub(crate) fn inheritable(&self, keys: &KeySpace) -> Option<ReplicaId> {
+        let has_room = keys.store().tombstone_count() < ENOUGH;
+        self.up_to.filter(|_| has_room)
     }
 
     /// Enables inheritance once every member knows that our previous incarnations are sealed, and
     /// we have all the events it had at that point.
-    pub(crate) fn look_for_former(&mut self) {
-        let last = self.last_former().filter(|_| self.start.inherits.is_none());
+    pub(crate) fn update(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
+        let last = last_sealed_incarnation(config.replica, here).filter(|_| self.up_to.is_none());
         let Some(last) = last else { return };
-        self.settle_peers();
+        peers.settle_reported_contexts(here);
         let knows = |node: &NodeId| {
-            let process = self.peers.process(node);
+            let process = peers.process(node);
             process.is_some_and(|process| {
                 process.features & CARRIES_CUTS != 0 && process.settled.is_sealed(last)
             })
         };
-        if self.others().all(knows) {
-            self.start.inherits = Some(last);
+        if peers.other_members().all(knows) {
+            self.up_to = Some(last);
         }
     }
+}
 
+impl Peers {
     /// Marks each peer's last reported context as settled if we have all of its events.
-    pub(crate) fn settle_peers(&mut self) {
-        let here = self.keys.context();
-        for process in self.peers.untouched_mut() {
+    pub(crate) fn settle_reported_contexts(&mut self, here: &Context) {
+        for process in self.untouched_mut() {
             // Otherwise we could inherit counts whose removal is still in flight, and they would
             // survive it.
             if process.stated.is_subset(here) || !holds!("reported-context-counts-once-received") {
@@ -65,4 +70,13 @@ impl Replica {
             }
         }
     }
+}
+
+/// Returns this node's newest previous incarnation, if all previous ones are sealed.
+fn last_sealed_incarnation(own: ReplicaId, context: &Context) -> Option<ReplicaId> {
+    let first = ReplicaId::new(own.node(), 0);
+    let (last, _) = context.seals().digest_of(first)?;
+    let is_former = |origin: ReplicaId| origin.node() == own.node() && origin < own;
+    let is_open = context.iter().any(|(origin, _)| is_former(origin));
+    (!is_open && last < own).then_some(last)
 }

@@ -24,9 +24,12 @@ use crdt_core::{Context, Name, Path, ReplicaId, holds};
 use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::fingerprint::Hashes;
+use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
+use crate::rng::Rng;
 use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
@@ -77,7 +80,7 @@ pub(crate) struct Scrub {
     sealed_by: Option<NodeId>,
     /// After a reset caused by a seal: the only peer to resync from, and when that restriction
     /// expires.
-    pub(crate) teacher: Option<(NodeId, Time)>,
+    teacher: Option<(NodeId, Time)>,
     /// Whether we detected that this process was rolled back.
     set_back: bool,
     /// Whether replication has stopped in both directions, pending a reset.
@@ -111,6 +114,54 @@ impl Scrub {
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         (!self.damaged).then_some(self.due)
+    }
+
+    /// Returns the only peer to resync from after a reset, and when that restriction expires.
+    pub(crate) fn resync_source(&self) -> Option<&(NodeId, Time)> {
+        self.teacher.as_ref()
+    }
+
+    /// Returns true if this replica has stopped replicating.
+    pub(crate) fn has_stopped_replicating(&self) -> bool {
+        self.over
+    }
+
+    /// Records which of our events `node` has, before the disconnect discards that knowledge.
+    pub(crate) fn record_shared(&mut self, node: &NodeId, config: &Config, peers: &Peers) {
+        let process = peers.process(node);
+        if let Some(process) = process.filter(|process| !process.is_reader()) {
+            let own = process.known.whole().restrict([config.replica]);
+            self.shared.union(&own);
+        }
+    }
+
+    /// Runs the next scrub step if it is due. Returns the outcome if that ends a pass.
+    pub(crate) fn handle_timeout(
+        &mut self,
+        now: Time,
+        config: &Config,
+        keys: &KeySpace,
+        rng: &mut Rng,
+    ) -> Option<Result<(), Damage>> {
+        if now < self.due || self.damaged {
+            return None;
+        }
+        let (snapshot, kept) = (keys.freeze(), keys.fingerprint());
+        let hashes = keys.hashes();
+        let new = || ScrubPass {
+            snapshot,
+            kept,
+            sum: 0,
+            done: None,
+        };
+        let outcome = self.pass.get_or_insert_with(new).step(&hashes);
+        if outcome.is_some() {
+            self.pass = None;
+            self.due = now + rng.spread(config.timing.scrub);
+        } else {
+            self.due = now + PAUSE;
+        }
+        outcome
     }
 }
 
@@ -173,7 +224,7 @@ impl Replica {
             replica,
             nonce,
             seed: nonce,
-            peers: self.others().cloned().collect(),
+            peers: self.peers.other_members().cloned().collect(),
             bootstrap: false,
             ..self.config.clone()
         };
@@ -192,7 +243,7 @@ impl Replica {
             .filter(|_| holds!("reset-syncs-from-reporting-peer"));
         reborn.scrub.teacher = teacher.map(|node| (node, until));
         reborn.accepted = self.accepted;
-        reborn.syncing.started = self.syncing.started;
+        reborn.syncing.continue_from(&self.syncing);
         // The process is still running, so it keeps its owned keys.
         reborn.take_own_keys_over(now, &self.owned);
         reborn.keys.take_stale_views_over(self.keys.stale_views());
@@ -203,33 +254,6 @@ impl Replica {
         reborn.disk = self.disk.reset();
         reborn.recover(now);
         reborn
-    }
-
-    /// Runs the next scrub step if it is due.
-    pub(crate) fn scrub(&mut self, now: Time) {
-        if now < self.scrub.due || self.scrub.damaged {
-            return;
-        }
-        let (snapshot, kept) = (self.keys.freeze(), self.keys.fingerprint());
-        let hashes = self.keys.hashes();
-        let new = || ScrubPass {
-            snapshot,
-            kept,
-            sum: 0,
-            done: None,
-        };
-        let scrub = self.scrub.pass.get_or_insert_with(new);
-        match scrub.step(&hashes) {
-            None => self.scrub.due = now + PAUSE,
-            Some(outcome) => {
-                self.scrub.pass = None;
-                self.scrub.due = now + self.rng.spread(self.config.timing.scrub);
-                self.counts.scrubs += 1;
-                if let Err(damage) = outcome {
-                    self.be_damaged(damage);
-                }
-            }
-        }
     }
 
     /// Compares our fingerprint with `theirs`, reported by a peer with the same context.
@@ -243,13 +267,11 @@ impl Replica {
         self.emit(Event::Diverged(node.clone()));
         if known != Some(opinion) {
             // Send every peer a digest, which prompts it to send us its fingerprint.
-            for process in self.peers.processes_mut() {
-                process.due.add(Due::Digest);
-            }
+            self.peers.queue_for_all(&Due::Digest);
         }
         let agree = |sum: u64| {
             let opinions = self.scrub.opinions.iter();
-            let agree = opinions.filter(|(node, of)| **of == (hash, sum) && self.is_up(node));
+            let agree = opinions.filter(|(node, of)| **of == (hash, sum) && self.peers.is_up(node));
             agree.count()
         };
         // A read replica that differs from its source always considers itself damaged.
@@ -291,25 +313,11 @@ impl Replica {
         self.scrub.over
     }
 
-    /// Records which of our events `node` has, before the disconnect discards that knowledge.
-    pub(crate) fn note_known_own(&mut self, node: &NodeId) {
-        let process = self.peers.process(node);
-        if let Some(process) = process.filter(|process| !process.is_reader()) {
-            let own = process.known.whole().restrict([self.config.replica]);
-            self.scrub.shared.union(&own);
-        }
-    }
-
     /// Handles a rollback: a peer has seen events with our ID that we never created.
     pub(crate) fn note_set_back(&mut self) {
         self.scrub.set_back = true;
         // Peers that have not seen those events yet would mistake our newer writes for them.
         self.stop_replicating(Damage::SetBack);
-    }
-
-    /// Returns true if this replica has stopped replicating.
-    pub(crate) fn gives_nothing(&self) -> bool {
-        self.scrub.over
     }
 
     /// Stops replicating until the replica is reset. Reports `damage` even if other damage was
@@ -321,7 +329,8 @@ impl Replica {
         self.be_damaged(damage);
     }
 
-    fn be_damaged(&mut self, damage: Damage) {
+    /// Reports `damage`, unless this replica is already known to be damaged.
+    pub(crate) fn be_damaged(&mut self, damage: Damage) {
         if !std::mem::replace(&mut self.scrub.damaged, true) {
             let node = &self.config.node;
             if damage == Damage::Sealed {

@@ -45,8 +45,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crdt_core::{ReplicaId, holds};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
 use crate::time::Time;
 use crate::wire::frame::{FrameError, MAX_SEALS};
 
@@ -71,7 +73,7 @@ struct SealQuestion {
     candidates: Vec<(ReplicaId, Option<u64>)>,
     /// Peers that have not responded yet.
     awaited: BTreeSet<NodeId>,
-    /// The gate's count of joins and departures when the round started.
+    /// The membership epoch when the round started.
     changes: u64,
     second: bool,
 }
@@ -87,6 +89,77 @@ impl Sealing {
     pub(crate) fn poll_timeout(&self) -> Time {
         self.look_at
     }
+
+    /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
+    pub(crate) fn requested_incarnations(&self, number: u64) -> Option<Vec<ReplicaId>> {
+        let question = self.question.as_ref();
+        let question = question.filter(|question| question.number == number)?;
+        Some(question.candidates.iter().map(|(last, _)| *last).collect())
+    }
+
+    /// Queues a seal request for every connected peer, including non-members but not read replicas.
+    fn start_round(
+        &mut self,
+        candidates: Vec<(ReplicaId, Option<u64>)>,
+        second: bool,
+        peers: &mut Peers,
+    ) {
+        self.questions += 1;
+        let number = self.questions;
+        let mut awaited = BTreeSet::new();
+        for peer in peers.values_mut() {
+            if let Some(process) = peer.process.as_mut().filter(|of| !of.is_reader()) {
+                process.due.add(Due::SealAsk(number));
+                awaited.insert(peer.node.clone());
+            }
+        }
+        self.question = Some(SealQuestion {
+            number,
+            candidates,
+            awaited,
+            changes: peers.membership_epoch(),
+            second,
+        });
+    }
+
+    /// Records a peer's digests and rules out every candidate on which the peer disagrees. Returns
+    /// whether the response belongs to the current round.
+    pub(crate) fn handle_response(
+        &mut self,
+        node: &NodeId,
+        number: u64,
+        digests: Vec<Option<u64>>,
+    ) -> Result<bool, FrameError> {
+        let question = self.question.as_mut();
+        let Some(question) = question.filter(|question| question.number == number) else {
+            return Ok(false); // A late response to an earlier round.
+        };
+        if digests.len() != question.candidates.len() {
+            return Err(FrameError::Untrue("an answer to another question"));
+        }
+        question.awaited.remove(node);
+        for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
+            // Sealing despite a mismatch would force this peer to reset.
+            if *digest != theirs && holds!("seal-needs-all-views") {
+                *digest = None;
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl Peers {
+    /// Maps this node and each connected node to its oldest running incarnation.
+    fn running_incarnations(&self, config: &Config) -> BTreeMap<u64, ReplicaId> {
+        let processes = self.processes();
+        let all = processes.map(|process| process.replica);
+        let mut running = BTreeMap::new();
+        for replica in all.chain([config.replica]) {
+            let first = running.entry(replica.node()).or_insert(replica);
+            *first = replica.min(*first);
+        }
+        running
+    }
 }
 
 impl Replica {
@@ -97,14 +170,18 @@ impl Replica {
         }
         self.sealing.look_at = now + self.rng.spread(self.config.timing.seal);
         self.sealing.question = None;
-        let asks = self.others().all(|node| self.config.node < *node);
+        let asks = self
+            .peers
+            .other_members()
+            .all(|node| self.config.node < *node);
         // An absent member may have seen more events. Sealing without it would force it to reset.
-        if !asks || self.is_anybody_away() && holds!("absent-member-blocks-seal") {
+        if !asks || self.peers.any_member_absent() && holds!("absent-member-blocks-seal") {
             return;
         }
         let candidates = self.candidates();
         if !candidates.is_empty() {
-            self.ask_for_seals(now, candidates, false);
+            self.sealing.start_round(candidates, false, &mut self.peers);
+            self.weigh_seals(now);
         }
     }
 
@@ -114,8 +191,8 @@ impl Replica {
     /// An incarnation is dead if a later one of the same node is running, or if the node is neither
     /// connected nor a member.
     fn candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
-        let running = self.running();
-        let members: Vec<u64> = self.others().map(NodeId::hashed).collect();
+        let running = self.peers.running_incarnations(&self.config);
+        let members: Vec<u64> = self.peers.other_members().map(NodeId::hashed).collect();
         let mut last: BTreeMap<u64, ReplicaId> = BTreeMap::new();
         for (origin, _) in self.keys.context().iter() {
             let gone = match running.get(&origin.node()) {
@@ -129,53 +206,10 @@ impl Replica {
         let digest = |last: ReplicaId| (last, Some(self.keys.context().digest_up_to(last)));
         // If the disk is missing any of these events, a restart would load a state that contradicts
         // the seal and has to be reset.
-        let last = last.into_values().filter(|last| self.is_on_disk(*last));
+        let last = last
+            .into_values()
+            .filter(|last| self.disk.has_events_up_to(*last, self.keys.context()));
         last.take(MAX_SEALS).map(digest).collect()
-    }
-
-    /// Maps this node and each connected node to its oldest running incarnation.
-    fn running(&self) -> BTreeMap<u64, ReplicaId> {
-        let processes = self.peers.processes();
-        let all = processes.map(|process| process.replica);
-        let mut running = BTreeMap::new();
-        for replica in all.chain([self.config.replica]) {
-            let first = running.entry(replica.node()).or_insert(replica);
-            *first = replica.min(*first);
-        }
-        running
-    }
-
-    /// Queues a seal request for every connected peer, including non-members but not read replicas.
-    fn ask_for_seals(
-        &mut self,
-        now: Time,
-        candidates: Vec<(ReplicaId, Option<u64>)>,
-        second: bool,
-    ) {
-        self.sealing.questions += 1;
-        let number = self.sealing.questions;
-        let mut awaited = BTreeSet::new();
-        for peer in self.peers.values_mut() {
-            if let Some(process) = peer.process.as_mut().filter(|of| !of.is_reader()) {
-                process.due.add(Due::SealAsk(number));
-                awaited.insert(peer.node.clone());
-            }
-        }
-        self.sealing.question = Some(SealQuestion {
-            number,
-            candidates,
-            awaited,
-            changes: self.gate.changes,
-            second,
-        });
-        self.weigh_seals(now);
-    }
-
-    /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
-    pub(crate) fn seals_asked(&self, number: u64) -> Option<Vec<ReplicaId>> {
-        let question = self.sealing.question.as_ref();
-        let question = question.filter(|question| question.number == number)?;
-        Some(question.candidates.iter().map(|(last, _)| *last).collect())
     }
 
     /// Queues the response to a seal request: one digest per incarnation, or `None` to abstain.
@@ -185,7 +219,7 @@ impl Replica {
         number: u64,
         last: &[ReplicaId],
     ) -> Result<(), FrameError> {
-        let running = self.running();
+        let running = self.peers.running_incarnations(&self.config);
         let context = self.keys.context();
         // The coordinator may not know yet that a removed node can still return, or it may run an
         // older version that does not check.
@@ -196,7 +230,7 @@ impl Replica {
             // replicated.
             let runs = holds!("connected-process-is-not-sealed")
                 && newest.is_some_and(|newest| newest <= last);
-            if runs || waits || !self.is_on_disk(*last) {
+            if runs || waits || !self.disk.has_events_up_to(*last, self.keys.context()) {
                 return None;
             }
             let sealed = context.seals().digest_of(*last);
@@ -206,44 +240,20 @@ impl Replica {
         };
         let digests = last.iter().map(digest).collect();
         let answer = Due::SealAnswer { number, digests };
-        self.process(node)?.due.add(answer);
-        Ok(())
-    }
-
-    /// Records a peer's digests and rules out every candidate on which the peer disagrees.
-    pub(crate) fn seal_answered(
-        &mut self,
-        now: Time,
-        node: &NodeId,
-        number: u64,
-        digests: Vec<Option<u64>>,
-    ) -> Result<(), FrameError> {
-        let question = self.sealing.question.as_mut();
-        let Some(question) = question.filter(|question| question.number == number) else {
-            return Ok(()); // A late response to an earlier round.
-        };
-        if digests.len() != question.candidates.len() {
-            return Err(FrameError::Untrue("an answer to another question"));
-        }
-        question.awaited.remove(node);
-        for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
-            // Sealing despite a mismatch would force this peer to reset.
-            if *digest != theirs && holds!("seal-needs-all-views") {
-                *digest = None;
-            }
-        }
-        self.weigh_seals(now);
+        self.peers.process_mut(node)?.due.add(answer);
         Ok(())
     }
 
     /// Once all peers have responded, starts the second round or, after that one, seals.
-    fn weigh_seals(&mut self, now: Time) {
+    pub(crate) fn weigh_seals(&mut self, now: Time) {
         let is_answered = |question: &mut SealQuestion| question.awaited.is_empty();
         let Some(question) = self.sealing.question.take_if(is_answered) else {
             return;
         };
         // A node that connected during the round was not asked, and may have seen more events.
-        if question.changes != self.gate.changes && holds!("seal-needs-stable-membership") {
+        if question.changes != self.peers.membership_epoch()
+            && holds!("seal-needs-stable-membership")
+        {
             return;
         }
         let context = self.keys.context();
@@ -259,17 +269,19 @@ impl Replica {
             return;
         }
         // An early responder may have received more events before the last peer responded.
-        if holds!("seal-needs-two-rounds") && !question.second && self.others().next().is_some() {
-            return self.ask_for_seals(now, agreed, true);
+        if holds!("seal-needs-two-rounds")
+            && !question.second
+            && self.peers.other_members().next().is_some()
+        {
+            self.sealing.start_round(agreed, true, &mut self.peers);
+            return self.weigh_seals(now);
         }
         tracing::debug!(target: LOG_TARGET, node = %self.config.node, sealed = agreed.len(), "sealed");
         for (last, digest) in agreed {
             self.keys.seal(last, digest.unwrap_or_default());
         }
-        for process in self.peers.processes_mut() {
-            process.due.add(Due::Digest);
-        }
+        self.peers.queue_for_all(&Due::Digest);
         // Tombstones that were waiting for the sealed incarnations may be collectable now.
-        self.schedule_forgetting(now);
+        self.tombstone_gc.schedule(now, &self.keys);
     }
 }

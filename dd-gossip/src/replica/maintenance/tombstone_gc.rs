@@ -12,10 +12,12 @@ use crdt_core::{Context, Dot, Path, ReplicaId, holds};
 
 use crate::NodeId;
 use crate::config::Config;
+use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::known::Known;
+use crate::replica::peers::Peers;
 use crate::replica::topology::regions::{FAR, Regions};
 use crate::time::Time;
 
@@ -107,19 +109,30 @@ impl TombstoneGc {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.at
     }
-}
 
-impl Replica {
     /// Schedules a pass. Called when there is a new tombstone, or a peer has received more events.
-    pub(crate) fn schedule_forgetting(&mut self, now: Time) {
-        let store = self.keys.store();
+    pub(crate) fn schedule(&mut self, now: Time, keys: &KeySpace) {
+        let store = keys.store();
         if store.tombstone_count() + store.atomic_group_count() > 0 {
-            self.tombstone_gc.at.get_or_insert(now + DELAY);
-            self.tombstone_gc.again |=
-                self.tombstone_gc.pass.is_some() || self.tombstone_gc.atomic_groups.is_some();
+            self.at.get_or_insert(now + DELAY);
+            self.again |= self.pass.is_some() || self.atomic_groups.is_some();
         }
     }
 
+    /// Requests the contexts of remote members if tombstones are waiting for them, because remote
+    /// members rarely report them unprompted.
+    pub(crate) fn request_remote_contexts(&mut self, peers: &mut Peers) {
+        if !std::mem::take(&mut self.waits) || !holds!("counter-tombstones-query-remote-regions") {
+            return;
+        }
+        let far = peers.values_mut().filter(|peer| peer.is_far);
+        for process in far.filter_map(|peer| peer.process.as_mut()) {
+            process.due.add(Due::Digest);
+        }
+    }
+}
+
+impl Replica {
     pub(crate) fn forget_if_due(&mut self, now: Time) {
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
@@ -127,7 +140,7 @@ impl Replica {
         if self.tombstone_gc.pass.is_none() {
             self.forget_transactions(now, GROUPS);
             if self.tombstone_gc.atomic_groups.is_some() {
-                let many = self.has_many_transactions();
+                let many = has_many_transactions(&self.keys);
                 let pause = if many { SHORT_PAUSE } else { PAUSE };
                 self.tombstone_gc.at = Some(now + pause);
                 return;
@@ -139,7 +152,7 @@ impl Replica {
     /// Called after each new transaction. If there are too many, collects a few immediately so that
     /// collection keeps up.
     pub(crate) fn make_room_for_transactions(&mut self, now: Time) {
-        if self.has_many_transactions() {
+        if has_many_transactions(&self.keys) {
             self.forget_transactions(now, FEW_GROUPS);
         }
     }
@@ -173,7 +186,7 @@ impl Replica {
         // Once there are too many tombstones, abandon a pass that waits for peers.
         let pass = pass.filter(|pass| pass.crowded.is_some() || !too_many);
         if pass.is_none() {
-            self.settle_peers();
+            self.peers.settle_reported_contexts(self.keys.context());
         }
         let GcPass {
             mut overwrites,
@@ -249,21 +262,7 @@ impl Replica {
             let pause = if count < MANY { PAUSE } else { SHORT_PAUSE };
             self.tombstone_gc.at = Some(now + pause);
         } else if std::mem::take(&mut self.tombstone_gc.again) {
-            self.schedule_forgetting(now);
-        }
-    }
-
-    /// Requests the contexts of remote members if tombstones are waiting for them, because remote
-    /// members rarely report them unprompted.
-    pub(crate) fn ask_far_contexts(&mut self) {
-        if !std::mem::take(&mut self.tombstone_gc.waits)
-            || !holds!("counter-tombstones-query-remote-regions")
-        {
-            return;
-        }
-        let far = self.peers.values_mut().filter(|peer| peer.is_far);
-        for process in far.filter_map(|peer| peer.process.as_mut()) {
-            process.due.add(Due::Digest);
+            self.tombstone_gc.schedule(now, &self.keys);
         }
     }
 
@@ -279,10 +278,6 @@ impl Replica {
             why.of_counters += u64::from(!awaited.is_settled(self.keys.context(), &tombstone));
         }
         why
-    }
-
-    pub(crate) fn has_many_transactions(&self) -> bool {
-        self.keys.store().atomic_group_count() > MAX_TRANSACTIONS
     }
 }
 
@@ -397,4 +392,8 @@ impl<'a> Awaited<'a> {
                 || !self.is_anybody_away
                 || !holds!("heir-tombstone-waits-for-absent-members"))
     }
+}
+
+fn has_many_transactions(keys: &KeySpace) -> bool {
+    keys.store().atomic_group_count() > MAX_TRANSACTIONS
 }

@@ -23,16 +23,18 @@
 //! node is needed, its acknowledgement is such a moment, so the second round is skipped.
 
 pub(super) mod gaps;
-pub(super) mod voters;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::{Context, Dot, Seqs, holds};
 
+use crate::config::Config;
 use crate::replica::Replica;
+use crate::replica::local::disk::Disk;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Process, REPLIES};
-use crate::replica::peers::Mark;
+use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::voters::Voters;
 use crate::time::Time;
 use crate::wire::frame::{Answer, FrameError};
@@ -118,6 +120,17 @@ impl Confirmation {
     fn is_asked_again(&self) -> bool {
         holds!("write-quorum-is-reconfirmed") && self.needed > 2
     }
+
+    /// Returns `others`, preceded by this node if its own copy of the writes counts.
+    fn with_local<'a>(
+        &self,
+        others: &'a Processes,
+        config: &'a Config,
+        disk: &Disk,
+    ) -> impl Iterator<Item = &'a NodeId> + Clone + use<'a> {
+        let local = disk.confirms(&self.events).then_some(&config.node);
+        local.into_iter().chain(others.keys())
+    }
 }
 
 /// This process's voting status and pending barriers.
@@ -125,8 +138,8 @@ impl Confirmation {
 pub(crate) struct Quorum {
     votes: bool,
     /// We restarted from a disk that has everything we acknowledged, except perhaps one commit.
-    pub(crate) is_in_doubt: bool,
-    pub(crate) voters: Voters,
+    is_in_doubt: bool,
+    voters: Voters,
     /// The responses received since each refresh began. A query covers the newest refresh at the
     /// time it is sent, and its response counts for all refreshes up to that one.
     refreshes: BTreeMap<Refresh, Statements>,
@@ -193,6 +206,419 @@ impl Quorum {
         let votes = |statements: &Statements| statements.get(node).is_some_and(|of| of.votes);
         !self.refreshes.values().all(votes)
     }
+
+    /// Records whether the disk that we restarted from may have lost its last commit.
+    pub(crate) fn set_in_doubt(&mut self, is_in_doubt: bool) {
+        self.is_in_doubt = is_in_doubt;
+    }
+
+    pub(crate) fn end_refresh(&mut self, refresh: Refresh) {
+        self.refreshes.remove(&refresh);
+    }
+
+    /// Records the response of `node` for all refreshes up to number `covers`.
+    fn record_statement(&mut self, node: &NodeId, covers: u64, statement: &Statement) {
+        for (refresh, statements) in self.refreshes.range_mut(..=Refresh(covers)) {
+            if statements.get(node).is_some_and(|earlier| earlier.votes) {
+                continue;
+            }
+            statements.insert(node.clone(), statement.clone());
+            self.awaited = self.awaited.saturating_sub(1);
+            if statement.lacking != Lacking::Nothing {
+                self.incomplete.push((*refresh, node.clone()));
+            }
+        }
+    }
+
+    /// Counts the response of process `nonce` of `node` to request `number` in all second rounds.
+    fn record_reconfirmation(&mut self, node: &NodeId, nonce: u64, number: u64) {
+        let confirmations = self.confirmations.values_mut();
+        for again in confirmations.filter_map(|confirmation| confirmation.again.as_mut()) {
+            // A response to an earlier request predates at least one of the acknowledgements.
+            let is_asked = again.number <= number || !holds!("confirmation-matches-its-request");
+            if is_asked && again.asked.get(node) == Some(&nonce) {
+                again.answered.insert(node.clone());
+            }
+        }
+    }
+
+    /// Like [`Replica::begin_refresh`], but for internal use and without a limit.
+    pub(crate) fn query_all(&mut self, peers: &mut Peers) -> Refresh {
+        self.last += 1;
+        let refresh = Refresh(self.last);
+        self.refreshes.insert(refresh, Statements::new());
+        let processes = peers.processes_mut();
+        for process in processes.filter(|process| !process.is_reader()) {
+            process.due.add(Due::Query);
+        }
+        refresh
+    }
+
+    /// Asks `node` whether it has all our writes, and returns the request number.
+    pub(crate) fn request_confirmation(
+        &mut self,
+        node: &NodeId,
+        config: &Config,
+        here: &Context,
+        peers: &mut Peers,
+    ) -> u64 {
+        // Use a new number, so that a late response to an earlier request can't confirm newer
+        // writes.
+        self.last += 1;
+        let number = self.last;
+        let newest = here.max(config.replica);
+        if let Ok(process) = peers.process_mut(node) {
+            process.due.ask_whether_it_has(number, newest);
+        }
+        number
+    }
+
+    /// Asks the peers in other regions whether they have our writes. We don't push to them, so they
+    /// send no acknowledgements.
+    pub(crate) fn request_remote_confirmations(
+        &mut self,
+        config: &Config,
+        here: &Context,
+        peers: &mut Peers,
+    ) {
+        let far = peers.values().filter(|peer| peer.is_far);
+        let far: Vec<NodeId> = far.map(|peer| peer.node.clone()).collect();
+        for node in far {
+            self.request_confirmation(&node, config, here, peers);
+        }
+    }
+
+    /// Returns the nodes that hold the writes of `confirmation`, with or without a vote.
+    fn acknowledged_by(
+        &self,
+        confirmation: &Confirmation,
+        config: &Config,
+        disk: &Disk,
+    ) -> Vec<NodeId> {
+        let is_held = disk.confirms(&confirmation.events);
+        let own = || is_held.then(|| config.node.clone()).into_iter();
+        match &confirmation.again {
+            None => {
+                let holders = confirmation.holders.keys().cloned();
+                // Stay one short of the quorum until the second round completes.
+                let most = match confirmation.is_asked_again() {
+                    true => confirmation.needed - 1,
+                    false => usize::MAX,
+                };
+                own().chain(holders).take(most).collect()
+            }
+            Some(again) => {
+                let refresh = again.refresh.as_ref();
+                let statements = refresh.and_then(|refresh| self.refreshes.get(refresh));
+                let has_answered = |(node, asked): &(&NodeId, &u64)| {
+                    let statement = statements.and_then(|statements| statements.get(*node));
+                    again.answered.contains(*node)
+                        || statement.is_some_and(|statement| statement.nonce == **asked)
+                };
+                let answered = again.asked.iter().filter(has_answered);
+                let answered = answered.map(|(node, _)| node.clone());
+                own().chain(answered).collect()
+            }
+        }
+    }
+
+    /// Returns true if `others` and this node together satisfy `confirmation`.
+    fn is_satisfied(
+        &self,
+        confirmation: &Confirmation,
+        others: &Processes,
+        config: &Config,
+        disk: &Disk,
+        peers: &Peers,
+    ) -> bool {
+        let holders = confirmation.with_local(others, config, disk);
+        holders.clone().count() >= confirmation.needed
+            && (confirmation.level.is_none() || self.has_enough_voters(holders, config, peers))
+    }
+
+    fn cancel_second_round(&mut self, confirm: Confirm) {
+        let confirmation = self.confirmations.get_mut(&confirm);
+        let again = confirmation.and_then(|confirmation| confirmation.again.take());
+        if let Some(refresh) = again.and_then(|again| again.refresh) {
+            self.end_refresh(refresh);
+        }
+    }
+
+    /// Asks the holders of `confirmation` whether they still have its writes. They need not have
+    /// later ones. If too few support that question, asks all members for their contexts.
+    fn start_second_round(
+        &mut self,
+        confirmation: Confirmation,
+        config: &Config,
+        disk: &Disk,
+        peers: &mut Peers,
+    ) -> Again {
+        let newest = confirmation.events.max(config.replica);
+        let takes = |node: &NodeId| {
+            let process = peers.process(node);
+            process.is_some_and(|process| process.features & REPLIES != 0)
+        };
+        let mut asked = confirmation.holders.clone();
+        asked.retain(|node, _| takes(node));
+        let answered = BTreeSet::new();
+        if !self.is_satisfied(&confirmation, &asked, config, disk, peers) {
+            let refresh = self.query_all(peers);
+            return Again {
+                asked: confirmation.holders,
+                answered,
+                number: refresh.0,
+                refresh: Some(refresh),
+            };
+        }
+        self.last += 1;
+        let number = self.last;
+        for node in asked.keys() {
+            if let Ok(process) = peers.process_mut(node) {
+                process.due.ask_whether_it_has(number, newest);
+            }
+        }
+        Again {
+            asked,
+            answered,
+            number,
+            refresh: None,
+        }
+    }
+
+    /// Starts the second round for confirmations that have enough acknowledgements. If too few of
+    /// the processes asked are still running, cancels the round and waits for other holders.
+    fn update_second_rounds(&mut self, config: &Config, disk: &Disk, peers: &mut Peers) {
+        let mut to_ask = Vec::new();
+        let mut to_end = Vec::new();
+        let mut lacks_voters = false;
+        for (confirm, confirmation) in &self.confirmations {
+            let again = confirmation.again.as_ref();
+            let is_asked_again = confirmation.is_asked_again();
+            if is_asked_again
+                && again.is_some_and(|of| {
+                    self.is_satisfied(confirmation, &of.asked, config, disk, peers)
+                })
+            {
+                continue;
+            }
+            to_end.extend(again.map(|_| *confirm));
+            let holders = &confirmation.holders;
+            if !self.is_satisfied(confirmation, holders, config, disk, peers) {
+                lacks_voters |=
+                    confirmation.with_local(holders, config, disk).count() >= confirmation.needed;
+            } else if is_asked_again {
+                to_ask.push((*confirm, confirmation.clone()));
+            }
+        }
+        for confirm in to_end {
+            self.cancel_second_round(confirm);
+        }
+        for (confirm, confirmation) in to_ask {
+            let again = self.start_second_round(confirmation, config, disk, peers);
+            if let Some(confirmation) = self.confirmations.get_mut(&confirm) {
+                confirmation.again = Some(again);
+            }
+        }
+        self.poll_voters(lacks_voters, peers);
+    }
+
+    /// Recomputes the holders of every pending confirmation, for example after a membership change.
+    pub(crate) fn update_all_holders(&mut self, config: &Config, disk: &Disk, peers: &mut Peers) {
+        for confirmation in self.confirmations.values_mut() {
+            confirmation.holders = peers.holders(&confirmation.events, disk);
+            if let Some(level) = confirmation.level {
+                confirmation.needed = level.needed(peers.member_count());
+            }
+            if let Some(again) = &mut confirmation.again {
+                if confirmation.level.is_some() {
+                    let is_member = |node: &NodeId| peers.get(node).is_some_and(|p| p.member);
+                    again.asked.retain(|node, _| is_member(node));
+                }
+                let (holders, answered) = (&confirmation.holders, &again.answered);
+                let runs = |node: &NodeId, nonce: u64| holders.get(node) == Some(&nonce);
+                let counts = |node: &NodeId, nonce| answered.contains(node) || runs(node, nonce);
+                again.asked.retain(|node, nonce| counts(node, *nonce));
+            }
+        }
+
+        self.update_second_rounds(config, disk, peers);
+    }
+
+    /// Updates pending confirmations after a frame from `node` or its disconnection. It may now
+    /// have more of the writes, or be a different process.
+    pub(crate) fn update_holder(
+        &mut self,
+        node: &NodeId,
+        config: &Config,
+        disk: &Disk,
+        peers: &mut Peers,
+    ) {
+        if self.confirmations.is_empty() {
+            return;
+        }
+
+        for confirmation in self.confirmations.values_mut() {
+            let nonce = peers.holder_nonce(node, &confirmation.events, disk);
+            if confirmation.holders.get(node).copied() != nonce {
+                match nonce {
+                    Some(nonce) => drop(confirmation.holders.insert(node.clone(), nonce)),
+                    None => drop(confirmation.holders.remove(node)),
+                }
+                if let Some(again) = &mut confirmation.again
+                    && !again.answered.contains(node)
+                    && again.asked.get(node).copied() != nonce
+                {
+                    again.asked.remove(node);
+                }
+            }
+        }
+
+        self.update_second_rounds(config, disk, peers);
+    }
+
+    /// Returns the context that `node` reported for `refresh`.
+    pub(crate) fn reported_context(&self, refresh: Refresh, node: &NodeId) -> Option<&Context> {
+        let statements = self.refreshes.get(&refresh)?;
+        Some(&statements.get(node)?.context)
+    }
+
+    /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
+    /// votes.
+    fn caught_up_with<'a>(
+        &'a self,
+        refresh: Refresh,
+        peers: &'a Peers,
+    ) -> impl Iterator<Item = (&'a NodeId, bool)> {
+        let statements = self.refreshes.get(&refresh);
+        let statement = move |node: &NodeId| statements.and_then(|all| all.get(node));
+        peers.other_members().filter_map(move |node| {
+            let of = statement(node)?;
+            // Otherwise a read could miss a confirmed write that is still in flight.
+            let is_here =
+                of.lacking == Lacking::Nothing || !holds!("quorum-read-waits-for-reported-events");
+            is_here.then_some((node, of.votes))
+        })
+    }
+
+    /// Returns when to query `peer` again, in case a frame was lost or it has since gained its
+    /// vote.
+    pub(crate) fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
+        let timing = config.timing;
+        let process = peer.process.as_ref()?;
+        let asked = process.comparison.question.as_ref()?;
+        let soon = !asked.answered || self.has_readers();
+        let wait = match soon {
+            true => timing.hold,
+            false => timing.exchange_idle,
+        };
+        let due = process.due.contains(&Due::Query) || !self.waits_for(&peer.node);
+        (!due).then_some(asked.at + wait)
+    }
+
+    /// Rechecks incomplete responses after events have arrived. Returns `true` if this process may
+    /// now qualify for its vote.
+    pub(crate) fn recheck_incomplete(&mut self, here: &Context) -> bool {
+        let Self {
+            incomplete,
+            refreshes,
+            awaited,
+            ..
+        } = self;
+        incomplete.retain(|(refresh, node)| {
+            let statements = refreshes.get_mut(refresh);
+            let Some(of) = statements.and_then(|statements| statements.get_mut(node)) else {
+                return false;
+            };
+            let may_be_here = match of.lacking {
+                Lacking::Nothing => return false,
+                Lacking::Event(event) => here.contains(event),
+                Lacking::Seals => true,
+            };
+            if may_be_here {
+                of.lacking = Lacking::of(&of.context, here);
+            }
+            let is_here = of.lacking == Lacking::Nothing;
+            *awaited = awaited.saturating_sub(usize::from(is_here));
+            !is_here
+        });
+        *awaited == 0
+    }
+
+    /// Grants this process its vote if it has the events that a majority of the other members had
+    /// after it started, provided that those members vote. Having the events of all members is also
+    /// enough, because a write that none of them has is lost anyway. Returns true if the vote was
+    /// granted although confirmed writes may have been lost.
+    ///
+    /// A process that only doubts its last commit also counts members without a vote. One power
+    /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
+    fn update_vote(&mut self, peers: &Peers) -> bool {
+        if self.votes {
+            return false;
+        }
+        let others = peers.other_members().count();
+        let (all, voters) = self
+            .caught_up_with(RECOVERY, peers)
+            .fold((0, 0), |(all, voters), (_, votes)| {
+                (all + 1, voters + usize::from(votes || self.is_in_doubt))
+            });
+        // Otherwise a majority read could count a process that lost a confirmed write when it
+        // restarted.
+        let enough = if holds!("vote-needs-majority-state") {
+            others / 2
+        } else {
+            0
+        };
+        let gains_vote = all == others || voters > enough || !holds!("vote-needs-catch-up");
+        if gains_vote {
+            self.votes = true;
+            self.end_refresh(RECOVERY);
+        }
+        // Each response raises either count by at most one.
+        self.awaited = (others - all).min(enough + 1 - voters.min(enough));
+        gains_vote && voters <= enough
+    }
+}
+
+impl Peers {
+    /// Returns the nonce of `node`'s process if it is a member and reported having `events`.
+    fn holder_nonce(&self, node: &NodeId, events: &Context, disk: &Disk) -> Option<u64> {
+        let peer = self.get(node).filter(|peer| peer.is_counted())?;
+        // A read replica may be using the name of a past member that was never removed.
+        let counts =
+            |process: &&Process| !process.is_reader() || !holds!("read-replica-never-confirms");
+        let process = peer.process.as_ref().filter(counts)?;
+        let has = match disk.acknowledges() {
+            true => events.is_subset(&process.kept),
+            false => process.known.has_all(events),
+        };
+        has.then_some(process.nonce)
+    }
+
+    /// Returns the other members whose current processes reported having `events`.
+    fn holders(&self, events: &Context, disk: &Disk) -> Processes {
+        let holder = |node: &NodeId| Some((node.clone(), self.holder_nonce(node, events, disk)?));
+        self.other_members().filter_map(holder).collect()
+    }
+
+    /// Responds to the confirmation requests whose events have all arrived.
+    pub(crate) fn answer_confirm_requests(&mut self, here: &Context) {
+        if self.marked(Mark::Asks).is_empty() {
+            return;
+        }
+        for node in self.marked(Mark::Asks).clone() {
+            let Ok(process) = self.process_mut(&node) else {
+                continue;
+            };
+            let seen = here.get(process.replica).map_or(0, Seqs::prefix);
+            let awaited = &mut process.comparison.awaited;
+            let answered = awaited.take_if(|(_, newest)| *newest <= seen);
+            if let Some((number, _)) = answered {
+                process.due.add(Due::Has(number));
+            }
+            let waits = process.comparison.awaited.is_some();
+            self.mark(Mark::Asks, &node, waits);
+        }
+    }
 }
 
 impl Replica {
@@ -245,59 +671,20 @@ impl Replica {
         let confirmation = Confirmation {
             needed,
             level,
-            holders: self.holders(&events),
+            holders: self.peers.holders(&events, &self.disk),
             events,
             again: None,
         };
         self.quorum.confirmations.insert(confirm, confirmation);
-        self.ask_far_members();
-        self.hurry_pushes();
-        self.ask_where_enough();
+        self.quorum.request_remote_confirmations(
+            &self.config,
+            self.keys.context(),
+            &mut self.peers,
+        );
+        self.peers.hurry_pushes();
+        self.quorum
+            .update_second_rounds(&self.config, &self.disk, &mut self.peers);
         Ok(confirm)
-    }
-
-    /// Asks the peers in other regions whether they have our writes. We don't push to them, so they
-    /// send no acknowledgements.
-    pub(crate) fn ask_far_members(&mut self) {
-        let far = self.peers.values().filter(|peer| peer.is_far);
-        let far: Vec<NodeId> = far.map(|peer| peer.node.clone()).collect();
-        for node in far {
-            self.ask_whether_it_has_all(&node);
-        }
-    }
-
-    /// Asks `node` whether it has all our writes, and returns the request number.
-    pub(crate) fn ask_whether_it_has_all(&mut self, node: &NodeId) -> u64 {
-        // Use a new number, so that a late response to an earlier request can't confirm newer
-        // writes.
-        self.quorum.last += 1;
-        let number = self.quorum.last;
-        let newest = self.keys.context().max(self.config.replica);
-        if let Ok(process) = self.process(node) {
-            process.due.ask_whether_it_has(number, newest);
-        }
-        number
-    }
-
-    /// Responds to the confirmation requests whose events have all arrived.
-    pub(crate) fn answer_awaited(&mut self) {
-        if self.peers.marked(Mark::Asks).is_empty() {
-            return;
-        }
-        let here = self.keys.context().clone();
-        for node in self.peers.marked(Mark::Asks).clone() {
-            let Ok(process) = self.process(&node) else {
-                continue;
-            };
-            let seen = here.get(process.replica).map_or(0, Seqs::prefix);
-            let awaited = &mut process.comparison.awaited;
-            let answered = awaited.take_if(|(_, newest)| *newest <= seen);
-            if let Some((number, _)) = answered {
-                process.due.add(Due::Has(number));
-            }
-            let waits = process.comparison.awaited.is_some();
-            self.peers.mark(Mark::Asks, &node, waits);
-        }
     }
 
     /// Returns the nodes that have the writes of `confirm`, starting with this one if it counts.
@@ -306,174 +693,17 @@ impl Replica {
         let Some(confirmation) = self.quorum.confirmations.get(&confirm) else {
             return Vec::new();
         };
-        let mut nodes = self.acknowledged_by(confirmation);
-        if confirmation.level.is_some() && !self.has_enough_voters(nodes.iter()) {
-            nodes.retain(|node| self.has_voted(node));
+        let mut nodes = self
+            .quorum
+            .acknowledged_by(confirmation, &self.config, &self.disk);
+        if confirmation.level.is_some()
+            && !self
+                .quorum
+                .has_enough_voters(nodes.iter(), &self.config, &self.peers)
+        {
+            nodes.retain(|node| self.quorum.has_voted(node, &self.config));
         }
         nodes
-    }
-
-    /// Returns the nodes that hold the writes of `confirmation`, with or without a vote.
-    fn acknowledged_by(&self, confirmation: &Confirmation) -> Vec<NodeId> {
-        let is_held = self.disk.confirms(&confirmation.events);
-        let own = || is_held.then(|| self.config.node.clone()).into_iter();
-        match &confirmation.again {
-            None => {
-                let holders = confirmation.holders.keys().cloned();
-                // Stay one short of the quorum until the second round completes.
-                let most = match confirmation.is_asked_again() {
-                    true => confirmation.needed - 1,
-                    false => usize::MAX,
-                };
-                own().chain(holders).take(most).collect()
-            }
-            Some(again) => {
-                let refresh = again.refresh.as_ref();
-                let statements = refresh.and_then(|refresh| self.quorum.refreshes.get(refresh));
-                let has_answered = |(node, asked): &(&NodeId, &u64)| {
-                    let statement = statements.and_then(|statements| statements.get(*node));
-                    again.answered.contains(*node)
-                        || statement.is_some_and(|statement| statement.nonce == **asked)
-                };
-                let answered = again.asked.iter().filter(has_answered);
-                let answered = answered.map(|(node, _)| node.clone());
-                own().chain(answered).collect()
-            }
-        }
-    }
-
-    /// Recomputes the holders of every pending confirmation, for example after a membership change.
-    pub(crate) fn ask_holders_again(&mut self) {
-        let mut confirmations = std::mem::take(&mut self.quorum.confirmations);
-        for confirmation in confirmations.values_mut() {
-            confirmation.holders = self.holders(&confirmation.events);
-            if let Some(level) = confirmation.level {
-                confirmation.needed = level.needed(self.nodes());
-            }
-            if let Some(again) = &mut confirmation.again {
-                if confirmation.level.is_some() {
-                    let is_member = |node: &NodeId| self.peers.get(node).is_some_and(|p| p.member);
-                    again.asked.retain(|node, _| is_member(node));
-                }
-                let (holders, answered) = (&confirmation.holders, &again.answered);
-                let runs = |node: &NodeId, nonce: u64| holders.get(node) == Some(&nonce);
-                let counts = |node: &NodeId, nonce| answered.contains(node) || runs(node, nonce);
-                again.asked.retain(|node, nonce| counts(node, *nonce));
-            }
-        }
-        self.quorum.confirmations = confirmations;
-        self.ask_where_enough();
-    }
-
-    /// Updates pending confirmations after a frame from `node` or its disconnection. It may now
-    /// have more of the writes, or be a different process.
-    pub(crate) fn note_holder(&mut self, node: &NodeId) {
-        if self.quorum.confirmations.is_empty() {
-            return;
-        }
-        let mut confirmations = std::mem::take(&mut self.quorum.confirmations);
-        for confirmation in confirmations.values_mut() {
-            let nonce = self.holds(node, &confirmation.events);
-            if confirmation.holders.get(node).copied() != nonce {
-                match nonce {
-                    Some(nonce) => drop(confirmation.holders.insert(node.clone(), nonce)),
-                    None => drop(confirmation.holders.remove(node)),
-                }
-                if let Some(again) = &mut confirmation.again
-                    && !again.answered.contains(node)
-                    && again.asked.get(node).copied() != nonce
-                {
-                    again.asked.remove(node);
-                }
-            }
-        }
-        self.quorum.confirmations = confirmations;
-        self.ask_where_enough();
-    }
-
-    /// Starts the second round for confirmations that have enough acknowledgements. If too few of
-    /// the processes asked are still running, cancels the round and waits for other holders.
-    fn ask_where_enough(&mut self) {
-        let mut to_ask = Vec::new();
-        let mut to_end = Vec::new();
-        let mut lacks_voters = false;
-        for (confirm, confirmation) in &self.quorum.confirmations {
-            let again = confirmation.again.as_ref();
-            let is_asked_again = confirmation.is_asked_again();
-            if is_asked_again && again.is_some_and(|of| self.is_enough(confirmation, &of.asked)) {
-                continue;
-            }
-            to_end.extend(again.map(|_| *confirm));
-            let holders = &confirmation.holders;
-            if !self.is_enough(confirmation, holders) {
-                lacks_voters |= self.with_own(confirmation, holders).count() >= confirmation.needed;
-            } else if is_asked_again {
-                to_ask.push((*confirm, confirmation.clone()));
-            }
-        }
-        for confirm in to_end {
-            self.end_question(confirm);
-        }
-        for (confirm, confirmation) in to_ask {
-            let again = self.ask_holders(confirmation);
-            if let Some(confirmation) = self.quorum.confirmations.get_mut(&confirm) {
-                confirmation.again = Some(again);
-            }
-        }
-        self.poll_voters(lacks_voters);
-    }
-
-    /// Returns true if `others` and this node together satisfy `confirmation`.
-    fn is_enough(&self, confirmation: &Confirmation, others: &Processes) -> bool {
-        let holders = self.with_own(confirmation, others);
-        holders.clone().count() >= confirmation.needed
-            && (confirmation.level.is_none() || self.has_enough_voters(holders))
-    }
-
-    /// Returns `others`, preceded by this node if its own copy counts for `confirmation`.
-    fn with_own<'a>(
-        &'a self,
-        confirmation: &Confirmation,
-        others: &'a Processes,
-    ) -> impl Iterator<Item = &'a NodeId> + Clone + use<'a> {
-        let is_held = self.disk.confirms(&confirmation.events);
-        let own = is_held.then_some(&self.config.node);
-        own.into_iter().chain(others.keys())
-    }
-
-    /// Asks the holders of `confirmation` whether they still have its writes. They need not have
-    /// later ones. If too few support that question, asks all members for their contexts.
-    fn ask_holders(&mut self, confirmation: Confirmation) -> Again {
-        let newest = confirmation.events.max(self.config.replica);
-        let takes = |node: &NodeId| {
-            let process = self.peers.process(node);
-            process.is_some_and(|process| process.features & REPLIES != 0)
-        };
-        let mut asked = confirmation.holders.clone();
-        asked.retain(|node, _| takes(node));
-        let answered = BTreeSet::new();
-        if !self.is_enough(&confirmation, &asked) {
-            let refresh = self.ask_all();
-            return Again {
-                asked: confirmation.holders,
-                answered,
-                number: refresh.0,
-                refresh: Some(refresh),
-            };
-        }
-        self.quorum.last += 1;
-        let number = self.quorum.last;
-        for node in asked.keys() {
-            if let Ok(process) = self.process(node) {
-                process.due.ask_whether_it_has(number, newest);
-            }
-        }
-        Again {
-            asked,
-            answered,
-            number,
-            refresh: None,
-        }
     }
 
     /// Handles a peer's response that it has the events of confirmation request `number`.
@@ -481,60 +711,26 @@ impl Replica {
         if number > self.quorum.last {
             return Err(FrameError::Untrue(NOT_ASKED));
         }
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         let nonce = process.nonce;
         let question = &mut process.comparison.confirm;
         if let Some(question) = question.take_if(|question| question.number <= number) {
-            let has = self.own_up_to(question.newest);
-            self.process(node)?.known.say(&has);
-            self.note_lag(now, node, number);
+            let mut has = Context::new();
+            has.set(self.config.replica, Seqs::up_to(question.newest));
+            self.peers.process_mut(node)?.known.say(&has);
+            self.regions.record_lag(now, node, number, &self.peers);
         }
-        let again = self.quorum.confirmations.values_mut();
-        for again in again.filter_map(|confirmation| confirmation.again.as_mut()) {
-            // A response to an earlier request predates at least one of the acknowledgements.
-            let is_asked = again.number <= number || !holds!("confirmation-matches-its-request");
-            if is_asked && again.asked.get(node) == Some(&nonce) {
-                again.answered.insert(node.clone());
-            }
-        }
+        self.quorum.record_reconfirmation(node, nonce, number);
         Ok(())
     }
 
     /// Releases `confirm`, whether or not it has completed.
     pub fn end_confirm(&mut self, confirm: Confirm) {
-        self.end_question(confirm);
+        self.quorum.cancel_second_round(confirm);
         self.quorum.confirmations.remove(&confirm);
         if self.quorum.confirmations.is_empty() {
-            self.poll_voters(false);
+            self.quorum.poll_voters(false, &mut self.peers);
         }
-    }
-
-    fn end_question(&mut self, confirm: Confirm) {
-        let confirmation = self.quorum.confirmations.get_mut(&confirm);
-        let again = confirmation.and_then(|confirmation| confirmation.again.take());
-        if let Some(refresh) = again.and_then(|again| again.refresh) {
-            self.end_refresh(refresh);
-        }
-    }
-
-    /// Returns the other members whose current processes reported having `events`.
-    fn holders(&self, events: &Context) -> Processes {
-        let holder = |node: &NodeId| Some((node.clone(), self.holds(node, events)?));
-        self.others().filter_map(holder).collect()
-    }
-
-    /// Returns the nonce of `node`'s process if it is a member and reported having `events`.
-    fn holds(&self, node: &NodeId, events: &Context) -> Option<u64> {
-        let peer = self.peers.get(node).filter(|peer| self.is_counted(peer))?;
-        // A read replica may be using the name of a past member that was never removed.
-        let counts =
-            |process: &&Process| !process.is_reader() || !holds!("read-replica-never-confirms");
-        let process = peer.process.as_ref().filter(counts)?;
-        let has = match self.disk.acknowledges() {
-            true => events.is_subset(&process.kept),
-            false => process.known.has_all(events),
-        };
-        has.then_some(process.nonce)
     }
 
     /// Returns `true` if this process has a vote in quorum reads.
@@ -555,53 +751,24 @@ impl Replica {
         if self.quorum.readers() - internal >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
-        Ok(self.ask_all())
-    }
-
-    /// Like [`begin_refresh`](Self::begin_refresh), but for internal use and without a limit.
-    pub(crate) fn ask_all(&mut self) -> Refresh {
-        self.quorum.last += 1;
-        let refresh = Refresh(self.quorum.last);
-        self.quorum.refreshes.insert(refresh, Statements::new());
-        let processes = self.peers.processes_mut();
-        for process in processes.filter(|process| !process.is_reader()) {
-            process.due.add(Due::Query);
-        }
-        refresh
+        Ok(self.quorum.query_all(&mut self.peers))
     }
 
     /// Returns the voting nodes that responded to `refresh` and whose reported events have all
     /// arrived. This node comes first, if it votes.
     pub fn refreshed_by(&self, refresh: Refresh) -> Vec<NodeId> {
         let own = self.quorum.votes.then_some(&self.config.node);
-        let others = self.caught_up_with(refresh).filter(|(_, votes)| *votes);
+        let others = self
+            .quorum
+            .caught_up_with(refresh, &self.peers)
+            .filter(|(_, votes)| *votes);
         let all = own.into_iter().chain(others.map(|(node, _)| node));
         all.cloned().collect()
     }
 
-    /// Returns the context that `node` reported for `refresh`.
-    pub(crate) fn answer_of(&self, refresh: Refresh, node: &NodeId) -> Option<&Context> {
-        let statements = self.quorum.refreshes.get(&refresh)?;
-        Some(&statements.get(node)?.context)
-    }
-
     /// Releases `refresh`, whether or not it has completed.
     pub fn end_refresh(&mut self, refresh: Refresh) {
-        self.quorum.refreshes.remove(&refresh);
-    }
-
-    /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
-    /// votes.
-    fn caught_up_with(&self, refresh: Refresh) -> impl Iterator<Item = (&NodeId, bool)> {
-        let statements = self.quorum.refreshes.get(&refresh);
-        let statement = move |node: &NodeId| statements.and_then(|all| all.get(node));
-        self.others().filter_map(move |node| {
-            let of = statement(node)?;
-            // Otherwise a read could miss a confirmed write that is still in flight.
-            let is_here =
-                of.lacking == Lacking::Nothing || !holds!("quorum-read-waits-for-reported-events");
-            is_here.then_some((node, of.votes))
-        })
+        self.quorum.end_refresh(refresh);
     }
 
     /// Handles a peer's response to request `number`.
@@ -614,7 +781,7 @@ impl Replica {
         votes: bool,
     ) -> Result<(), FrameError> {
         let hashes = self.keys.hashes();
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         let answer = match answer {
             Answer::Has => return self.has_answered(now, node, number),
             Answer::Moved { since, moved, hash } => {
@@ -645,19 +812,19 @@ impl Replica {
                 if self.is_sealed_by(node, &context) {
                     return Ok(());
                 }
-                self.check_context(&context)?;
+                self.validator().check_context(&context)?;
                 self.keys.adopt_seals(&context);
                 context
             }
             _ => {
-                self.process(node)?.due.add(Due::Digest);
+                self.peers.process_mut(node)?.due.add(Due::Digest);
                 return Ok(());
             }
         };
         let newest = self.quorum.refreshes.keys().next_back();
         let uncovered = newest.is_some_and(|newest| *newest > Refresh(covers));
         let lacking = Lacking::of(&context, self.keys.context());
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         let nonce = process.nonce;
         process.states(&context);
         process.comparison.heard = Some(context.clone());
@@ -667,105 +834,21 @@ impl Replica {
             let lacking = &mut process.catch_up.lacking;
             lacking.get_or_insert((now, context.clone()));
         }
-        for (refresh, statements) in self.quorum.refreshes.range_mut(..=Refresh(covers)) {
-            let voted = statements.get(node).is_some_and(|of| of.votes);
-            if !voted {
-                let context = context.clone();
-                let statement = Statement {
-                    nonce,
-                    votes,
-                    context,
-                    lacking,
-                };
-                statements.insert(node.clone(), statement);
-                self.quorum.awaited = self.quorum.awaited.saturating_sub(1);
-                if lacking != Lacking::Nothing {
-                    self.quorum.incomplete.push((*refresh, node.clone()));
-                }
-            }
-        }
-        self.schedule_forgetting(now);
+        let statement = Statement {
+            nonce,
+            votes,
+            context,
+            lacking,
+        };
+        self.quorum.record_statement(node, covers, &statement);
+        self.tombstone_gc.schedule(now, &self.keys);
         Ok(())
     }
 
-    /// Rechecks incomplete responses after events have arrived. Returns `true` if this process may
-    /// now qualify for its vote.
-    pub(crate) fn note_arrivals(&mut self) -> bool {
-        let here = self.keys.context();
-        let Quorum {
-            incomplete,
-            refreshes,
-            awaited,
-            ..
-        } = &mut self.quorum;
-        incomplete.retain(|(refresh, node)| {
-            let statements = refreshes.get_mut(refresh);
-            let Some(of) = statements.and_then(|statements| statements.get_mut(node)) else {
-                return false;
-            };
-            let may_be_here = match of.lacking {
-                Lacking::Nothing => return false,
-                Lacking::Event(event) => here.contains(event),
-                Lacking::Seals => true,
-            };
-            if may_be_here {
-                of.lacking = Lacking::of(&of.context, here);
-            }
-            let is_here = of.lacking == Lacking::Nothing;
-            *awaited = awaited.saturating_sub(usize::from(is_here));
-            !is_here
-        });
-        *awaited == 0
-    }
-
-    /// A process votes when it has what a majority of the others had after it started, if those vote, or
-    /// what all of them had: what none of them has is lost whatever anybody does.
-    ///
-    /// A process that only doubts its last commit also counts members without a vote. One power
-    /// failure can put all nodes in doubt, and must not be recorded as a loss of confirmed writes.
+    /// Grants this process its vote if it qualifies, and records a gap if writes may have been lost.
     pub(crate) fn recover(&mut self, now: Time) {
-        if self.quorum.votes {
-            return;
+        if self.quorum.update_vote(&self.peers) {
+            self.note_gap(now);
         }
-        let others = self.others().count();
-        let (all, voters) =
-            self.caught_up_with(RECOVERY)
-                .fold((0, 0), |(all, voters), (_, votes)| {
-                    (
-                        all + 1,
-                        voters + usize::from(votes || self.quorum.is_in_doubt),
-                    )
-                });
-        // Otherwise a majority read could count a process that lost a confirmed write when it
-        // restarted.
-        let enough = if holds!("vote-needs-majority-state") {
-            others / 2
-        } else {
-            0
-        };
-        if all == others || voters > enough || !holds!("vote-needs-catch-up") {
-            self.quorum.votes = true;
-            self.end_refresh(RECOVERY);
-            if voters <= enough {
-                self.note_gap(now);
-            }
-        }
-        // Each response raises either count by at most one.
-        self.quorum.awaited = (others - all).min(enough + 1 - voters.min(enough));
-    }
-
-    /// Returns when to query `peer` again, in case a frame was lost or it has since gained its
-    /// vote.
-    pub(crate) fn ask_again_at(&self, peer: &Peer) -> Option<Time> {
-        let timing = self.config.timing;
-        let process = peer.process.as_ref()?;
-        let asked = process.comparison.question.as_ref()?;
-        let soon = !asked.answered || self.quorum.has_readers();
-        let wait = match soon {
-            true => timing.hold,
-            false => timing.exchange_idle,
-        };
-        let due = process.due.contains(&Due::Query) || !self.quorum.waits_for(&peer.node);
-        (!due).then_some(asked.at + wait)
     }
 }

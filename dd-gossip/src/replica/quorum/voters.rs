@@ -14,8 +14,10 @@ use std::collections::BTreeSet;
 use crdt_core::holds;
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::quorum::Refresh;
+use crate::replica::peers::Peers;
+use crate::replica::quorum::{Quorum, Refresh};
 
 /// What we know about the votes of the other members.
 #[derive(Clone, Debug, Default)]
@@ -42,34 +44,20 @@ impl Voters {
     }
 }
 
-impl Replica {
-    /// Declares that all nodes have the same fixed list of members. Every member then counts
-    /// towards [`begin_confirm_at`](Self::begin_confirm_at), whether it has had a vote or not.
-    pub fn assume_fixed_members(&mut self) {
-        self.quorum.voters.is_fixed = true;
-    }
-
-    /// Records that `node` has reported having a vote.
-    pub(crate) fn note_voter(&mut self, node: &NodeId) {
-        let is_member = self.peers.get(node).is_some_and(|peer| peer.member);
-        if is_member && !self.quorum.voters.known.contains(node) {
-            self.quorum.voters.known.insert(node.clone());
+impl Quorum {
+    /// Starts or stops asking the members whether they vote, which acknowledgements don't report.
+    pub(crate) fn poll_voters(&mut self, is_needed: bool, peers: &mut Peers) {
+        if is_needed && !self.voters.is_polling() {
+            self.voters.poll = Some(self.query_all(peers));
+        } else if let Some(poll) = self.voters.poll.take_if(|_| !is_needed) {
+            self.end_refresh(poll);
         }
     }
 
-    /// Forgets the votes of nodes that are no longer members.
-    pub(crate) fn forget_former_voters(&mut self) {
-        let peers = &self.peers;
-        let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
-        self.quorum.voters.known.retain(is_member);
-        // Close any open poll, because it never asks a voter twice, even one that rejoins.
-        self.poll_voters(false);
-    }
-
     /// Returns true if all members can be assumed to know that `node` is a member.
-    pub(crate) fn has_voted(&self, node: &NodeId) -> bool {
-        let voters = &self.quorum.voters;
-        voters.is_fixed || voters.known.contains(node) || *node == self.config.node && self.votes()
+    pub(crate) fn has_voted(&self, node: &NodeId, config: &Config) -> bool {
+        let voters = &self.voters;
+        voters.is_fixed || voters.known.contains(node) || *node == config.node && self.votes()
     }
 
     /// Returns true if the members outside of `holders` cannot form a read quorum, even if they
@@ -77,18 +65,35 @@ impl Replica {
     pub(crate) fn has_enough_voters<'a>(
         &self,
         holders: impl Iterator<Item = &'a NodeId> + Clone,
+        config: &Config,
+        peers: &Peers,
     ) -> bool {
-        let lacking = self.nodes().saturating_sub(holders.clone().count());
-        let voters = holders.filter(|node| self.has_voted(node)).count();
+        let lacking = peers.member_count().saturating_sub(holders.clone().count());
+        let voters = holders.filter(|node| self.has_voted(node, config)).count();
         voters >= lacking || !holds!("new-nodes-do-not-form-majority")
     }
 
-    /// Starts or stops asking the members whether they vote, which acknowledgements don't report.
-    pub(crate) fn poll_voters(&mut self, is_needed: bool) {
-        if is_needed && !self.quorum.voters.is_polling() {
-            self.quorum.voters.poll = Some(self.ask_all());
-        } else if let Some(poll) = self.quorum.voters.poll.take_if(|_| !is_needed) {
-            self.end_refresh(poll);
+    /// Records that `node` has reported having a vote.
+    pub(crate) fn record_voter(&mut self, node: &NodeId, peers: &Peers) {
+        let is_member = peers.get(node).is_some_and(|peer| peer.member);
+        if is_member && !self.voters.known.contains(node) {
+            self.voters.known.insert(node.clone());
         }
+    }
+
+    /// Forgets the votes of nodes that are no longer members.
+    pub(crate) fn remove_departed_voters(&mut self, peers: &mut Peers) {
+        let is_member = |node: &NodeId| peers.get(node).is_some_and(|peer| peer.member);
+        self.voters.known.retain(is_member);
+        // Close any open poll, because it never asks a voter twice, even one that rejoins.
+        self.poll_voters(false, peers);
+    }
+}
+
+impl Replica {
+    /// Declares that all nodes have the same fixed list of members. Every member then counts
+    /// towards [`begin_confirm_at`](Self::begin_confirm_at), whether it has had a vote or not.
+    pub fn assume_fixed_members(&mut self) {
+        self.quorum.voters.is_fixed = true;
     }
 }

@@ -34,6 +34,27 @@ impl AntiEntropy {
     pub(crate) fn wait(&self, rng: &mut Rng) -> Duration {
         rng.spread(self.interval)
     }
+
+    /// Returns whether a comparison is due. If so, schedules the next one and doubles the interval,
+    /// up to `max`.
+    fn handle_timeout(&mut self, now: Time, max: Duration, rng: &mut Rng) -> bool {
+        if now < self.due {
+            return false;
+        }
+        self.due = now + self.wait(rng);
+        self.interval = (self.interval * 2).min(max);
+        true
+    }
+
+    /// Lowers the interval to `min`. If it was longer, returns when the next comparison is due.
+    fn shorten(&mut self, now: Time, min: Duration, rng: &mut Rng) -> Option<Time> {
+        if self.interval <= min {
+            return None;
+        }
+        self.interval = min;
+        self.due = self.due.min(now + self.wait(rng));
+        Some(self.due)
+    }
 }
 
 impl Replica {
@@ -43,14 +64,16 @@ impl Replica {
     /// transfers and two syncs. Peers that pushed recently are therefore chosen less often, and
     /// only to compare clocks.
     pub(crate) fn compare_contexts(&mut self, now: Time) {
-        let (timing, schedule) = (self.config.timing, &mut self.anti_entropy);
-        if now < schedule.due {
+        let timing = self.config.timing;
+        if !self
+            .anti_entropy
+            .handle_timeout(now, timing.exchange_idle, &mut self.rng)
+        {
             return;
         }
-        schedule.due = now + schedule.wait(&mut self.rng);
-        schedule.interval = (schedule.interval * 2).min(timing.exchange_idle);
-        let all_in_turn = now >= schedule.compared_at + timing.exchange_idle;
-        self.look_for_former();
+        let all_in_turn = now >= self.anti_entropy.compared_at + timing.exchange_idle;
+        self.inheritance
+            .update(&self.config, self.keys.context(), &mut self.peers);
         let has_turn = |process: &Process| all_in_turn || !process.has_pushed(now, timing.exchange);
         if self.compare_with_one(now, |peer, process| !peer.is_far && has_turn(process)) {
             self.anti_entropy.compared_at = now;
@@ -81,7 +104,7 @@ impl Replica {
         }
         let chosen = idle[self.rng.below(idle.len())].node.clone();
         let keeps = self.disk.acknowledges();
-        if let Ok(process) = self.process(&chosen) {
+        if let Ok(process) = self.peers.process_mut(&chosen) {
             process.due.add(Due::Digest);
             // Repeat which events are on our disk, in case the last report was lost.
             process.due.add_if(keeps, Due::Kept);
@@ -91,12 +114,9 @@ impl Replica {
 
     /// Resets the anti-entropy interval to its minimum, because there are events to exchange.
     pub(crate) fn note_different(&mut self, now: Time) {
-        let (interval, schedule) = (self.config.timing.exchange, &mut self.anti_entropy);
-        if schedule.interval > interval {
-            schedule.interval = interval;
-            schedule.due = schedule.due.min(now + schedule.wait(&mut self.rng));
-            let due = schedule.due;
-            self.look_after_regions_by(due);
+        let interval = self.config.timing.exchange;
+        if let Some(due) = self.anti_entropy.shorten(now, interval, &mut self.rng) {
+            self.regions.check_by(due);
         }
     }
 }

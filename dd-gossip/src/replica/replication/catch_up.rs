@@ -1,10 +1,11 @@
 //! Decides when a newly started replica has caught up with its peers.
 
-use crdt_core::{ReplicaId, holds};
+use crdt_core::{Context, holds};
 
 use crate::NodeId;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Process};
+use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 
@@ -16,9 +17,7 @@ pub(crate) struct Start {
     /// once it has passed.
     patience: Option<Time>,
     /// Whether the process started from state on disk.
-    pub(crate) has_resumed: bool,
-    /// The newest previous incarnation of this node whose counter runs may be inherited.
-    pub(crate) inherits: Option<ReplicaId>,
+    has_resumed: bool,
 }
 
 impl Start {
@@ -27,8 +26,36 @@ impl Start {
             is_caught_up,
             patience: Some(patience),
             has_resumed: false,
-            inherits: None,
         }
+    }
+
+    pub(crate) fn is_caught_up(&self) -> bool {
+        self.is_caught_up
+    }
+
+    /// Records whether the process started from state on disk.
+    pub(crate) fn set_resumed(&mut self, has_resumed: bool) {
+        self.has_resumed = has_resumed;
+    }
+
+    /// Returns true once, when the wait for members that we have not heard from times out.
+    pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
+        self.patience.take_if(|until| *until <= now).is_some()
+    }
+
+    /// Returns whether this replica is empty and still waiting to compare contexts with a live
+    /// member other than `besides`. Without this wait, two new nodes could mistake each other for
+    /// the whole cluster.
+    fn awaits_members(&self, besides: Option<&NodeId>, here: &Context, peers: &Peers) -> bool {
+        let compared = |process: &Process| process.outgoing.base.is_some();
+        let unheard = |peer: &Peer| {
+            let compared = peer.process.as_ref().is_some_and(compared);
+            peer.member && peer.alive && !compared && Some(&peer.node) != besides
+        };
+        // The wait is bounded, because a member may run without a store or be unreachable from this
+        // node only.
+        let waits = self.patience.is_some() && here.is_empty();
+        waits && peers.values().any(unheard)
     }
 }
 
@@ -46,7 +73,7 @@ impl Replica {
             return;
         }
         let unheard = !self.quorum.votes() && self.quorum.waits_for(node);
-        if let Ok(process) = self.process(node) {
+        if let Ok(process) = self.peers.process_mut(node) {
             let is_new = process.comparison.question.is_none();
             process.due.add_if(unheard && is_new, Due::Query);
         }
@@ -55,9 +82,11 @@ impl Replica {
         }
         // Matching an equally empty peer proves nothing while we are fetching events from another
         // peer, or a live member has not responded.
-        let waits =
-            holds!("empty-replica-waits-for-live-members") && self.awaits_members(Some(node));
-        if !self.is_asking() && !waits {
+        let waits = holds!("empty-replica-waits-for-live-members")
+            && self
+                .start
+                .awaits_members(Some(node), self.keys.context(), &self.peers);
+        if !self.peers.is_requesting_events() && !waits {
             self.be_caught_up();
         }
     }
@@ -65,29 +94,6 @@ impl Replica {
     fn be_caught_up(&mut self) {
         self.start.is_caught_up = true;
         self.emit(Event::CaughtUp);
-    }
-
-    /// Returns whether this replica is empty and still waiting to compare contexts with a live
-    /// member other than `besides`. Without this wait, two new nodes could mistake each other for
-    /// the whole cluster.
-    pub(crate) fn awaits_members(&self, besides: Option<&NodeId>) -> bool {
-        let compared = |process: &Process| process.outgoing.base.is_some();
-        let unheard = |peer: &Peer| {
-            let compared = peer.process.as_ref().is_some_and(compared);
-            peer.member && peer.alive && !compared && Some(&peer.node) != besides
-        };
-        // The wait is bounded, because a member may run without a store or be unreachable from this
-        // node only.
-        let waits = self.start.patience.is_some() && self.keys.context().is_empty();
-        waits && self.peers.values().any(unheard)
-    }
-
-    /// Stops waiting for members that we have not heard from, once the deadline has passed.
-    pub(crate) fn lose_patience(&mut self, now: Time) {
-        let patience = &mut self.start.patience;
-        if patience.take_if(|until| *until <= now).is_some() {
-            self.give_up_waiting_for_peers();
-        }
     }
 
     /// Marks an empty replica, or one restored from disk, as caught up if no live member is left to
@@ -105,7 +111,11 @@ impl Replica {
         }
         let compared = |of: &Process| !of.is_reader() && of.outgoing.base.is_some();
         let nothing = self.keys.context().is_empty() && self.peers.processes().any(compared);
-        if nothing && !self.awaits_members(None) {
+        if nothing
+            && !self
+                .start
+                .awaits_members(None, self.keys.context(), &self.peers)
+        {
             self.be_caught_up();
         }
     }

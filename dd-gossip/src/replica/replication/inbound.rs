@@ -4,17 +4,37 @@ use bytes::Bytes;
 use crdt_core::{Context, ReplicaId, holds};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Mark;
+use crate::replica::replication::outbound::frame_sizes;
 use crate::replica::replication::validation::never_made;
+use crate::replica::topology::read_replicas::Role;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Ask, Body, Frame, FrameError, SyncKind};
 
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::inbound";
+
+impl Process {
+    /// Starts or cancels a sync to the peer, as requested by `ask`.
+    fn handle_sync_request(&mut self, ask: Ask, snapshot: Snapshot, config: &Config, role: Role) {
+        let (chunk, is_reader) = (frame_sizes(config).chunk, role.is_reader());
+
+        match ask {
+            // A source never accepts events from its read replica.
+            Ask::Everything if !is_reader => self.begin_sync(snapshot, chunk),
+            Ask::Stop => {
+                self.outgoing.sync = None;
+                self.push.unacknowledged.clear();
+            }
+            _ => {}
+        }
+    }
+}
 
 impl Replica {
     /// Handles a new connection to `node`.
@@ -30,8 +50,8 @@ impl Replica {
 
     /// Handles the loss of the connection to `node`.
     pub fn handle_disconnected(&mut self, now: Time, node: &NodeId) {
-        self.count_cut(node);
-        self.note_known_own(node);
+        self.counts.count_aborted_sync(node, &self.peers);
+        self.scrub.record_shared(node, &self.config, &self.peers);
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
@@ -55,15 +75,16 @@ impl Replica {
             self.peers.remove(node);
         }
         if was_up {
-            self.note_presence(must_answer);
-            self.choose_sources_soon(now);
-            self.ask_holders_again();
+            self.peers.advance_membership_epoch(u64::from(must_answer));
+            self.regions.choose_sources_soon(now);
+            self.quorum
+                .update_all_holders(&self.config, &self.disk, &mut self.peers);
             self.emit(Event::PeerDown(node.clone()));
         }
-        let teacher = self.scrub.teacher.as_ref();
+        let teacher = self.scrub.resync_source();
         let was_teacher = teacher.is_some_and(|(teacher, _)| teacher == node);
         if (was_asked || was_teacher) && !self.is_caught_up() {
-            self.ask_deferred();
+            self.peers.resume_deferred_requests();
         }
     }
 
@@ -87,16 +108,18 @@ impl Replica {
             received.of(&decoded).count(frame.len());
             self.accept(now, node, decoded)
         });
-        self.publish_unsettled();
+        self.syncing
+            .publish(&self.config, self.keys.context(), &mut self.peers);
         match &result {
             Ok(()) => {
                 self.settle_owned(now);
                 self.counts.received = received;
-                if self.note_arrivals() {
+                if self.quorum.recheck_incomplete(self.keys.context()) {
                     self.recover(now);
                 }
-                self.note_holder(node);
-                self.answer_awaited();
+                self.quorum
+                    .update_holder(node, &self.config, &self.disk, &mut self.peers);
+                self.peers.answer_confirm_requests(self.keys.context());
                 self.counts.frames_received += 1;
                 self.counts.bytes_received += frame.len() as u64;
             }
@@ -140,16 +163,19 @@ impl Replica {
         let (is_reader, reads_here) = (process.is_reader(), self.is_reader());
         if let Body::Features(features, state) = body {
             if is_bound {
-                self.note_features(node, features);
-                self.note_unsettled(node, state.unsettled);
-                self.note_clock_state(node, state.clock);
+                self.peers.record_features(node, features, self.role);
+                self.syncing
+                    .handle_peer_report(node, state.unsettled, &mut self.peers);
+                self.peers
+                    .process_mut(node)?
+                    .handle_clock_state(state.clock, self.role);
             }
             return Ok(());
         }
-        if self.is_stranger(node) {
+        if self.role.ignores(node, &self.peers) {
             return Ok(());
         }
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         match body {
             // The sender used to be our source, but we have switched to another one.
             Body::Data(_) if is_reader && reads_here => {}
@@ -176,9 +202,9 @@ impl Replica {
                 if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {
                     process.set_equal(&context);
                     process.catch_up.asked = None;
-                    self.settle_events(node, &context);
+                    self.syncing.settle_reported(node, &context, &self.peers);
                     self.note_caught_up(node);
-                    self.schedule_forgetting(now);
+                    self.tombstone_gc.schedule(now, &self.keys);
                 }
             }
             Body::Want { ask, context } => self.want(now, node, ask, context)?,
@@ -188,8 +214,11 @@ impl Replica {
                     return Err(FrameError::Untrue("it acknowledges what was not sent"));
                 }
                 process.acknowledge(sync);
-                self.hurry_push(node);
-                self.schedule_forgetting(now);
+                // A waiting writer does not have to wait for the push interval as well.
+                if self.quorum.has_writers() {
+                    process.hurry_push();
+                }
+                self.tombstone_gc.schedule(now, &self.keys);
             }
             Body::Query { number, hash } => {
                 process.due.add(Due::Answer { number, hash });
@@ -206,12 +235,14 @@ impl Replica {
             } => {
                 self.answered(now, node, number, answer, votes)?;
                 if votes {
-                    self.note_voter(node);
+                    self.quorum.record_voter(node, &self.peers);
                 }
             }
             Body::SealAsk { number, last } => self.seal_asked(node, number, &last)?,
             Body::SealAnswer { number, digests } => {
-                self.seal_answered(now, node, number, digests)?;
+                if self.sealing.handle_response(node, number, digests)? {
+                    self.weigh_seals(now);
+                }
             }
             Body::Differs { sync, number, bits } => {
                 let asked = process.outgoing.sync.as_mut().filter(|s| s.id() == sync);
@@ -223,8 +254,8 @@ impl Replica {
                 let context = context.restrict([self.config.replica]);
                 // If the peer has sealed this replica, we also learn that from its context.
                 if !context.is_sealed(self.config.replica) {
-                    self.check_context(&context)?;
-                    self.process(node)?.kept.union(&context);
+                    self.validator().check_context(&context)?;
+                    self.peers.process_mut(node)?.kept.union(&context);
                 }
             }
         }
@@ -245,7 +276,7 @@ impl Replica {
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
         let is_caught_up = self.is_caught_up();
-        let announces_clock = self.offset_to_announce().is_some();
+        let announces_clock = self.cluster_clock.offset_to_announce(self.role).is_some();
         let Some(peer) = self.peers.get_mut(node) else {
             return Err(FrameError::NotConnected);
         };
@@ -265,10 +296,7 @@ impl Replica {
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
         process.is_far = peer.is_far;
-        process.outgoing.unsettled = self.syncing.published.clone();
-        process
-            .due
-            .add_if(!self.syncing.published.is_empty(), Due::Features);
+        self.syncing.announce_to(&mut process);
         // Once we have caught up, fetching events from other regions is left to the gateway.
         let compares =
             !peer.is_far || !is_caught_up || !holds!("only-gateway-queries-remote-region");
@@ -288,13 +316,18 @@ impl Replica {
         if compares {
             self.peers.mark(Mark::Relayed, node, true);
         }
-        self.note_presence(must_answer);
+        self.peers.advance_membership_epoch(u64::from(must_answer));
         // Suspend counter inheritance until the new peer has advertised support for it.
-        self.start.inherits = None;
+        self.inheritance.suspend();
         if is_far && self.quorum.has_writers() {
-            self.ask_whether_it_has_all(node);
+            self.quorum.request_confirmation(
+                node,
+                &self.config,
+                self.keys.context(),
+                &mut self.peers,
+            );
         }
-        self.choose_sources_soon(now);
+        self.regions.choose_sources_soon(now);
         self.emit(Event::PeerUp(node.clone()));
         Ok(())
     }
@@ -313,7 +346,7 @@ impl Replica {
         let takes = self.may_take_from(node);
         let then = now.before(self.config.timing.retry);
         let (caught_up, reads_here) = (self.is_caught_up(), self.is_reader());
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         let is_reader = process.is_reader();
         if is_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
             return Ok(()); // The read replica would mistake our partial state as complete.
@@ -330,17 +363,21 @@ impl Replica {
             if is_reader {
                 return Ok(());
             }
-            self.settle_events(node, &context);
+            self.syncing.settle_reported(node, &context, &self.peers);
             self.compare_sums(node, fingerprint);
-            self.compare_with_source(now, node);
+            self.role
+                .compare_with_source(now, node, self.keys.context(), &self.peers);
             if reads_here && holds!("read-replica-needs-caught-up-source") {
                 // The source may match us only because it has just started and is empty too. Wait
                 // for its reply, which it sends only after catching up.
-                self.process(node)?.due.add_if(!caught_up, Due::Digest);
+                self.peers
+                    .process_mut(node)?
+                    .due
+                    .add_if(!caught_up, Due::Digest);
             } else {
                 self.note_caught_up(node);
             }
-            self.schedule_forgetting(now);
+            self.tombstone_gc.schedule(now, &self.keys);
         } else {
             process.due.add(Due::Context { asks: ask && takes });
             process.catch_up.deferred = !ask && !is_reader && takes;
@@ -360,17 +397,17 @@ impl Replica {
             tracing::warn!(target: LOG_TARGET, peer = %node, "a node of an older version asks for a part of what there is, which this version does not send. It goes on with a node of its own version, or when it is upgraded");
             return Ok(());
         }
-        if self.process(node)?.is_reader() {
+        if self.peers.process_mut(node)?.is_reader() {
             return self.reader_wants(now, node, ask, &context);
         }
         if self.is_sealed_by(node, &context) {
             return Ok(());
         }
-        self.check_context(&context)?;
+        self.validator().check_context(&context)?;
         self.keys.adopt_seals(&context);
         self.note_different(now);
         let snapshot = self.keys.freeze();
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         process.states(&context);
         process.comparison.digest = None;
         // The peer reports each seal only once. Check them all again, because we may have seen more
@@ -379,22 +416,27 @@ impl Replica {
         if self.is_sealed_by(node, &known) {
             return Ok(());
         }
-        self.compare_with_source(now, node);
-        self.answer_to(node, ask, snapshot)?;
-        let process = self.process(node)?;
+        self.role
+            .compare_with_source(now, node, self.keys.context(), &self.peers);
+        let process = self.peers.process_mut(node)?;
+        process.handle_sync_request(ask, snapshot, &self.config, self.role);
         // Reports are incremental, so compare with everything the peer is known to have.
         let known = process.known.whole();
         let lacking = !self.has_seen(&known);
-        if lacking && !self.may_take_from(node) && !self.fetches(node, &known) {
-            let is_gateway = self.is_gateway_for(node);
-            self.process(node)?.catch_up.deferred = is_gateway;
-            self.expect(now, node, known);
-            self.schedule_forgetting(now);
+        if lacking
+            && !self.may_take_from(node)
+            && !self.regions.should_fetch(node, &known, self.keys.context())
+        {
+            let is_gateway = self.regions.is_gateway_for(node);
+            self.peers.process_mut(node)?.catch_up.deferred = is_gateway;
+            self.regions
+                .expect_events(now, node, known, self.keys.context());
+            self.tombstone_gc.schedule(now, &self.keys);
             return Ok(());
         }
         let asks = self.may_ask(now, node);
         let then = now.before(self.config.timing.retry);
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         if lacking && !process.catch_up.is_under_way(then) {
             // Otherwise two replicas that are both catching up from a third would exchange contexts
             // endlessly.
@@ -404,23 +446,7 @@ impl Replica {
             process.due.add_if(answers, due);
             process.catch_up.deferred = !asks;
         }
-        self.schedule_forgetting(now);
-        Ok(())
-    }
-
-    /// Starts or cancels a sync to `node`, as requested by `ask`.
-    fn answer_to(&mut self, node: &NodeId, ask: Ask, snapshot: Snapshot) -> Result<(), FrameError> {
-        let (chunk, is_reader) = (self.sizes().chunk, self.is_reader());
-        let process = self.process(node)?;
-        match ask {
-            // A source never accepts events from its read replica.
-            Ask::Everything if !is_reader => process.begin_sync(snapshot, chunk),
-            Ask::Stop => {
-                process.outgoing.sync = None;
-                process.push.unacknowledged.clear();
-            }
-            _ => {}
-        }
+        self.tombstone_gc.schedule(now, &self.keys);
         Ok(())
     }
 }

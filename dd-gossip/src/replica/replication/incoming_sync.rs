@@ -3,10 +3,12 @@
 use crdt_core::{Context, Dot, holds};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::replica::peer::Peer;
 use crate::replica::peer::due::Due;
-use crate::replica::peers::Mark;
-use crate::replica::{Damage, Replica};
+use crate::replica::peers::{Mark, Peers};
+use crate::replica::{Counts, Damage, Replica};
+use crate::rng::Rng;
 use crate::sync::receiver::{End, Held, IncomingSync, Step};
 use crate::time::Time;
 use crate::wire::frame::{Data, FrameError, SyncKind};
@@ -22,17 +24,119 @@ pub(crate) const FEW_EVENTS: u64 = 256;
 /// discarded, so a link that keeps breaking would otherwise never deliver anything.
 const MAX_ATOMIC_ATTEMPTS: u8 = 3;
 
+impl Peers {
+    /// Removes and returns the buffered pushes that depend only on each other. Such cycles arise
+    /// when two nodes write and their frames reach a third late: each push depends on part of a
+    /// push from the other node.
+    fn take_entangled_pushes(&mut self, nodes: &[NodeId], here: &Context) -> Vec<(NodeId, Held)> {
+        let incoming = |node: &NodeId| {
+            let process = self.process(node);
+            process.map(|process| &process.catch_up.incoming)
+        };
+        let held = |node| Some((node, incoming(node)?.held().count()));
+        let all = nodes.iter().filter_map(held);
+        let mut pushes: Vec<(&NodeId, usize)> = all.filter(|(_, held)| *held > 0).collect();
+        loop {
+            if pushes.len() < 2 || !holds!("dependent-pushes-apply-together") {
+                return Vec::new();
+            }
+            let mut merged = here.clone();
+            for held in pushes.iter().filter_map(|(node, most)| {
+                let held = incoming(node)?.held();
+                Some(held.take(*most))
+            }) {
+                held.for_each(|held| merged.union(&held.brings()));
+            }
+            let is_due = |held: &&Held| held.needs_only(&merged) && !held.context.contradicts(here);
+            let due = pushes.iter().map(|(node, most)| {
+                let held = incoming(node).into_iter().flat_map(IncomingSync::held);
+                (*node, held.take(*most).take_while(is_due).count())
+            });
+            let due: Vec<(&NodeId, usize)> = due.filter(|(_, held)| *held > 0).collect();
+            if due == pushes {
+                break;
+            }
+            pushes = due;
+        }
+        let pushes = pushes.into_iter();
+        let pushes: Vec<(NodeId, usize)> = pushes.map(|(node, n)| (node.clone(), n)).collect();
+        let mut taken = Vec::new();
+        for (node, held) in pushes {
+            if let Ok(process) = self.process_mut(&node) {
+                let held = (0..held).filter_map(|_| process.catch_up.incoming.take_due());
+                taken.extend(held.map(|held| (node.clone(), held)));
+            }
+        }
+        taken
+    }
+
+    /// Removes and returns the next buffered push from `node`, if its dependencies are met.
+    fn take_ready_push(&mut self, node: &NodeId, here: &Context) -> Option<Held> {
+        let incoming = &self.process(node)?.catch_up.incoming;
+        if !incoming.is_due(here) {
+            return None;
+        }
+        self.process_mut(node).ok()?.catch_up.incoming.take_due()
+    }
+
+    /// Returns true if the units of the open sync from `node` should stay queued.
+    fn awaits_end_of_sync(&self, node: &NodeId) -> bool {
+        self.get(node).is_some_and(|peer| {
+            let process = peer.process.as_ref();
+            peer.sync_attempts <= MAX_ATOMIC_ATTEMPTS
+                && process.is_some_and(|process| process.catch_up.incoming.may_be_short())
+        })
+    }
+
+    /// Schedules digests to a few random peers that may be missing the events that `from` sent us.
+    fn schedule_relays(&mut self, now: Time, from: &NodeId, config: &Config, rng: &mut Rng) {
+        let at = now + config.timing.relay;
+        let relayed = self.marked(Mark::Relayed);
+        let asked = relayed.len() - usize::from(relayed.contains(from));
+        let more = MAX_RELAYED.saturating_sub(asked);
+        if more > 0 {
+            let is_asked = |node: &NodeId| node == from || relayed.contains(node);
+            let runs = |peer: &&Peer| peer.process.as_ref().is_some_and(|of| !of.is_reader());
+            let others = self.values().filter(runs);
+            let others = others.filter(|peer| !peer.is_far && !is_asked(&peer.node));
+            let mut others: Vec<NodeId> = others.map(|peer| peer.node.clone()).collect();
+            for _ in 0..more.min(others.len()) {
+                let node = others.swap_remove(rng.below(others.len()));
+                if let Ok(process) = self.process_mut(&node) {
+                    process.push.relay_at = Some(at);
+                }
+                self.mark(Mark::Relayed, &node, true);
+            }
+        }
+    }
+}
+
+impl Counts {
+    fn count_events(&mut self, events: &[Dot], context: &Context) {
+        let known = events.iter().filter(|dot| context.contains(**dot));
+        self.events_known += known.count() as u64;
+        self.events_received += events.len() as u64;
+    }
+
+    /// Counts the sync in progress from `node`, if any, as aborted.
+    pub(crate) fn count_aborted_sync(&mut self, node: &NodeId, peers: &Peers) {
+        let process = peers.process(node);
+        self.cut(process.and_then(|process| process.catch_up.incoming.under_way()));
+    }
+}
+
 impl Replica {
     pub(crate) fn data(&mut self, now: Time, node: &NodeId, data: &Data) -> Result<(), FrameError> {
         let (limits, hashes) = (self.accepted, self.keys.hashes());
         let bytes = self
-            .process(node)?
+            .peers
+            .process_mut(node)?
             .catch_up
             .incoming
             .bytes_completed_by(data);
         let _shown = self.keys.show_for(bytes);
         let here = self.keys.context().clone();
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         let (from, incoming) = ((process.replica, &here), &mut process.catch_up.incoming);
         let step = incoming.handle(now, data, from, &limits, &hashes)?;
         drop(here);
@@ -49,7 +153,7 @@ impl Replica {
                 self.ask_anew(now, node)?;
             }
             Step::Begin(floor) => {
-                self.check_floor(&floor)?;
+                self.validator().check_floor(&floor)?;
                 self.keys.take_over(&Context::new(), &floor);
             }
             Step::Apply(unit) => {
@@ -60,8 +164,8 @@ impl Replica {
                 if sealed.is_some_and(|seen| self.is_sealed_by(node, seen)) {
                     return Ok(());
                 }
-                let events = self.check_unit(&unit)?;
-                let process = self.process(node)?;
+                let events = self.validator().check_unit(&unit)?;
+                let process = self.peers.process_mut(node)?;
                 process.catch_up.asked = process.catch_up.asked.map(|_| now);
                 process.catch_up.brought += events.len() as u64;
                 process.known.extend_sorted(&events);
@@ -75,11 +179,11 @@ impl Replica {
                 if self.is_sealed_by(node, &context) {
                     return Ok(());
                 }
-                self.check_context(&context)?;
+                self.validator().check_context(&context)?;
                 let view = self.keys.freeze();
                 // The comparison may scan many events, so let readers use a stale view.
                 let _shown = self.keys.show();
-                let process = self.process(node)?;
+                let process = self.peers.process_mut(node)?;
                 let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
                 if let Some((number, bits)) = answer {
                     process.due.add(Due::Differs { sync, number, bits });
@@ -89,7 +193,7 @@ impl Replica {
             Step::End(end) => self.take_over(now, node, end)?,
             Step::Held => {
                 self.peers.mark(Mark::Held, node, true);
-                let process = self.process(node)?;
+                let process = self.peers.process_mut(node)?;
                 process.push.heard = Some(now);
                 let held = process.catch_up.incoming.newest_held();
                 let context = held.map(|held| held.context.clone()).unwrap_or_default();
@@ -97,47 +201,42 @@ impl Replica {
                     self.abandon_incoming(node);
                     return Ok(());
                 }
-                self.check_newest_push(node)?;
+                let process = self.peers.process(node);
+                if let Some(push) =
+                    process.and_then(|process| process.catch_up.incoming.newest_held())
+                {
+                    self.validator().check_push(push)?;
+                }
                 if !context.seals().is_empty() {
                     self.keys.adopt_seals(&context);
                 }
             }
         }
-        if !self.awaits_end_of_sync(node) {
+        if !self.peers.awaits_end_of_sync(node) {
             self.apply_deferred(now, node)?;
         }
         self.apply_due_pushes(now)
     }
 
-    /// Returns true if the units of the open sync from `node` should stay queued.
-    fn awaits_end_of_sync(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|peer| {
-            let process = peer.process.as_ref();
-            peer.sync_attempts <= MAX_ATOMIC_ATTEMPTS
-                && process.is_some_and(|process| process.catch_up.incoming.may_be_short())
-        })
-    }
-
     /// Applies the queued units of a sync from `node` in one step.
     fn apply_deferred(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
-        let units = self.process(node)?.catch_up.incoming.take_deferred();
+        let units = self
+            .peers
+            .process_mut(node)?
+            .catch_up
+            .incoming
+            .take_deferred();
         // One large unit would otherwise show readers the state between two units.
         let _shown = (units.len() > 1).then(|| self.keys.show());
         for (unit, events) in &units {
-            self.syncing.unsettled.add(events, self.keys.context());
-            self.count_events(events);
+            self.syncing.add(events, self.keys.context());
+            self.counts.count_events(events, self.keys.context());
             self.keys.apply(unit, events);
         }
         if units.iter().any(|(_, events)| !events.is_empty()) {
             self.note_news(now, node);
         }
         Ok(())
-    }
-
-    /// Returns `true` if a peer's `context` contradicts one of our seals. That peer will be reset,
-    /// and we must not accept its data.
-    fn contradicts(&self, context: &Context) -> bool {
-        context.contradicts(self.keys.context())
     }
 
     /// Finishes an incoming sync or reconciliation by adopting the peer's context.
@@ -147,16 +246,17 @@ impl Replica {
             self.abandon_incoming(node);
             return Ok(());
         }
-        self.check_end(context, floor)?;
+        self.validator().check_end(context, floor)?;
         if let Some(process) = self.peers.process(node) {
             let theirs = &process.catch_up.incoming.unsettled;
-            self.syncing.unsettled.inherit(theirs, self.keys.context());
+            self.syncing.inherit(theirs, self.keys.context());
         }
         self.apply_deferred(now, node)?;
         if let Some(comparison) = end.comparison {
-            let events = self.check_comparison(&comparison, context)?;
-            // A read replica adopts its source's state regardless of its own.
-            if self.contradicts(context) && !self.is_reader() {
+            let events = self.validator().check_comparison(&comparison, context)?;
+            // A peer that contradicts one of our seals will be reset, so we must not accept its
+            // data. A read replica adopts its source's state regardless of its own.
+            if context.contradicts(self.keys.context()) && !self.is_reader() {
                 return self.ask_anew(now, node);
             }
             // A read replica may have seen a removal that the cluster has lost. It then lacks the
@@ -169,12 +269,12 @@ impl Replica {
                 self.stop_replicating(Damage::Ahead);
                 return Ok(());
             }
-            self.count_events(&events);
+            self.counts.count_events(&events, self.keys.context());
             self.keys.commit(&comparison, context, floor);
             self.counts.comparisons_received += 1;
-            self.process(node)?.catch_up.brought += events.len() as u64;
+            self.peers.process_mut(node)?.catch_up.brought += events.len() as u64;
         } else {
-            if !self.keys.may_take_over_seals(context) || self.contradicts(context) {
+            if !self.keys.may_take_over_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync
                 // started.
                 return self.ask_anew(now, node);
@@ -182,18 +282,19 @@ impl Replica {
             self.keys.take_over(context, floor);
             self.counts.exchanges_received += 1;
         }
-        self.settle_events(node, context);
+        self.syncing.settle_reported(node, context, &self.peers);
         if let Some(peer) = self.peers.get_mut(node) {
             peer.sync_attempts = 0;
         }
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         process.states(context);
         process.due.add(Due::Ack(end.sync));
         process.catch_up.asked = None;
         process.catch_up.deferred = false;
-        self.compare_with_source(now, node);
+        self.role
+            .compare_with_source(now, node, self.keys.context(), &self.peers);
         self.note_caught_up(node);
-        self.ask_deferred();
+        self.peers.resume_deferred_requests();
         self.begin_pushes(now, node, context);
         self.note_news(now, node);
         Ok(())
@@ -204,7 +305,7 @@ impl Replica {
     /// many nodes write.
     fn begin_pushes(&mut self, now: Time, node: &NodeId, context: &Context) {
         let here = self.keys.context().clone();
-        let Ok(process) = self.process(node) else {
+        let Ok(process) = self.peers.process_mut(node) else {
             return;
         };
         let outgoing = &mut process.outgoing;
@@ -221,8 +322,8 @@ impl Replica {
         let mut progress = true;
         while std::mem::take(&mut progress) {
             for node in &nodes {
-                while let Some(held) = self.due_push(node) {
-                    if self.contradicts(&held.context) {
+                while let Some(held) = self.peers.take_ready_push(node, self.keys.context()) {
+                    if held.context.contradicts(self.keys.context()) {
                         self.ask_anew(now, node)?;
                         break;
                     }
@@ -231,7 +332,9 @@ impl Replica {
                 }
             }
             if !progress && nodes.len() > 1 {
-                let pushes = self.take_entangled_pushes(&nodes);
+                let pushes = self
+                    .peers
+                    .take_entangled_pushes(&nodes, self.keys.context());
                 progress = !pushes.is_empty();
                 if progress {
                     self.apply_pushes(now, &pushes)?;
@@ -257,23 +360,19 @@ impl Replica {
         };
         // A push's context may cover events of the other pushes, so apply all events first.
         for (node, held) in pushes {
-            self.syncing
-                .unsettled
-                .inherit(&held.unsettled, self.keys.context());
+            self.syncing.inherit(&held.unsettled, self.keys.context());
             for unit in &held.units {
                 let events = unit.events();
-                self.note_brought(node, &events);
-                self.count_events(&events);
+                self.regions.record_forwarded(node, &events);
+                self.counts.count_events(&events, self.keys.context());
                 self.keys.apply(unit, &events);
             }
         }
         for (node, held) in pushes {
             self.keys.take_over(&held.context, &held.floor);
-            self.syncing
-                .unsettled
-                .settle(&held.context, &held.unsettled);
+            self.syncing.settle(&held.context, &held.unsettled);
             self.counts.flushes_received += 1;
-            let process = self.process(node)?;
+            let process = self.peers.process_mut(node)?;
             process.states(&held.context);
             process.due.add(Due::Ack(held.sync));
             self.begin_pushes(now, node, &held.context);
@@ -282,100 +381,21 @@ impl Replica {
         Ok(())
     }
 
-    /// Removes and returns the buffered pushes that depend only on each other. Such cycles arise
-    /// when two nodes write and their frames reach a third late: each push depends on part of a
-    /// push from the other node.
-    fn take_entangled_pushes(&mut self, nodes: &[NodeId]) -> Vec<(NodeId, Held)> {
-        let incoming = |node: &NodeId| {
-            let process = self.peers.process(node);
-            process.map(|process| &process.catch_up.incoming)
-        };
-        let held = |node| Some((node, incoming(node)?.held().count()));
-        let all = nodes.iter().filter_map(held);
-        let mut pushes: Vec<(&NodeId, usize)> = all.filter(|(_, held)| *held > 0).collect();
-        loop {
-            if pushes.len() < 2 || !holds!("dependent-pushes-apply-together") {
-                return Vec::new();
-            }
-            let mut here = self.keys.context().clone();
-            for held in pushes.iter().filter_map(|(node, most)| {
-                let held = incoming(node)?.held();
-                Some(held.take(*most))
-            }) {
-                held.for_each(|held| here.union(&held.brings()));
-            }
-            let is_due = |held: &&Held| held.needs_only(&here) && !self.contradicts(&held.context);
-            let due = pushes.iter().map(|(node, most)| {
-                let held = incoming(node).into_iter().flat_map(IncomingSync::held);
-                (*node, held.take(*most).take_while(is_due).count())
-            });
-            let due: Vec<(&NodeId, usize)> = due.filter(|(_, held)| *held > 0).collect();
-            if due == pushes {
-                break;
-            }
-            pushes = due;
-        }
-        let pushes = pushes.into_iter();
-        let pushes: Vec<(NodeId, usize)> = pushes.map(|(node, n)| (node.clone(), n)).collect();
-        let mut taken = Vec::new();
-        for (node, held) in pushes {
-            if let Ok(process) = self.process(&node) {
-                let held = (0..held).filter_map(|_| process.catch_up.incoming.take_due());
-                taken.extend(held.map(|held| (node.clone(), held)));
-            }
-        }
-        taken
-    }
-
-    fn count_events(&mut self, events: &[Dot]) {
-        let context = self.keys.context();
-        let known = events.iter().filter(|dot| context.contains(**dot));
-        self.counts.events_known += known.count() as u64;
-        self.counts.events_received += events.len() as u64;
-    }
-
-    /// Counts the sync in progress from `node`, if any, as aborted.
-    pub(crate) fn count_cut(&mut self, node: &NodeId) {
-        let process = self.peers.process(node);
-        self.counts
-            .cut(process.and_then(|process| process.catch_up.incoming.under_way()));
-    }
-
     /// Discards the buffered pushes and incomplete syncs of a peer whose frame was rejected.
     /// Otherwise frames from other peers could still cause them to be applied.
     pub(crate) fn abandon_incoming(&mut self, node: &NodeId) {
-        self.count_cut(node);
-        if let Ok(process) = self.process(node) {
+        self.counts.count_aborted_sync(node, &self.peers);
+        if let Ok(process) = self.peers.process_mut(node) {
             process.catch_up.incoming.give_up();
         }
-    }
-
-    fn check_newest_push(&self, node: &NodeId) -> Result<(), FrameError> {
-        let process = self.peers.process(node);
-        let Some(held) = process.and_then(|process| process.catch_up.incoming.newest_held()) else {
-            return Ok(());
-        };
-        self.check_end(&held.context, &held.floor)?;
-        for unit in &held.units {
-            self.check_unit(unit)?;
-        }
-        Ok(())
-    }
-
-    fn due_push(&mut self, node: &NodeId) -> Option<Held> {
-        let incoming = &self.peers.process(node)?.catch_up.incoming;
-        if !incoming.is_due(self.keys.context()) {
-            return None;
-        }
-        self.process(node).ok()?.catch_up.incoming.take_due()
     }
 
     /// Abandons the transfer in progress from `node` and requests all missing events again. The
     /// request is deferred if we may not send it yet.
     pub(crate) fn ask_anew(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
-        self.count_cut(node);
+        self.counts.count_aborted_sync(node, &self.peers);
         let ask = self.may_ask(now, node);
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         process.catch_up.incoming.give_up();
         process.due.add(Due::Context { asks: ask });
         process.catch_up.deferred = !ask;
@@ -386,26 +406,11 @@ impl Replica {
     /// that may be missing them, which then do the same.
     fn note_news(&mut self, now: Time, from: &NodeId) {
         self.feed(now);
-        self.bring_on(now, from);
-        let at = now + self.config.timing.relay;
-        let relayed = self.peers.marked(Mark::Relayed);
-        let asked = relayed.len() - usize::from(relayed.contains(from));
-        let more = MAX_RELAYED.saturating_sub(asked);
-        if more > 0 {
-            let is_asked = |node: &NodeId| node == from || relayed.contains(node);
-            let runs = |peer: &&Peer| peer.process.as_ref().is_some_and(|of| !of.is_reader());
-            let others = self.peers.values().filter(runs);
-            let others = others.filter(|peer| !peer.is_far && !is_asked(&peer.node));
-            let mut others: Vec<NodeId> = others.map(|peer| peer.node.clone()).collect();
-            for _ in 0..more.min(others.len()) {
-                let node = others.swap_remove(self.rng.below(others.len()));
-                if let Ok(process) = self.process(&node) {
-                    process.push.relay_at = Some(at);
-                }
-                self.peers.mark(Mark::Relayed, &node, true);
-            }
-        }
+        self.regions
+            .schedule_forwarding(now, from, &self.config, &mut self.peers);
+        self.peers
+            .schedule_relays(now, from, &self.config, &mut self.rng);
         self.note_different(now);
-        self.schedule_forgetting(now);
+        self.tombstone_gc.schedule(now, &self.keys);
     }
 }

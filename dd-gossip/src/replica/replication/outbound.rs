@@ -4,20 +4,120 @@ use bytes::Bytes;
 use crdt_core::Context;
 
 use crate::NodeId;
-use crate::config::{MAX_CHUNK, MAX_PART, MIN_CHUNK};
-use crate::replica::Replica;
+use crate::config::{Config, MAX_CHUNK, MAX_PART, MIN_CHUNK};
+use crate::keyspace::key_space::KeySpace;
 use crate::replica::peer::Process;
 use crate::replica::peer::comparison::{ConfirmQuestion, ContextQuestion};
 use crate::replica::peer::due::Due;
+use crate::replica::quorum::Quorum;
+use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;
 use crate::time::Time;
 use crate::wire::context_chunks;
 use crate::wire::frame::{Answer, Ask, Body, Data, Ends, Frame, MAX_CONTEXT, SyncKind};
-use crate::wire::node_state::NodeState;
+use crate::wire::node_state::{ClockState, NodeState};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
 const FEW: usize = 8;
+
+impl Process {
+    /// Builds the response to context query `number`. `asked` is the hash of the requester's
+    /// context.
+    fn answer_frame(
+        &mut self,
+        number: u64,
+        asked: u128,
+        keys: &mut KeySpace,
+        quorum: &Quorum,
+    ) -> Body {
+        let (votes, hashes) = (quorum.votes(), keys.hashes());
+        let (hash, context) = (keys.context_hash(), keys.context().clone());
+
+        let short = self.reply((number, asked), (&context, hash), &hashes);
+        let answer = short.unwrap_or_else(|| {
+            if asked == hash {
+                Answer::Equal
+            } else if context.truncated(MAX_CONTEXT) == context {
+                Answer::Context(context)
+            } else {
+                Answer::TooLong
+            }
+        });
+        Body::Answer {
+            number,
+            votes,
+            answer,
+        }
+    }
+
+    /// Builds a query for the peer's context. Repeats the previous query if it is unanswered.
+    fn query_frame(&mut self, now: Time, keys: &mut KeySpace, quorum: &Quorum) -> Body {
+        let covers = quorum.last();
+        let (hash, context) = (keys.context_hash(), keys.context().clone());
+        let comparison = &mut self.comparison;
+        let former = comparison.question.take();
+        let question = match former.filter(|asked| !asked.answered) {
+            Some(asked) => ContextQuestion { at: now, ..asked },
+            None => {
+                comparison.questions += 1;
+                ContextQuestion {
+                    number: comparison.questions,
+                    covers,
+                    context,
+                    hash,
+                    at: now,
+                    answered: false,
+                }
+            }
+        };
+        let (number, hash) = (question.number, question.hash);
+        comparison.question = Some(question);
+        Body::Query { number, hash }
+    }
+
+    /// Builds the next part of our context report. If `asks` is set, the last part also requests
+    /// the events we are missing.
+    fn context_frame(&mut self, now: Time, asks: bool, config: &Config, context: &Context) -> Body {
+        let own = config.replica;
+        let comparison = &mut self.comparison;
+        if comparison.untold.is_empty() {
+            comparison.untold = context_chunks::parts(context, &comparison.told);
+        }
+        let mut part = comparison.untold.pop_front().unwrap_or_default();
+        // Always include our own entry: the peer relies on knowing every event we have created so
+        // far.
+        part.set(own, context.get(own).cloned().unwrap_or_default());
+        comparison.told.union(&part);
+        let is_last = comparison.untold.is_empty();
+        if is_last && asks {
+            self.catch_up.asked = Some(now);
+            self.catch_up.deferred = false;
+        }
+        self.due.add_if(!is_last, Due::Context { asks });
+        Body::Want {
+            ask: match is_last && asks {
+                true => Ask::Everything,
+                false => Ask::Nothing,
+            },
+            context: part,
+        }
+    }
+
+    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
+    /// finish.
+    fn rebase_sync(&mut self, now: Time, config: &Config, keys: &KeySpace, counts: &mut Counts) {
+        let interval = config.timing.flush;
+
+        let has = |news: &Context| self.known.has_all(news);
+        if let Some(sync) = &mut self.outgoing.sync
+            && sync.is_outdated(now, interval, keys.context(), has)
+        {
+            let renewed = sync.renew(keys.freeze());
+            counts.exchanges_renewed += u64::from(renewed);
+        }
+    }
+}
 
 impl Replica {
     /// Builds the next frame for `node`, or returns `None` if there is nothing to send.
@@ -61,11 +161,13 @@ impl Replica {
     }
 
     fn next_due_frame(&mut self, now: Time, node: &NodeId) -> Option<Body> {
-        if self.is_stranger(node) {
-            return self.next_for_stranger(node);
+        if self.role.ignores(node, &self.peers) {
+            return self
+                .role
+                .frame_for_ignored_peer(node, &mut self.peers, &self.regions);
         }
         loop {
-            self.announce_settled(node);
+            self.syncing.announce_settled(node, &mut self.peers);
             let due = self.take_due(node)?;
             if let Some(frame) = self.due_frame(now, node, due) {
                 return Some(frame);
@@ -77,7 +179,7 @@ impl Replica {
     fn take_due(&mut self, node: &NodeId) -> Option<Due> {
         let context = self.keys.context();
         let many = context.origins().max(self.peers.len()) > FEW;
-        let has_many = self.is_reader() || self.has_region() || many;
+        let has_many = self.is_reader() || self.regions.has_region() || many;
         let process = self.peers.get_mut(node)?.process.as_mut()?;
         let first = process.due.first();
         let tells = has_many || first.is_some() && !context.seals().is_empty();
@@ -102,162 +204,111 @@ impl Replica {
         Some(match due {
             Due::Ack(sync) => Body::Ack(sync),
             Due::Features => {
-                let unsettled = self.peers.process(node)?.outgoing.unsettled.clone();
-                let clock = self.take_clock_state(node);
-                Body::Features(self.features_for(node), NodeState { unsettled, clock })
+                let process = self.peers.process_mut(node).ok()?;
+                let unsettled = process.outgoing.unsettled.clone();
+                let clock = ClockState {
+                    wants_reading: process.clock.take_request(),
+                    confirmed_offset: self.cluster_clock.offset_to_announce(self.role),
+                };
+                Body::Features(
+                    self.role.features_for(node, &self.peers, &self.regions),
+                    NodeState { unsettled, clock },
+                )
             }
-            Due::Clock => match self.stated_wall(now, node) {
+            Due::Clock => match self.cluster_clock.reading_for(now, node, &self.peers) {
                 0 => return None,
                 wall => Body::Clock(wall),
             },
             Due::Kept => {
                 // A peer only needs to know about its own events.
-                let replica = self.process(node).ok()?.replica;
+                let replica = self.peers.process_mut(node).ok()?.replica;
                 let context = self.disk.events_of(replica)?;
                 Body::Kept(context)
             }
             Due::Same(hash) => Body::Same(hash),
-            Due::Context { asks } => self.next_part_of_context(now, node, asks)?,
+            Due::Context { asks } => self.peers.process_mut(node).ok()?.context_frame(
+                now,
+                asks,
+                &self.config,
+                self.keys.context(),
+            ),
             Due::Has(number) => Body::Answer {
                 number,
                 votes,
                 answer: Answer::Has,
             },
-            Due::Answer { number, hash } => self.answer(node, number, hash)?,
+            Due::Answer { number, hash } => self.peers.process_mut(node).ok()?.answer_frame(
+                number,
+                hash,
+                &mut self.keys,
+                &self.quorum,
+            ),
             Due::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
             Due::SealAnswer { number, digests } => Body::SealAnswer { number, digests },
             Due::SealAsk(number) => Body::SealAsk {
                 number,
-                last: self.seals_asked(number)?,
+                last: self.sealing.requested_incarnations(number)?,
             },
             Due::Confirm { number, newest } => {
-                self.process(node).ok()?.comparison.confirm = Some(ConfirmQuestion {
+                self.peers.process_mut(node).ok()?.comparison.confirm = Some(ConfirmQuestion {
                     number,
                     newest,
                     at: now,
                 });
                 Body::Confirm { number, newest }
             }
-            Due::Query => self.query(now, node)?,
+            Due::Query => {
+                self.peers
+                    .process_mut(node)
+                    .ok()?
+                    .query_frame(now, &mut self.keys, &self.quorum)
+            }
             Due::Digest => {
                 let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
-                self.process(node).ok()?.comparison.digest = Some((hash, context));
+                self.peers.process_mut(node).ok()?.comparison.digest = Some((hash, context));
                 Body::Digest {
                     hash,
                     fingerprint: self.keys.fingerprint() as u64,
-                    wall: self.stated_wall(now, node),
+                    wall: self.cluster_clock.reading_for(now, node, &self.peers),
                 }
             }
         })
-    }
-
-    /// Builds the response to context query `number`. `asked` is the hash of the requester's
-    /// context.
-    fn answer(&mut self, node: &NodeId, number: u64, asked: u128) -> Option<Body> {
-        let (votes, hashes) = (self.votes(), self.keys.hashes());
-        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
-        let process = self.process(node).ok()?;
-        let short = process.reply((number, asked), (&context, hash), &hashes);
-        let answer = short.unwrap_or_else(|| {
-            if asked == hash {
-                Answer::Equal
-            } else if context.truncated(MAX_CONTEXT) == context {
-                Answer::Context(context)
-            } else {
-                Answer::TooLong
-            }
-        });
-        Some(Body::Answer {
-            number,
-            votes,
-            answer,
-        })
-    }
-
-    /// Builds a query for the peer's context. Repeats the previous query if it is unanswered.
-    fn query(&mut self, now: Time, node: &NodeId) -> Option<Body> {
-        let covers = self.quorum.last();
-        let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
-        let comparison = &mut self.process(node).ok()?.comparison;
-        let former = comparison.question.take();
-        let question = match former.filter(|asked| !asked.answered) {
-            Some(asked) => ContextQuestion { at: now, ..asked },
-            None => {
-                comparison.questions += 1;
-                ContextQuestion {
-                    number: comparison.questions,
-                    covers,
-                    context,
-                    hash,
-                    at: now,
-                    answered: false,
-                }
-            }
-        };
-        let (number, hash) = (question.number, question.hash);
-        comparison.question = Some(question);
-        Some(Body::Query { number, hash })
-    }
-
-    /// Builds the next part of our context report. If `asks` is set, the last part also requests
-    /// the events we are missing.
-    fn next_part_of_context(&mut self, now: Time, node: &NodeId, asks: bool) -> Option<Body> {
-        let own = self.config.replica;
-        let context = self.keys.context().clone();
-        let process = self.process(node).ok()?;
-        let comparison = &mut process.comparison;
-        if comparison.untold.is_empty() {
-            comparison.untold = context_chunks::parts(&context, &comparison.told);
-        }
-        let mut part = comparison.untold.pop_front().unwrap_or_default();
-        // Always include our own entry: the peer relies on knowing every event we have created so
-        // far.
-        part.set(own, context.get(own).cloned().unwrap_or_default());
-        comparison.told.union(&part);
-        let is_last = comparison.untold.is_empty();
-        if is_last && asks {
-            process.catch_up.asked = Some(now);
-            process.catch_up.deferred = false;
-        }
-        process.due.add_if(!is_last, Due::Context { asks });
-        Some(Body::Want {
-            ask: match is_last && asks {
-                true => Ask::Everything,
-                false => Ask::Nothing,
-            },
-            context: part,
-        })
-    }
-
-    pub(crate) fn sizes(&self) -> Sizes {
-        Sizes {
-            chunk: self.config.chunk.clamp(MIN_CHUNK, MAX_CHUNK),
-            part: self.config.part.clamp(1, MAX_PART),
-        }
     }
 
     /// Returns `true` if this replica sends events to `node`.
     pub(crate) fn sends_to(&self, node: &NodeId) -> bool {
         let is_fed = || self.peers.process(node).is_some_and(Process::is_fed);
-        !self.gives_nothing() && (!self.is_reader() || is_fed())
+        !self.scrub.has_stopped_replicating() && (!self.is_reader() || is_fed())
     }
 
     fn next_data_frame(&mut self, now: Time, node: &NodeId) -> Option<Data> {
         if !self.sends_to(node) {
             return None;
         }
-        let sizes = self.sizes();
-        let process = self.process(node).ok()?;
+        let sizes = frame_sizes(&self.config);
+        let process = self.peers.process_mut(node).ok()?;
         if process.outgoing.sync.is_none() {
             let sync = self.new_push(now, node, None)?;
-            self.process(node).ok()?.outgoing.sync = Some(sync);
+            self.peers.process_mut(node).ok()?.outgoing.sync = Some(sync);
         }
-        self.rebase_sync(now, node);
+        self.peers.process_mut(node).ok()?.rebase_sync(
+            now,
+            &self.config,
+            &self.keys,
+            &mut self.counts,
+        );
         // Encoding a large value may be slow. No writes happen meanwhile, so readers can use a
         // view.
-        let is_made = self.process(node).ok()?.outgoing.sync.as_ref()?.is_made();
+        let is_made = self
+            .peers
+            .process_mut(node)
+            .ok()?
+            .outgoing
+            .sync
+            .as_ref()?
+            .is_made();
         let _shown = (!is_made).then(|| self.keys.show());
-        let process = self.process(node).ok()?;
+        let process = self.peers.process_mut(node).ok()?;
         let sync = process.outgoing.sync.as_mut()?;
         let data = sync.next_frame(now, sizes)?;
         if data.ends == Ends::Sync {
@@ -274,25 +325,16 @@ impl Replica {
             }
             // Writes made during the sync go out with the next push.
             self.schedule_push(now, node);
-            self.announce_settled(node);
+            self.syncing.announce_settled(node, &mut self.peers);
         }
         Some(data)
     }
+}
 
-    /// Moves the sync in progress to a newer snapshot, so that new events need not wait for it to
-    /// finish.
-    fn rebase_sync(&mut self, now: Time, node: &NodeId) {
-        let interval = self.config.timing.flush;
-        let peer = self.peers.get_mut(node);
-        let Some(process) = peer.and_then(|peer| peer.process.as_mut()) else {
-            return;
-        };
-        let has = |news: &Context| process.known.has_all(news);
-        if let Some(sync) = &mut process.outgoing.sync
-            && sync.is_outdated(now, interval, self.keys.context(), has)
-        {
-            let renewed = sync.renew(self.keys.freeze());
-            self.counts.exchanges_renewed += u64::from(renewed);
-        }
+/// Returns the configured chunk and part sizes, clamped to their limits.
+pub(crate) fn frame_sizes(config: &Config) -> Sizes {
+    Sizes {
+        chunk: config.chunk.clamp(MIN_CHUNK, MAX_CHUNK),
+        part: config.part.clamp(1, MAX_PART),
     }
 }

@@ -1,13 +1,78 @@
 //! Schedules and builds the pushes that deliver new events to peers.
 
+use crdt_core::Context;
+
 use crate::NodeId;
+use crate::config::Config;
+use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, SUMS_SEALS, Takes};
+use crate::replica::peers::Peers;
+use crate::replica::replication::outbound::frame_sizes;
 use crate::sync::sender::{Base, Brings, DuePush, LARGE_PUSH, MadePush, OutgoingSync, SharedPush};
 use crate::time::Time;
 
 /// Maximum number of new local events in one push. Larger backlogs are sent as a chunked sync.
 pub const MAX_PUSH_EVENTS: u64 = 4096;
+
+/// The latest push for ordinary peers and for peers that we forward to, cached for reuse.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PushCache {
+    slots: [Option<SharedPush>; 2],
+}
+
+impl Peers {
+    /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
+    /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
+    pub(crate) fn hurry_pushes(&mut self) {
+        for process in self.processes_mut() {
+            process.hurry_push();
+        }
+    }
+}
+
+impl PushCache {
+    /// Returns the push built for another peer, if it can be reused for this one.
+    pub(crate) fn get(
+        &self,
+        process: &Process,
+        brings: &Brings,
+        base: &Base,
+        here: &Context,
+    ) -> Option<&SharedPush> {
+        let shared = self.slots[slot_of(process)].as_ref();
+        shared.filter(|push| push.is_current(here) && push.fits(brings, base))
+    }
+
+    /// Returns a push for a peer that is missing `lacking` events, or `None` if they can't be sent
+    /// as a push. Prefers `made`, then a push built for another peer, and otherwise builds one.
+    fn get_or_build(
+        &mut self,
+        node: &NodeId,
+        (brings, lacking): (Brings, u64),
+        made: Option<SharedPush>,
+        config: &Config,
+        keys: &KeySpace,
+        peers: &Peers,
+    ) -> Option<SharedPush> {
+        let process = peers.process(node)?;
+        let (base, slot) = (base_of(process)?, slot_of(process));
+        let push = match made.filter(|made| made.fits(&brings, &base)) {
+            Some(made) => made,
+            None if lacking > MAX_PUSH_EVENTS => return None,
+            None => {
+                if let Some(shared) = self.get(process, &brings, &base, keys.context()) {
+                    return Some(shared.clone());
+                }
+                let _shown = keys.show();
+                due_push(base, brings, config, keys).make().0?
+            }
+        };
+        let has_others = peers.processes().nth(1).is_some();
+        self.slots[slot] = has_others.then(|| push.for_others()).flatten();
+        Some(push)
+    }
+}
 
 impl Replica {
     /// Returns the push that is due for `node`, if it is a large one. O(1).
@@ -26,8 +91,11 @@ impl Replica {
             return None;
         }
         let base = base_of(process)?;
-        let is_made = self.shared_push(process, &brings, &base).is_some();
-        (!is_made).then(|| self.due_push_of(base, brings))
+        let is_made = self
+            .push_cache
+            .get(process, &brings, &base, self.keys.context())
+            .is_some();
+        (!is_made).then(|| due_push(base, brings, &self.config, &self.keys))
     }
 
     /// Queues a push from [`large_push`](Self::large_push) as the next data for `node`.
@@ -38,7 +106,7 @@ impl Replica {
         if process.is_some_and(|process| process.outgoing.sync.is_none()) && self.sends_to(node) {
             let sync = self.new_push(now, node, push.0);
             let interval = self.config.timing.flush;
-            if let (Some(sync), Ok(process)) = (sync, self.process(node)) {
+            if let (Some(sync), Ok(process)) = (sync, self.peers.process_mut(node)) {
                 process.outgoing.sync = Some(sync);
                 // The push does not include events that were written while it was being built.
                 process.push_after(now, interval);
@@ -54,7 +122,7 @@ impl Replica {
         node: &NodeId,
         made: Option<SharedPush>,
     ) -> Option<OutgoingSync> {
-        let process = self.process(node).ok()?;
+        let process = self.peers.process_mut(node).ok()?;
         if process.push.due_at.take_if(|at| *at <= now).is_some() {
             process.push.is_due = true;
         }
@@ -63,94 +131,50 @@ impl Replica {
         }
         if process.is_fed() && !self.may_feed(now) {
             let later = now + self.config.timing.hold;
-            self.process(node).ok()?.push.due_at = Some(later);
+            self.peers.process_mut(node).ok()?.push.due_at = Some(later);
             return None;
         }
         // Computed this late because, when we also forward events, it compares whole contexts.
         let news = self.news_for(now, node);
-        let process = self.process(node).ok()?;
+        let process = self.peers.process_mut(node).ok()?;
         process.push.is_due = false;
         let (brings, lacking) = news.filter(|(_, lacking)| *lacking > 0)?;
         process.push.last = Some(now);
         process.outgoing.syncs += 1;
         let id = process.outgoing.syncs;
         let is_small = lacking <= MAX_PUSH_EVENTS || made.is_some();
-        let push = is_small.then(|| self.push_for(node, (brings, lacking), made));
+        let push = is_small.then(|| {
+            self.push_cache.get_or_build(
+                node,
+                (brings, lacking),
+                made,
+                &self.config,
+                &self.keys,
+                &self.peers,
+            )
+        });
         push.flatten().map(|push| push.into_sync(id)).or_else(|| {
-            let (known, chunk) = (self.peers.process(node)?.known.whole(), self.sizes().chunk);
+            let (known, chunk) = (
+                self.peers.process(node)?.known.whole(),
+                frame_sizes(&self.config).chunk,
+            );
             Some(OutgoingSync::ordinary(id, self.keys.freeze(), known, chunk))
         })
-    }
-
-    /// Returns a push for a peer that is missing `lacking` events, or `None` if they can't be sent
-    /// as a push. Prefers `made`, then a push built for another peer, and otherwise builds one.
-    fn push_for(
-        &mut self,
-        node: &NodeId,
-        (brings, lacking): (Brings, u64),
-        made: Option<SharedPush>,
-    ) -> Option<SharedPush> {
-        let process = self.peers.process(node)?;
-        let (base, slot) = (base_of(process)?, slot_of(process));
-        let push = match made.filter(|made| made.fits(&brings, &base)) {
-            Some(made) => made,
-            None if lacking > MAX_PUSH_EVENTS => return None,
-            None => {
-                if let Some(shared) = self.shared_push(process, &brings, &base) {
-                    return Some(shared.clone());
-                }
-                let _shown = self.keys.show();
-                self.due_push_of(base, brings).make().0?
-            }
-        };
-        let has_others = self.peers.processes().nth(1).is_some();
-        self.shared_pushes[slot] = has_others.then(|| push.for_others()).flatten();
-        Some(push)
-    }
-
-    /// Returns the push built for another peer, if it can be reused for this one.
-    fn shared_push(&self, process: &Process, brings: &Brings, base: &Base) -> Option<&SharedPush> {
-        let shared = self.shared_pushes[slot_of(process)].as_ref();
-        shared.filter(|push| push.is_current(self.keys.context()) && push.fits(brings, base))
-    }
-
-    fn due_push_of(&self, base: Base, brings: Brings) -> DuePush {
-        DuePush {
-            snapshot: self.keys.freeze(),
-            base,
-            brings,
-            sizes: self.sizes(),
-            hashes: self.keys.hashes(),
-        }
     }
 
     /// Pushes local events immediately, without further batching. Peers that we don't push to are
     /// asked to confirm that they have the events.
     pub fn push_now(&mut self, now: Time) {
         self.schedule_pushes(now);
-        self.ask_far_members();
+        self.quorum.request_remote_confirmations(
+            &self.config,
+            self.keys.context(),
+            &mut self.peers,
+        );
         for process in self.peers.processes_mut() {
             if process.push.due_at.take().is_some() {
                 process.push.is_due = true;
             }
-        }
-    }
-
-    /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
-    /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
-    pub(crate) fn hurry_pushes(&mut self) {
-        for process in self.peers.processes_mut() {
-            process.hurry_push();
-        }
-    }
-
-    /// Like [`hurry_pushes`](Self::hurry_pushes), for one peer that has acknowledged a push. Does
-    /// nothing unless a writer is waiting.
-    pub(crate) fn hurry_push(&mut self, node: &NodeId) {
-        if self.quorum.has_writers()
-            && let Ok(process) = self.process(node)
-        {
-            process.hurry_push();
         }
     }
 
@@ -186,7 +210,7 @@ impl Replica {
         };
         let mut far = self.peers.values().filter(|other| other.is_far);
         let far_has = |other: &Peer| other.process.as_ref().is_some_and(&has);
-        self.gives_nothing()
+        self.scrub.has_stopped_replicating()
             || process.is_reader()
             || has(process)
             || peer.is_far && far.any(far_has)
@@ -202,7 +226,7 @@ impl Replica {
         for process in self.peers.processes_mut() {
             process.schedule_push(now, here, newest, interval);
         }
-        self.schedule_forgetting(now);
+        self.tombstone_gc.schedule(now, &self.keys);
     }
 
     /// Like [`schedule_pushes`](Self::schedule_pushes), for a single peer.
@@ -210,10 +234,10 @@ impl Replica {
         let (own, interval) = (self.config.replica, self.config.timing.flush);
         let here = self.keys.context().clone();
         let newest = (own, here.max(own));
-        if let Ok(process) = self.process(node) {
+        if let Ok(process) = self.peers.process_mut(node) {
             process.schedule_push(now, &here, newest, interval);
         }
-        self.schedule_forgetting(now);
+        self.tombstone_gc.schedule(now, &self.keys);
     }
 }
 
@@ -231,4 +255,15 @@ fn base_of(process: &Process) -> Option<Base> {
 /// Returns the cache slot for shared pushes: one for members, one for peers that we forward to.
 fn slot_of(process: &Process) -> usize {
     usize::from(process.takes() != Takes::Own)
+}
+
+/// Captures everything that is needed to build a push.
+fn due_push(base: Base, brings: Brings, config: &Config, keys: &KeySpace) -> DuePush {
+    DuePush {
+        snapshot: keys.freeze(),
+        base,
+        brings,
+        sizes: frame_sizes(config),
+        hashes: keys.hashes(),
+    }
 }

@@ -3,7 +3,25 @@
 use crate::NodeId;
 use crate::replica::Replica;
 use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
 use crate::time::Time;
+
+impl Peers {
+    /// Returns whether a request for missing events is queued or in flight.
+    pub(crate) fn is_requesting_events(&self) -> bool {
+        let mut processes = self.processes();
+        processes.any(|process| process.catch_up.asked.is_some() || process.due.asks())
+    }
+
+    /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
+    /// or stopped responding.
+    pub(crate) fn resume_deferred_requests(&mut self) {
+        for process in self.processes_mut() {
+            let deferred = &mut process.catch_up.deferred;
+            process.due.add_if(std::mem::take(deferred), Due::Digest);
+        }
+    }
+}
 
 impl Replica {
     /// Returns whether we may request missing events from `node`.
@@ -11,7 +29,7 @@ impl Replica {
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
     /// data from every peer.
     pub(crate) fn may_ask(&self, now: Time, node: &NodeId) -> bool {
-        let teacher = self.scrub.teacher.as_ref();
+        let teacher = self.scrub.resync_source();
         let teacher = teacher.filter(|(_, until)| !self.is_caught_up() && now < *until);
         let teacher = teacher.and_then(|(teacher, _)| self.peers.get(teacher));
         if teacher.is_some_and(|teacher| teacher.node != *node && teacher.connected) {
@@ -26,20 +44,5 @@ impl Replica {
             let will_be = process.due.asks() && peer.seen >= then;
             will_be || process.catch_up.is_under_way(then)
         })
-    }
-
-    /// Returns whether a request for missing events is queued or in flight.
-    pub(crate) fn is_asking(&self) -> bool {
-        let mut processes = self.peers.processes();
-        processes.any(|process| process.catch_up.asked.is_some() || process.due.asks())
-    }
-
-    /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
-    /// or stopped responding.
-    pub(crate) fn ask_deferred(&mut self) {
-        for process in self.peers.processes_mut() {
-            let deferred = &mut process.catch_up.deferred;
-            process.due.add_if(std::mem::take(deferred), Due::Digest);
-        }
     }
 }

@@ -1,83 +1,118 @@
 //! The `syncing` flag, which is on while reads may see an effect without its cause.
 
-use crdt_core::Context;
+use crdt_core::{Context, Dot};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::replica::Replica;
+use crate::replica::peer::Process;
 use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
 use crate::wire::unsettled::Unsettled;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Syncing {
     /// Updated while a frame is handled.
-    pub(crate) unsettled: Unsettled,
+    unsettled: Unsettled,
     /// `unsettled` as of the end of the last frame or timeout.
-    pub(crate) published: Unsettled,
+    published: Unsettled,
     /// How often the flag has turned on.
-    pub(crate) started: u64,
+    started: u64,
+}
+
+impl Syncing {
+    pub(crate) fn is_on(&self) -> bool {
+        !self.published.is_empty()
+    }
+
+    pub(crate) fn unsettled(&self) -> &Unsettled {
+        &self.unsettled
+    }
+
+    /// Continues the count of `previous`, the state before a reset.
+    pub(crate) fn continue_from(&mut self, previous: &Self) {
+        self.started = previous.started;
+    }
+
+    /// Tells a process that has just connected which of our events are unsettled.
+    pub(crate) fn announce_to(&self, process: &mut Process) {
+        process.outgoing.unsettled = self.published.clone();
+        process.due.add_if(self.is_on(), Due::Features);
+    }
+
+    /// Records `events` of an unfinished sync, before they are applied to the context `here`.
+    pub(crate) fn add(&mut self, events: &[Dot], here: &Context) {
+        self.unsettled.add(events, here);
+    }
+
+    /// Adopts the events that are unsettled on the sender, before its data is applied to `here`.
+    pub(crate) fn inherit(&mut self, theirs: &Unsettled, here: &Context) {
+        self.unsettled.inherit(theirs, here);
+    }
+
+    /// Settles the events in `context`, except those that are unsettled on its sender.
+    pub(crate) fn settle(&mut self, context: &Context, theirs: &Unsettled) {
+        self.unsettled.settle(context, theirs);
+    }
+
+    /// Settles events, given that all of `context`, which `node` just reported, is present.
+    pub(crate) fn settle_reported(&mut self, node: &NodeId, context: &Context, peers: &Peers) {
+        if let Some(process) = peers.process(node) {
+            let theirs = &process.catch_up.incoming.unsettled;
+            self.unsettled.settle(context, theirs);
+        }
+    }
+
+    /// Updates the flag after a frame or timeout, and warns peers before they are sent more data.
+    pub(crate) fn publish(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
+        self.unsettled.prune(here, config.replica);
+        if self.unsettled == self.published {
+            return;
+        }
+        self.started += u64::from(self.published.is_empty());
+        self.published.clone_from(&self.unsettled);
+        for process in peers.processes_mut() {
+            let before = process.outgoing.unsettled.clone();
+            process.outgoing.unsettled.merge(&self.published);
+            let has_grown = process.outgoing.unsettled != before;
+            process.due.add_if(has_grown, Due::Features);
+        }
+    }
+
+    /// Turns the flag on if the state that was loaded from disk shows an unfinished sync.
+    pub(crate) fn resume(&mut self, config: &Config, here: &Context, peers: &mut Peers) {
+        self.unsettled = Unsettled::with_gaps(here);
+        self.publish(config, here, peers);
+    }
+
+    /// Tells `node` that events have settled, unless an older state is still being sent to it.
+    pub(crate) fn announce_settled(&self, node: &NodeId, peers: &mut Peers) {
+        let peer = peers.get_mut(node);
+        if let Some(process) = peer.and_then(|peer| peer.process.as_mut())
+            && process.outgoing.unsettled != self.published
+            && process.outgoing.sync.is_none()
+            && process.due.first().is_none()
+        {
+            process.outgoing.unsettled = self.published.clone();
+            process.due.add(Due::Features);
+        }
+    }
+
+    /// Records which events of `node` are unsettled. If none are left, a digest may settle ours.
+    pub(crate) fn handle_peer_report(&self, node: &NodeId, theirs: Unsettled, peers: &mut Peers) {
+        if let Ok(process) = peers.process_mut(node) {
+            let known = &mut process.catch_up.incoming.unsettled;
+            let has_settled = theirs.is_empty() && !known.is_empty();
+            *known = theirs;
+            process.due.add_if(self.is_on() && has_settled, Due::Digest);
+        }
+    }
 }
 
 impl Replica {
     /// Returns [`Status::syncing`](crate::Status::syncing) and
     /// [`Status::syncs_started`](crate::Status::syncs_started) in O(1).
     pub fn syncing(&self) -> (bool, u64) {
-        (!self.syncing.published.is_empty(), self.syncing.started)
-    }
-
-    /// Settles events, given that all of `context`, which `node` just reported, is present.
-    pub(crate) fn settle_events(&mut self, node: &NodeId, context: &Context) {
-        if let Some(process) = self.peers.process(node) {
-            let theirs = &process.catch_up.incoming.unsettled;
-            self.syncing.unsettled.settle(context, theirs);
-        }
-    }
-
-    /// Turns the flag on if the state that was loaded from disk shows an unfinished sync.
-    pub(crate) fn resume_syncing(&mut self) {
-        self.syncing.unsettled = Unsettled::with_gaps(self.keys.context());
-        self.publish_unsettled();
-    }
-
-    /// Updates the flag after a frame or timeout, and warns peers before they are sent more data.
-    pub(crate) fn publish_unsettled(&mut self) {
-        let syncing = &mut self.syncing;
-        syncing
-            .unsettled
-            .prune(self.keys.context(), self.config.replica);
-        if syncing.unsettled == syncing.published {
-            return;
-        }
-        syncing.started += u64::from(syncing.published.is_empty());
-        syncing.published.clone_from(&syncing.unsettled);
-        for process in self.peers.processes_mut() {
-            let before = process.outgoing.unsettled.clone();
-            process.outgoing.unsettled.merge(&syncing.published);
-            let has_grown = process.outgoing.unsettled != before;
-            process.due.add_if(has_grown, Due::Features);
-        }
-    }
-
-    /// Tells `node` that events have settled, unless an older state is still being sent to it.
-    pub(crate) fn announce_settled(&mut self, node: &NodeId) {
-        let peer = self.peers.get_mut(node);
-        if let Some(process) = peer.and_then(|peer| peer.process.as_mut())
-            && process.outgoing.unsettled != self.syncing.published
-            && process.outgoing.sync.is_none()
-            && process.due.first().is_none()
-        {
-            process.outgoing.unsettled = self.syncing.published.clone();
-            process.due.add(Due::Features);
-        }
-    }
-
-    /// Records which events of `node` are unsettled. If none are left, a digest may settle ours.
-    pub(crate) fn note_unsettled(&mut self, node: &NodeId, theirs: Unsettled) {
-        let (is_syncing, _) = self.syncing();
-        if let Ok(process) = self.process(node) {
-            let known = &mut process.catch_up.incoming.unsettled;
-            let has_settled = theirs.is_empty() && !known.is_empty();
-            *known = theirs;
-            process.due.add_if(is_syncing && has_settled, Due::Digest);
-        }
+        (self.syncing.is_on(), self.syncing.started)
     }
 }

@@ -1,10 +1,12 @@
 //! Validates data from peers before any of it is applied.
 
 use crdt_core::kernel::{Comparison, Unit};
-use crdt_core::{Context, Dot, Name, Path, Shape, VersionVector};
+use crdt_core::{Context, Dot, Name, Path, ReplicaId, Shape, VersionVector};
 
 use crate::config::MAX_KEY;
+use crate::keyspace::key_space::KeySpace;
 use crate::replica::{MAX_TRANSACTIONS, Replica};
+use crate::sync::receiver::Held;
 use crate::wire::frame::FrameError;
 
 /// Errors for a peer that refers to events from this replica that this replica has no record of.
@@ -23,10 +25,25 @@ pub(crate) mod never_made {
 }
 
 impl Replica {
+    pub(crate) fn validator(&self) -> Validator<'_> {
+        Validator {
+            replica: self.config.replica,
+            keys: &self.keys,
+        }
+    }
+}
+
+/// Checks data from a peer against the local state.
+pub(crate) struct Validator<'a> {
+    replica: ReplicaId,
+    keys: &'a KeySpace,
+}
+
+impl Validator<'_> {
     /// Validates `unit` and returns its events, sorted.
     pub(crate) fn check_unit(&self, unit: &Unit) -> Result<Vec<Dot>, FrameError> {
         let events = events_of(std::slice::from_ref(unit))?;
-        let own = self.config.replica;
+        let own = self.replica;
         let minted = self.keys.context().max(own);
         let made_up = |replica, seq| replica == own && seq > minted;
         let is = events.iter().any(|dot| made_up(dot.replica, dot.seq));
@@ -58,7 +75,7 @@ impl Replica {
 
     /// Limits the number of atomic groups. A group is kept until its events arrive, so a malicious
     /// peer could exhaust memory with invented ones. Correct peers stay far below the limit.
-    pub(crate) fn check_atomic_groups(&self, units: &[Unit]) -> Result<(), FrameError> {
+    fn check_atomic_groups(&self, units: &[Unit]) -> Result<(), FrameError> {
         let more: usize = units.iter().map(|unit| unit.atomic_groups.len()).sum();
         if more > 0 && self.keys.store().atomic_group_count() + more > 4 * MAX_TRANSACTIONS {
             return Err(FrameError::Limit("transactions"));
@@ -84,7 +101,7 @@ impl Replica {
     }
 
     pub(crate) fn check_context(&self, context: &Context) -> Result<(), FrameError> {
-        let own = self.config.replica;
+        let own = self.replica;
         if context.max(own) > self.keys.context().max(own) {
             return Err(never_made::EVENTS);
         }
@@ -102,8 +119,16 @@ impl Replica {
         self.check_context(context)
     }
 
+    pub(crate) fn check_push(&self, push: &Held) -> Result<(), FrameError> {
+        self.check_end(&push.context, &push.floor)?;
+        for unit in &push.units {
+            self.check_unit(unit)?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn check_floor(&self, floor: &VersionVector) -> Result<(), FrameError> {
-        let own = self.config.replica;
+        let own = self.replica;
         if floor.get(own) > self.keys.context().max(own) {
             return Err(never_made::REMOVALS);
         }

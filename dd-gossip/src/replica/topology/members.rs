@@ -1,15 +1,58 @@
 //! The replica's view of cluster membership.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crdt_core::{Context, holds};
 
 use crate::NodeId;
+use crate::config::Config;
 use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
 use crate::replica::peer::due::Due;
+use crate::replica::peers::Peers;
 use crate::time::Time;
+
+/// How long each live member waits for its predecessor to make a deletion that any member could
+/// make. Also sets the pace of checks for more data to delete.
+pub(crate) const TURN: Duration = Duration::from_secs(1);
+
+impl Peers {
+    /// Returns the members that count towards majorities, excluding this node.
+    pub(crate) fn other_members(&self) -> impl Iterator<Item = &NodeId> {
+        let members = self.values().filter(|peer| peer.is_counted());
+        members.map(|peer| &peer.node)
+    }
+
+    /// Returns whether a node that must answer is absent. Its events could invalidate a decision.
+    pub(crate) fn any_member_absent(&self) -> bool {
+        self.values().any(Peer::is_absent)
+    }
+
+    /// Returns the number of members, including this node.
+    pub(crate) fn member_count(&self) -> usize {
+        self.other_members().count() + 1
+    }
+
+    /// Returns whether `node` is connected and has identified itself.
+    pub(crate) fn is_up(&self, node: &NodeId) -> bool {
+        let peer = self.get(node);
+        peer.is_some_and(|peer| peer.process.is_some())
+    }
+
+    /// Returns true if a peer is in another region.
+    pub(crate) fn in_remote_region(&self, node: &NodeId) -> bool {
+        self.get(node).is_some_and(|peer| peer.is_far)
+    }
+
+    /// Returns how long this node defers a deletion that any member could make, so that connected
+    /// members with lower names go first.
+    pub(crate) fn deletion_delay(&self, config: &Config) -> Duration {
+        let before = self.other_members().filter(|node| **node < config.node);
+        TURN * before.filter(|node| self.is_up(node)).count() as u32
+    }
+}
 
 impl Replica {
     /// Sets the members of the cluster. This node always counts as a member. Majorities are
@@ -19,7 +62,8 @@ impl Replica {
     /// if a single member joins or leaves, but not necessarily if several do at once. Confirmed
     /// writes are not lost in that case, but a concurrent read may miss one.
     pub fn set_members(&mut self, now: Time, members: &[Member]) {
-        self.note_members(now, members);
+        self.owned
+            .handle_members(now, members, &self.config, &self.peers);
         let is_reader = self.is_reader();
         // A read replica tries several nodes, but only one of them is its source.
         let counts = |member: &Member| match is_reader {
@@ -38,6 +82,7 @@ impl Replica {
                 self.peers.get_or_insert(node, new);
             }
         }
+        let mut changed = 0;
         for peer in self.peers.values_mut() {
             let member = others.get(&peer.node).copied();
             // A removed member must stop counting towards majorities.
@@ -58,31 +103,29 @@ impl Replica {
             let was = (peer.alive, peer.must_answer());
             peer.alive = member.is_some_and(|member| member.state.is_alive());
             peer.may_return = member.is_some_and(returns);
-            self.gate.changes += u64::from(was != (peer.alive, peer.must_answer()));
+            changed += u64::from(was != (peer.alive, peer.must_answer()));
         }
+        self.peers.advance_membership_epoch(changed);
         self.peers
             .retain(|peer| peer.must_answer() || peer.connected);
-        self.note_regions(now, members);
+        self.regions
+            .handle_members(now, members, &self.config, self.role, &mut self.peers);
         self.give_up_waiting_for_peers();
-        self.forget_former_voters();
+        self.quorum.remove_departed_voters(&mut self.peers);
         self.recover(now);
-        self.ask_holders_again();
-        self.schedule_forgetting(now);
+        self.quorum
+            .update_all_holders(&self.config, &self.disk, &mut self.peers);
+        self.tombstone_gc.schedule(now, &self.keys);
     }
 
     /// Returns the number of members, including this node.
     pub fn nodes(&self) -> usize {
-        self.others().count() + 1
+        self.peers.member_count()
     }
 
     /// Returns `true` if there are no peers at all, not even connected non-members.
     pub fn is_alone(&self) -> bool {
         self.peers.is_empty()
-    }
-
-    /// Returns whether a node that must answer is absent. Its events could invalidate a decision.
-    pub(crate) fn is_anybody_away(&self) -> bool {
-        self.peers.values().any(Peer::is_absent)
     }
 
     /// Returns `true` if any removed node may still return.
@@ -95,16 +138,5 @@ impl Replica {
         let members = self.peers.values().filter(|peer| peer.member);
         let mut processes = members.filter_map(|peer| peer.process.as_ref());
         processes.any(|process| !process.is_reader() && process.known.has_all(events))
-    }
-
-    pub(crate) fn others(&self) -> impl Iterator<Item = &NodeId> {
-        let members = self.peers.values().filter(|peer| self.is_counted(peer));
-        members.map(|peer| &peer.node)
-    }
-
-    /// Returns whether `peer` counts towards majorities.
-    pub(crate) fn is_counted(&self, peer: &Peer) -> bool {
-        // Disconnected members count too, or each side of a partition would have its own majority.
-        peer.member && (peer.connected || holds!("majority-counts-all-members"))
     }
 }

@@ -56,7 +56,7 @@ impl Replica {
         };
         let names = self.view::<Profiles<V>>(PROFILES).keys();
         let gone: Vec<String> = names.filter(|node| !is_member(node)).collect();
-        if gone.is_empty() || !self.turn().is_zero() {
+        if gone.is_empty() || !self.peers.deletion_delay(&self.config).is_zero() {
             return Ok(());
         }
         let clock = crdt_core::Timestamp::ZERO;

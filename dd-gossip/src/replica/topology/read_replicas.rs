@@ -24,7 +24,9 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{FEATURES, FED, Peer, Process, READS};
-use crate::replica::peers::Mark;
+use crate::replica::peers::{Mark, Peers};
+use crate::replica::replication::outbound::frame_sizes;
+use crate::replica::topology::regions::Regions;
 use crate::replica::{Config, Damage, Replica};
 use crate::time::Time;
 use crate::wire::frame::{Ask, Body, FrameError};
@@ -54,33 +56,17 @@ impl Role {
             *ahead = None;
         }
     }
-}
 
-impl Replica {
-    /// Creates a read replica, either empty or with the state `restored` from disk.
-    ///
-    /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
-    /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
-    pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
-        let has_resumed = restored.is_some();
-        let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
-        let keys = restored.map_or_else(empty, |restored| restored.keys);
-        let mut replica = Self::over(config, keys, Role::READER, now);
-        replica.start.has_resumed = has_resumed;
-        replica
-    }
-
-    /// Returns `true` if this is a read replica.
-    pub fn is_reader(&self) -> bool {
-        matches!(self.role, Role::Reader { .. })
+    pub(crate) fn is_reader(self) -> bool {
+        matches!(self, Self::Reader { .. })
     }
 
     /// Returns the feature bits to advertise to `node`. Read replicas and gateways set `FED` for
     /// their source.
-    pub(crate) fn features_for(&self, node: &NodeId) -> u64 {
+    pub(crate) fn features_for(self, node: &NodeId, peers: &Peers, regions: &Regions) -> u64 {
         let is_source = match self.is_reader() {
-            true => self.peers.get(node).is_some_and(|peer| peer.member),
-            false => self.is_gateway_for(node),
+            true => peers.get(node).is_some_and(|peer| peer.member),
+            false => regions.is_gateway_for(node),
         };
         match (self.is_reader(), is_source) {
             (false, false) => FEATURES,
@@ -90,10 +76,58 @@ impl Replica {
         }
     }
 
+    /// Returns `true` if we should ignore `node`. A read replica only communicates with its source
+    /// and with the read replicas that it feeds.
+    pub(crate) fn ignores(self, node: &NodeId, peers: &Peers) -> bool {
+        let peer = peers.get(node);
+        self.is_reader() && peer.is_none_or(|peer| !peer.member && !peer.is_reader())
+    }
+
+    /// Returns the one frame sent to an ignored peer, which identifies us as a read replica.
+    /// Without it, the peer would wait for us.
+    pub(crate) fn frame_for_ignored_peer(
+        self,
+        node: &NodeId,
+        peers: &mut Peers,
+        regions: &Regions,
+    ) -> Option<Body> {
+        let features = self.features_for(node, peers, regions);
+        let process = peers.process_mut(node).ok()?;
+        let is_told = std::mem::replace(&mut process.knows_features, true)
+            || !holds!("read-replica-identifies-itself");
+        (!is_told).then_some(Body::Features(features, NodeState::default()))
+    }
+
+    /// Returns when this read replica must reset if its source is still behind.
+    pub(crate) fn reset_at(self) -> Option<Time> {
+        match self {
+            Self::Member => None,
+            Self::Reader { ahead } => Some(ahead? + AHEAD),
+        }
+    }
+
+    /// Checks whether this read replica is ahead of its source `node`, which has just reported its
+    /// context.
+    pub(crate) fn compare_with_source(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        here: &Context,
+        peers: &Peers,
+    ) {
+        let process = peers.process(node);
+        if let (Some(process), Self::Reader { ahead }) = (process, self) {
+            let is_ahead = !process.known.has_all(here);
+            *ahead = is_ahead.then(|| ahead.unwrap_or(now));
+        }
+    }
+}
+
+impl Peers {
     /// Records the features that `node` advertised, including whether it is a read replica.
-    pub(crate) fn note_features(&mut self, node: &NodeId, features: u64) {
-        let reads_here = self.is_reader();
-        let Some(peer) = self.peers.get_mut(node) else {
+    pub(crate) fn record_features(&mut self, node: &NodeId, features: u64, role: Role) {
+        let reads_here = role.is_reader();
+        let Some(peer) = self.get_mut(node) else {
             return;
         };
         if let Some(process) = &mut peer.process {
@@ -106,30 +140,33 @@ impl Replica {
             process.push.relay_at = None;
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
-        self.peers.mark(Mark::Fed, node, is_fed);
+        self.mark(Mark::Fed, node, is_fed);
+    }
+}
+
+impl Replica {
+    /// Creates a read replica, either empty or with the state `restored` from disk.
+    ///
+    /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
+    /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
+    pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
+        let has_resumed = restored.is_some();
+        let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
+        let keys = restored.map_or_else(empty, |restored| restored.keys);
+        let mut replica = Self::over(config, keys, Role::READER, now);
+        replica.start.set_resumed(has_resumed);
+        replica
     }
 
-    /// Returns `true` if we should ignore `node`. A read replica only communicates with its source
-    /// and with the read replicas that it feeds.
-    pub(crate) fn is_stranger(&self, node: &NodeId) -> bool {
-        let peer = self.peers.get(node);
-        self.is_reader() && peer.is_none_or(|peer| !peer.member && !peer.is_reader())
-    }
-
-    /// Returns the one frame sent to an ignored peer, which identifies us as a read replica.
-    /// Without it, the peer would wait for us.
-    pub(crate) fn next_for_stranger(&mut self, node: &NodeId) -> Option<Body> {
-        let features = self.features_for(node);
-        let process = self.process(node).ok()?;
-        let is_told = std::mem::replace(&mut process.knows_features, true)
-            || !holds!("read-replica-identifies-itself");
-        (!is_told).then_some(Body::Features(features, NodeState::default()))
+    /// Returns `true` if this is a read replica.
+    pub fn is_reader(&self) -> bool {
+        self.role.is_reader()
     }
 
     /// Returns `true` if this replica can serve as a source: it has caught up and is still
     /// replicating.
     pub fn is_current(&self) -> bool {
-        self.is_caught_up() && !self.gives_nothing()
+        self.is_caught_up() && !self.scrub.has_stopped_replicating()
     }
 
     /// Returns `true` if `node` is a read replica. It does not pass our writes on to any member.
@@ -152,9 +189,9 @@ impl Replica {
         ask: Ask,
         context: &Context,
     ) -> Result<(), FrameError> {
-        self.check_context(context)?;
+        self.validator().check_context(context)?;
         let caught_up = self.is_caught_up();
-        let process = self.process(node)?;
+        let process = self.peers.process_mut(node)?;
         process.states(context);
         process.comparison.digest = None;
         process.wants_sync |= ask == Ask::Everything;
@@ -178,10 +215,10 @@ impl Replica {
         if waiting.is_empty() || !self.may_feed(now) {
             return;
         }
-        let chunk = self.sizes().chunk;
+        let chunk = frame_sizes(&self.config).chunk;
         for node in waiting {
             let snapshot = self.keys.freeze();
-            let Ok(process) = self.process(&node) else {
+            let Ok(process) = self.peers.process_mut(&node) else {
                 continue;
             };
             let known = process.known.whole();
@@ -216,27 +253,9 @@ impl Replica {
         }
     }
 
-    /// Checks whether this read replica is ahead of its source `node`, which has just reported its
-    /// context.
-    pub(crate) fn compare_with_source(&mut self, now: Time, node: &NodeId) {
-        let process = self.peers.process(node);
-        if let (Some(process), Role::Reader { ahead }) = (process, &mut self.role) {
-            let is_ahead = !process.known.has_all(self.keys.context());
-            *ahead = is_ahead.then(|| ahead.unwrap_or(now));
-        }
-    }
-
-    /// Returns when this read replica must reset if its source is still behind.
-    pub(crate) fn begins_anew_at(&self) -> Option<Time> {
-        match self.role {
-            Role::Member => None,
-            Role::Reader { ahead } => Some(ahead? + AHEAD),
-        }
-    }
-
     /// Stops replication and requests a reset if we have been ahead of the source for too long.
     pub(crate) fn begin_anew(&mut self, now: Time) {
-        if self.begins_anew_at().is_some_and(|at| at <= now) {
+        if self.role.reset_at().is_some_and(|at| at <= now) {
             self.role.forget_source();
             self.stop_replicating(Damage::Ahead);
         }

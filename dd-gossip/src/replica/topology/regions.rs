@@ -19,14 +19,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crdt_core::{Context, Dot, ReplicaId, Seqs, holds};
+use crdt_core::{Context, Dot, ReplicaId, holds};
 
+use crate::config::Config;
 use crate::membership::{Member, MemberState};
 use crate::replica::Replica;
 use crate::replica::peer::due::Due;
 use crate::replica::peer::{Peer, Takes};
+use crate::replica::peers::Peers;
+use crate::replica::quorum::Quorum;
+use crate::replica::replication::catch_up::Start;
 use crate::replica::replication::incoming_sync::FEW_EVENTS;
-use crate::rng::mix;
+use crate::replica::topology::read_replicas::Role;
+use crate::rng::{Rng, mix};
 use crate::sync::sender::Brings;
 use crate::time::Time;
 use crate::{NodeId, Region};
@@ -133,31 +138,74 @@ impl Regions {
             && process.is_some_and(is_long)
             && holds!("tombstones-skip-remote-region-contexts")
     }
-}
 
-impl Replica {
+    /// Returns true if this node is in a region.
+    pub(crate) fn has_region(&self) -> bool {
+        self.own.is_some()
+    }
+
+    /// Returns whether `node` is our source for the events of its region.
+    pub(crate) fn is_gateway_for(&self, node: &NodeId) -> bool {
+        let others = self.others.values();
+        let mut sources = others.filter_map(|other| other.source.as_ref());
+        sources.any(|(source, _)| source == node)
+    }
+
+    /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
+    ///
+    /// Every source has the events of all regions. When our region reconnects, only its first
+    /// gateway fetches a large backlog, and the other members get it from that gateway.
+    pub(crate) fn should_fetch(&self, node: &NodeId, theirs: &Context, here: &Context) -> bool {
+        let lacking = || theirs.difference(here).len();
+        // Otherwise every gateway would fetch the events of all regions.
+        let is_first = self.is_first || !holds!("one-gateway-fetches-backlog");
+        self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
+    }
+
+    /// Makes the region timer fire no later than `at`.
+    pub(crate) fn check_by(&mut self, at: Time) {
+        self.look_at = self.look_at.min(at);
+    }
+
+    /// Schedules source selection after a short delay, because peers tend to connect and disconnect
+    /// in groups.
+    pub(crate) fn choose_sources_soon(&mut self, now: Time) {
+        self.check_by(now + SOON);
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
+        self.has_region().then_some(self.look_at)
+    }
+
     /// Updates each peer's region from the member list.
-    pub(crate) fn note_regions(&mut self, now: Time, members: &[Member]) {
+    pub(crate) fn handle_members(
+        &mut self,
+        now: Time,
+        members: &[Member],
+        config: &Config,
+        role: Role,
+        peers: &mut Peers,
+    ) {
         let members: BTreeMap<&NodeId, &Member> = members.iter().map(|of| (&of.node, of)).collect();
         let region = |node: &NodeId| members.get(node).and_then(|member| member.region.clone());
         // A read replica follows its source regardless of region.
-        let own = region(&self.config.node).filter(|_| !self.is_reader());
+        let own = region(&config.node).filter(|_| !role.is_reader());
         let is_far = |region: &Option<Region>| own.is_some() && region.is_some() && *region != own;
-        let mut former = std::mem::take(&mut self.regions.others);
+        let mut former = std::mem::take(&mut self.others);
         for member in members.values().filter(|member| member.state.is_member()) {
             if let Some(region) = member.region.clone().filter(|of| is_far(&Some(of.clone()))) {
                 let other = former.remove(&region).unwrap_or_default();
                 // Keep the first entry, since a region is visited once per member.
-                self.regions.others.entry(region).or_insert(other);
+                self.others.entry(region).or_insert(other);
             }
         }
         let of_nodes = members.keys();
         let of_nodes = of_nodes.filter_map(|node| Some((node.hashed(), region(node)?)));
-        self.regions.of_nodes = of_nodes.collect();
-        if own.is_none() && self.peers.values().all(|peer| peer.region.is_none()) {
+        self.of_nodes = of_nodes.collect();
+        if own.is_none() && peers.values().all(|peer| peer.region.is_none()) {
             return;
         }
-        for peer in self.peers.values_mut() {
+        for peer in peers.values_mut() {
             peer.region = region(&peer.node);
             peer.is_far = is_far(&peer.region);
             let state = members.get(&peer.node).map(|member| member.state);
@@ -166,85 +214,42 @@ impl Replica {
                 process.is_far = peer.is_far;
             }
         }
-        self.regions.own = own;
+        self.own = own;
         self.choose_sources_soon(now);
     }
 
-    /// Returns true if this node is in a region.
-    pub(crate) fn has_region(&self) -> bool {
-        self.regions.own.is_some()
-    }
-
-    /// Returns true if a peer is in another region.
-    pub(crate) fn is_far(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.is_far)
-    }
-
-    /// Returns whether `node` is our source for the events of its region.
-    pub(crate) fn is_gateway_for(&self, node: &NodeId) -> bool {
-        let others = self.regions.others.values();
-        let mut sources = others.filter_map(|other| other.source.as_ref());
-        sources.any(|(source, _)| source == node)
-    }
-
-    /// Returns whether we may request any amount of missing events from `node`. Fetching from a
-    /// remote region is left to the gateway, except during our initial catch-up.
-    pub(crate) fn may_take_from(&self, node: &NodeId) -> bool {
-        // Otherwise every member would fetch the region's backlog over the long-distance link.
-        !self.is_far(node) || !self.is_caught_up() || !holds!("only-gateway-queries-remote-region")
-    }
-
-    /// Returns whether we, as gateway, should fetch the events in `theirs` that we are missing.
-    ///
-    /// Every source has the events of all regions. When our region reconnects, only its first
-    /// gateway fetches a large backlog, and the other members get it from that gateway.
-    pub(crate) fn fetches(&self, node: &NodeId, theirs: &Context) -> bool {
-        let lacking = || theirs.difference(self.keys.context()).len();
-        // Otherwise every gateway would fetch the events of all regions.
-        let is_first = self.regions.is_first || !holds!("one-gateway-fetches-backlog");
-        self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
-    }
-
-    /// Schedules source selection after a short delay, because peers tend to connect and disconnect
-    /// in groups.
-    pub(crate) fn choose_sources_soon(&mut self, now: Time) {
-        self.look_after_regions_by(now + SOON);
-    }
-
-    pub(crate) fn look_after_regions_by(&mut self, at: Time) {
-        self.regions.look_at = self.regions.look_at.min(at);
-    }
-
-    pub(crate) fn poll_regions(&self) -> Option<Time> {
-        self.has_region().then_some(self.regions.look_at)
-    }
-
-    /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
-    /// compares contexts with a remote member.
-    pub(crate) fn look_after_regions(&mut self, now: Time) {
-        if self.poll_regions().is_none_or(|at| now < at) {
+    /// Replaces our source in `region`, and tells the previous and the new source about it.
+    fn set_source(
+        &mut self,
+        now: Time,
+        region: &Region,
+        source: Option<NodeId>,
+        peers: &mut Peers,
+    ) {
+        let Some(other) = self.others.get_mut(region) else {
             return;
+        };
+        let next = source.clone().map(|node| (node, now));
+        let former = std::mem::replace(&mut other.source, next);
+        let former = former.map(|(node, _)| node);
+        for node in former.into_iter().chain(source.clone()) {
+            if let Ok(process) = peers.process_mut(&node) {
+                process.knows_features = false;
+                // Compare contexts, so that pushes resume from the last state that both sides had.
+                process
+                    .due
+                    .add_if(source.as_ref() == Some(&node), Due::Digest);
+            }
         }
-        self.choose_sources(now);
-        self.ask_for_late(now);
-        self.measure_lags(now);
-        let idle = self.config.timing.exchange_idle;
-        if now >= self.regions.crossed_at + idle {
-            self.regions.crossed_at = now;
-            self.ask_far_contexts();
-            self.compare_with_one(now, |peer, _| peer.is_far);
-        }
-        let next = now + self.anti_entropy.wait(&mut self.rng);
-        self.regions.look_at = next.min(self.regions.crossed_at + idle);
     }
 
     /// Determines the regions for which this node is the gateway, and picks a source in each.
-    fn choose_sources(&mut self, now: Time) {
-        let Some(own) = self.regions.own.clone() else {
+    fn choose_sources(&mut self, now: Time, config: &Config, start: &Start, peers: &mut Peers) {
+        let Some(own) = self.own.clone() else {
             return;
         };
         let runs = |peer: &&Peer| peer.member && peer.answers && !peer.is_reader();
-        let running = self.peers.values().filter(runs);
+        let running = peers.values().filter(runs);
         let running = running.filter_map(|peer| Some((peer, peer.process.as_ref()?)));
         let running: Vec<_> = running.collect();
         // A member that has just started has nothing to forward yet.
@@ -252,16 +257,16 @@ impl Replica {
             peer.region.as_ref() == Some(&own) && process.outgoing.base.is_some()
         });
         let near = near.map(|(peer, _)| &peer.node);
-        let here = near.chain(self.is_caught_up().then_some(&self.config.node));
+        let here = near.chain(start.is_caught_up().then_some(&config.node));
         let here: Vec<&NodeId> = here.collect();
-        let patience = self.config.timing.retry;
+        let patience = config.timing.retry;
         let (mut changes, mut first) = (Vec::new(), None);
-        for (region, other) in &mut self.regions.others {
+        for (region, other) in &mut self.others {
             let rank = |node: &NodeId| mix(node.hashed() ^ region.hashed());
             let gateway = here.iter().copied().max_by_key(|node| rank(node)).cloned();
             other.stands_in &= gateway == other.gateway;
             other.gateway = gateway;
-            let own = rank(&self.config.node);
+            let own = rank(&config.node);
             other.before = here.iter().filter(|node| rank(node) > own).count() as u32;
             let is_there = |peer: &Peer| peer.region.as_ref() == Some(region);
             let there = running.iter().filter(|(peer, _)| is_there(peer));
@@ -269,7 +274,7 @@ impl Replica {
                 first = first.or(other.gateway.clone());
             }
             let former = other.source.as_ref();
-            let is_gateway = other.gateway.as_ref() == Some(&self.config.node);
+            let is_gateway = other.gateway.as_ref() == Some(&config.node);
             if !is_gateway && !other.stands_in {
                 changes.extend(former.map(|_| (region.clone(), None)));
                 continue;
@@ -288,34 +293,183 @@ impl Replica {
             // Pick the previous source again only if there is no alternative.
             let rank = |node: &&NodeId| {
                 let is_former = former.is_some_and(|(former, _)| former == *node);
-                let hash = mix(node.hashed() ^ self.config.node.hashed());
+                let hash = mix(node.hashed() ^ config.node.hashed());
                 (!is_former, hash)
             };
             let next = there.map(|(peer, _)| &peer.node).max_by_key(rank);
             changes.push((region.clone(), next.cloned()));
         }
-        self.regions.is_first = first.as_ref() == Some(&self.config.node);
+        self.is_first = first.as_ref() == Some(&config.node);
         for (region, source) in changes {
-            self.take_source(now, &region, source);
+            self.set_source(now, &region, source, peers);
         }
     }
 
-    fn take_source(&mut self, now: Time, region: &Region, source: Option<NodeId>) {
-        let Some(other) = self.regions.others.get_mut(region) else {
+    /// Returns whether `origin` is in a region for which we are the gateway.
+    fn comes_from_source(&self, origin: ReplicaId) -> bool {
+        let region = self.of_nodes.get(&origin.node());
+        let other = region.and_then(|region| self.others.get(region));
+        other.is_some_and(|other| other.source.is_some())
+    }
+
+    fn is_in_local_region(&self, origin: ReplicaId) -> bool {
+        self.of_nodes.get(&origin.node()) == self.own.as_ref()
+    }
+
+    /// Schedules pushes to local peers after receiving events from `from`, if it is our source.
+    pub(crate) fn schedule_forwarding(
+        &self,
+        now: Time,
+        from: &NodeId,
+        config: &Config,
+        peers: &mut Peers,
+    ) {
+        if !self.is_gateway_for(from) {
             return;
-        };
-        let next = source.clone().map(|node| (node, now));
-        let former = std::mem::replace(&mut other.source, next);
-        let former = former.map(|(node, _)| node);
-        for node in former.into_iter().chain(source.clone()) {
-            if let Ok(process) = self.process(&node) {
-                process.knows_features = false;
-                // Compare contexts, so that pushes resume from the last state that both sides had.
-                process
-                    .due
-                    .add_if(source.as_ref() == Some(&node), Due::Digest);
+        }
+        let is_near = |peer: &&Peer| peer.region == self.own && peer.process.is_some();
+        let near = peers.values().filter(is_near);
+        let near: Vec<NodeId> = near.map(|peer| peer.node.clone()).collect();
+        let interval = config.timing.flush;
+        for node in near {
+            if let Ok(process) = peers.process_mut(&node) {
+                process.push_after(now, interval);
             }
         }
+    }
+
+    /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
+    pub(crate) fn record_forwarded(&mut self, from: &NodeId, events: &[Dot]) {
+        let mut others = self.others.values();
+        if !others.any(|other| other.stands_in) {
+            return;
+        }
+        for event in events {
+            let region = self.of_nodes.get(&event.replica.node());
+            let other = region.and_then(|region| self.others.get_mut(region));
+            if let Some(other) = other.filter(|other| other.gateway.as_ref() == Some(from)) {
+                other.stands_in = false;
+            }
+        }
+    }
+
+    /// Records that the remote member `node` has events that a gateway should deliver soon.
+    pub(crate) fn expect_events(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        events: Context,
+        here: &Context,
+    ) {
+        if self.expected.is_none() {
+            self.expected = Some(Expected {
+                node: node.clone(),
+                lacking: events.difference(here).len(),
+                events,
+                since: now,
+            });
+        }
+    }
+
+    /// Updates the lag of the region of `node`, which has confirmed request `number`.
+    pub(crate) fn record_lag(&mut self, now: Time, node: &NodeId, number: u64, peers: &Peers) {
+        let region = peers.get(node).and_then(|peer| peer.region.as_ref());
+        let other = region.and_then(|region| self.others.get_mut(region));
+        let Some(other) = other else { return };
+        // A response to an earlier request does not measure the current one.
+        let is_asked = |question: &mut LagQuestion| {
+            let asked = question.asked.as_ref();
+            asked.is_some_and(|(asked, first)| asked == node && *first <= number)
+        };
+        if let Some(question) = other.question.take_if(is_asked) {
+            other.took = Some(now.since(question.at));
+            other.current_since.get_or_insert(now);
+        }
+    }
+
+    /// Asks one member of each remote region to confirm that it has our writes.
+    fn measure_lags(
+        &mut self,
+        now: Time,
+        config: &Config,
+        here: &Context,
+        peers: &mut Peers,
+        quorum: &mut Quorum,
+        rng: &mut Rng,
+    ) {
+        let patience = config.timing.exchange_idle;
+        let regions: Vec<Region> = self.others.keys().cloned().collect();
+        for region in regions {
+            let there = peers.values().filter(|peer| {
+                peer.region.as_ref() == Some(&region) && peer.process.is_some() && !peer.is_reader()
+            });
+            let there: Vec<NodeId> = there.map(|peer| peer.node.clone()).collect();
+            let Some(other) = self.others.get_mut(&region) else {
+                continue;
+            };
+            let waits = |question: &LagQuestion| {
+                let asked = question.asked.as_ref();
+                asked.is_some_and(|(node, _)| there.contains(node)) && now < question.at + patience
+            };
+            let former = other.question.as_ref();
+            if former.is_some_and(waits) {
+                continue;
+            }
+            let since = former.map_or(now, |former| former.since);
+            if now.since(since) >= FAR {
+                other.current_since = None;
+            }
+            let node = there.get(rng.below(there.len())).cloned();
+            let asked = node.map(|node| {
+                let number = quorum.request_confirmation(&node, config, here, peers);
+                (node, number)
+            });
+            if let Some(other) = self.others.get_mut(&region) {
+                other.question = Some(LagQuestion {
+                    asked,
+                    at: now,
+                    since,
+                });
+            }
+        }
+    }
+}
+
+impl Replica {
+    /// Returns whether we may request any amount of missing events from `node`. Fetching from a
+    /// remote region is left to the gateway, except during our initial catch-up.
+    pub(crate) fn may_take_from(&self, node: &NodeId) -> bool {
+        // Otherwise every member would fetch the region's backlog over the long-distance link.
+        !self.peers.in_remote_region(node)
+            || !self.is_caught_up()
+            || !holds!("only-gateway-queries-remote-region")
+    }
+
+    /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
+    /// compares contexts with a remote member.
+    pub(crate) fn look_after_regions(&mut self, now: Time) {
+        if self.regions.poll_timeout().is_none_or(|at| now < at) {
+            return;
+        }
+        self.regions
+            .choose_sources(now, &self.config, &self.start, &mut self.peers);
+        self.ask_for_late(now);
+        self.regions.measure_lags(
+            now,
+            &self.config,
+            self.keys.context(),
+            &mut self.peers,
+            &mut self.quorum,
+            &mut self.rng,
+        );
+        let idle = self.config.timing.exchange_idle;
+        if now >= self.regions.crossed_at + idle {
+            self.regions.crossed_at = now;
+            self.tombstone_gc.request_remote_contexts(&mut self.peers);
+            self.compare_with_one(now, |peer, _| peer.is_far);
+        }
+        let next = now + self.anti_entropy.wait(&mut self.rng);
+        self.regions.look_at = next.min(self.regions.crossed_at + idle);
     }
 
     /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
@@ -339,8 +493,8 @@ impl Replica {
             Takes::Own | Takes::Region => {
                 let news = context.difference(base);
                 let is_brought = |origin: ReplicaId| match takes {
-                    Takes::Own => origin == own || self.comes_from_source(origin),
-                    _ => origin == own || self.is_of_own_region(origin),
+                    Takes::Own => origin == own || self.regions.comes_from_source(origin),
+                    _ => origin == own || self.regions.is_in_local_region(origin),
                 };
                 let brought = news.iter().filter(|(origin, _)| is_brought(*origin));
                 let (origins, lens): (Vec<ReplicaId>, Vec<u64>) =
@@ -366,66 +520,13 @@ impl Replica {
         is_gateway && region == self.regions.own.as_ref() && self.may_feed(now)
     }
 
-    fn comes_from_source(&self, origin: ReplicaId) -> bool {
-        let region = self.regions.of_nodes.get(&origin.node());
-        let other = region.and_then(|region| self.regions.others.get(region));
-        other.is_some_and(|other| other.source.is_some())
-    }
-
-    fn is_of_own_region(&self, origin: ReplicaId) -> bool {
-        self.regions.of_nodes.get(&origin.node()) == self.regions.own.as_ref()
-    }
-
-    /// Schedules pushes to local peers after receiving events from `from`, if it is our source.
-    pub(crate) fn bring_on(&mut self, now: Time, from: &NodeId) {
-        if !self.is_gateway_for(from) {
-            return;
-        }
-        let is_near = |peer: &&Peer| peer.region == self.regions.own && peer.process.is_some();
-        let near = self.peers.values().filter(is_near);
-        let near: Vec<NodeId> = near.map(|peer| peer.node.clone()).collect();
-        let interval = self.config.timing.flush;
-        for node in near {
-            if let Ok(process) = self.process(&node) {
-                process.push_after(now, interval);
-            }
-        }
-    }
-
-    /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
-    pub(crate) fn note_brought(&mut self, from: &NodeId, events: &[Dot]) {
-        let mut others = self.regions.others.values();
-        if !others.any(|other| other.stands_in) {
-            return;
-        }
-        for event in events {
-            let region = self.regions.of_nodes.get(&event.replica.node());
-            let other = region.and_then(|region| self.regions.others.get_mut(region));
-            if let Some(other) = other.filter(|other| other.gateway.as_ref() == Some(from)) {
-                other.stands_in = false;
-            }
-        }
-    }
-
-    /// Records that the remote member `node` has events that a gateway should deliver soon.
-    pub(crate) fn expect(&mut self, now: Time, node: &NodeId, events: Context) {
-        if self.regions.expected.is_none() {
-            self.regions.expected = Some(Expected {
-                node: node.clone(),
-                lacking: events.difference(self.keys.context()).len(),
-                events,
-                since: now,
-            });
-        }
-    }
-
     /// Requests overdue events directly, in case only the gateway is partitioned from their region.
     fn ask_for_late(&mut self, now: Time) {
         let Some(mut expected) = self.regions.expected.take() else {
             return;
         };
         let lacking = expected.events.difference(self.keys.context()).len();
-        if lacking == 0 || !self.is_up(&expected.node) {
+        if lacking == 0 || !self.peers.is_up(&expected.node) {
             return;
         }
         if lacking < expected.lacking {
@@ -444,63 +545,8 @@ impl Replica {
         if let Some(other) = region.and_then(|of| self.regions.others.get_mut(&of)) {
             other.stands_in = true;
         }
-        if let Ok(process) = self.process(&expected.node) {
+        if let Ok(process) = self.peers.process_mut(&expected.node) {
             process.due.add(Due::Context { asks: true });
-        }
-    }
-
-    /// Asks one member of each remote region to confirm that it has our writes.
-    fn measure_lags(&mut self, now: Time) {
-        let patience = self.config.timing.exchange_idle;
-        let regions: Vec<Region> = self.regions.others.keys().cloned().collect();
-        for region in regions {
-            let there = self.peers.values().filter(|peer| {
-                peer.region.as_ref() == Some(&region) && peer.process.is_some() && !peer.is_reader()
-            });
-            let there: Vec<NodeId> = there.map(|peer| peer.node.clone()).collect();
-            let Some(other) = self.regions.others.get_mut(&region) else {
-                continue;
-            };
-            let waits = |question: &LagQuestion| {
-                let asked = question.asked.as_ref();
-                asked.is_some_and(|(node, _)| there.contains(node)) && now < question.at + patience
-            };
-            let former = other.question.as_ref();
-            if former.is_some_and(waits) {
-                continue;
-            }
-            let since = former.map_or(now, |former| former.since);
-            if now.since(since) >= FAR {
-                other.current_since = None;
-            }
-            let node = there.get(self.rng.below(there.len())).cloned();
-            let asked = node.map(|node| {
-                let number = self.ask_whether_it_has_all(&node);
-                (node, number)
-            });
-            if let Some(other) = self.regions.others.get_mut(&region) {
-                other.question = Some(LagQuestion {
-                    asked,
-                    at: now,
-                    since,
-                });
-            }
-        }
-    }
-
-    /// Updates the lag of the region of `node`, which has confirmed request `number`.
-    pub(crate) fn note_lag(&mut self, now: Time, node: &NodeId, number: u64) {
-        let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
-        let other = region.and_then(|region| self.regions.others.get_mut(region));
-        let Some(other) = other else { return };
-        // A response to an earlier request does not measure the current one.
-        let is_asked = |question: &mut LagQuestion| {
-            let asked = question.asked.as_ref();
-            asked.is_some_and(|(asked, first)| asked == node && *first <= number)
-        };
-        if let Some(question) = other.question.take_if(is_asked) {
-            other.took = Some(now.since(question.at));
-            other.current_since.get_or_insert(now);
         }
     }
 
@@ -523,12 +569,5 @@ impl Replica {
             }
         };
         self.regions.others.iter().map(status).collect()
-    }
-
-    /// Returns a context of our own events up to `newest`, as confirmed by a peer.
-    pub(crate) fn own_up_to(&self, newest: u64) -> Context {
-        let mut events = Context::new();
-        events.set(self.config.replica, Seqs::up_to(newest));
-        events
     }
 }

@@ -1,0 +1,232 @@
+//! The index of key deadlines (TTL), which is derived from the expiry records in the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crdt_core::Name;
+
+use crate::keyspace::key_names::DEADLINES;
+use crate::keyspace::key_space::KeySpace;
+use crate::keyspace::lifetime::{NEVER, has_value, word_of};
+use crate::keyspace::values::Moment;
+use crate::replica::expiry::cluster_clock::ClusterClock;
+use crate::replica::expiry::local_deadlines::OwnDeadlines;
+use crate::replica::local::transaction::Lives;
+use crate::replica::peers::Peers;
+use crate::time::Time;
+
+/// Keys ordered by a point in time.
+pub(crate) type ByTime = BTreeSet<(Time, Name)>;
+
+/// Indexes every key that has an expiry record. A key is either in `by_deadline` or in `waiting`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deadlines {
+    words: BTreeMap<Name, Word>,
+    /// Visible keys, ordered by their deadline.
+    by_deadline: BTreeSet<(u64, Name)>,
+    /// Keys with data to delete, ordered by the time of their last change.
+    waiting: ByTime,
+    /// Number of keys that have an expiry record but no visible value.
+    hidden: usize,
+    /// Whether any key in the store has ever had a deadline.
+    is_used: bool,
+    local: OwnDeadlines,
+}
+
+/// A key's expiry record, as last read from the store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Word {
+    at: u64,
+    /// Whether the key has a visible value.
+    shows: bool,
+    /// When the key last changed, if it has data awaiting deletion.
+    since: Option<Time>,
+}
+
+impl Deadlines {
+    /// Returns whether any key has ever had a deadline.
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used
+    }
+
+    /// Returns the number of visible keys that have a deadline.
+    pub(crate) fn expiring_count(&self) -> usize {
+        self.by_deadline.len()
+    }
+
+    /// Returns the keys with data to delete, ordered by the time of their last change.
+    pub(crate) fn waiting(&self) -> &ByTime {
+        &self.waiting
+    }
+
+    /// Returns all keys that have an expiry record.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Name> {
+        self.words.keys()
+    }
+
+    /// Returns the cluster time in the expiry record of `key`, even if the key is hidden.
+    pub(crate) fn expires_at(&self, key: &[u8]) -> Option<u64> {
+        self.words.get(key).map(|word| word.at)
+    }
+
+    /// Returns the deadline of `key` in cluster time, if it has one and is visible.
+    pub(crate) fn visible_deadline(&self, key: &[u8]) -> Option<u64> {
+        let word = self.words.get(key)?;
+        (word.shows && word.at < NEVER).then_some(word.at)
+    }
+
+    /// Returns the deadlines that this process wrote while a clock may have been wrong.
+    pub(crate) fn local(&self) -> &OwnDeadlines {
+        &self.local
+    }
+
+    pub(crate) fn local_mut(&mut self) -> &mut OwnDeadlines {
+        &mut self.local
+    }
+
+    /// Returns the next key whose deadline has passed. The caller must [reindex](Self::reindex) it.
+    pub(crate) fn next_passed(
+        &mut self,
+        now: Time,
+        clock: &ClusterClock,
+        peers: &Peers,
+    ) -> Option<Name> {
+        let wall = clock.offset().to_members(clock.wall(now)?);
+        if !clock.is_known(peers)
+            && let Some(key) = self.local.take_passed(wall)
+        {
+            return Some(key);
+        }
+        let (at, key) = self.by_deadline.first()?;
+        (*at <= wall && clock.knows_time(now, peers)).then(|| key.clone())
+    }
+
+    /// Updates the indexes for `key`. `word` holds its expiry record and whether it has a visible
+    /// value, or is `None` if the key has no record.
+    fn set_word(&mut self, now: Time, key: &Name, word: Option<(u64, bool)>) {
+        let former = self.words.get(key).copied();
+        let is_same = |former: Word| word == Some((former.at, former.shows));
+        // If the key awaits deletion, any change restarts the wait, because the other members must
+        // receive that change first.
+        if former.is_some_and(|former| former.since.is_none() && is_same(former)) {
+            return;
+        }
+        if let Some(Word { at, shows, since }) = self.words.remove(key) {
+            self.hidden -= usize::from(!shows);
+            match since {
+                None => self.by_deadline.remove(&(at, key.clone())),
+                Some(since) => self.waiting.remove(&(since, key.clone())),
+            };
+        }
+        let Some((at, shows)) = word else { return };
+        self.is_used = true;
+        self.hidden += usize::from(!shows);
+        let ends = shows && at < NEVER;
+        let since = (!ends).then_some(now);
+        match since {
+            None => self.by_deadline.insert((at, key.clone())),
+            Some(since) => self.waiting.insert((since, key.clone())),
+        };
+        self.words.insert(key.clone(), Word { at, shows, since });
+    }
+
+    /// Returns the moment at which values are read, given the local wall clock `wall`.
+    pub(crate) fn moment(&self, clock: &ClusterClock, wall: u64) -> Moment {
+        if !self.is_used {
+            return Moment::default();
+        }
+        let hidden = self.hidden;
+        let moment = clock.moment(wall);
+        Moment { hidden, ..moment }
+    }
+
+    /// Returns whether the deadline `at` of `key` has passed. While the cluster time is unknown,
+    /// only deadlines that this process wrote can pass.
+    pub(crate) fn has_passed(
+        &self,
+        now: Time,
+        key: &Name,
+        at: u64,
+        clock: &ClusterClock,
+        peers: &Peers,
+    ) -> bool {
+        let is_own = || self.local.contains(key, at);
+        let wall = clock.wall(now);
+        let wall = wall.filter(|_| clock.knows_time(now, peers) || is_own());
+        wall.is_some_and(|wall| at <= clock.offset().to_members(wall))
+    }
+
+    /// Returns whether an expired value may be deleted without a trusted clock. A deadline that
+    /// this process wrote moves with every correction of the clock, so it cannot pass early.
+    pub(crate) fn is_local_and_undisputed(
+        &self,
+        key: &Name,
+        at: u64,
+        clock: &ClusterClock,
+    ) -> bool {
+        let is_own = self.local.contains(key, at);
+        is_own && !clock.is_disputed()
+    }
+
+    /// Returns when the next deadline passes.
+    pub(crate) fn poll_timeout(&self, clock: &ClusterClock, peers: &Peers) -> Option<Time> {
+        let passes = |at: u64| clock.time_of(at);
+        let first = self.by_deadline.first();
+        let first = first.and_then(|(at, _)| passes(*at));
+        if clock.is_known(peers) {
+            return first;
+        }
+        let alone = first.map(|at| at.max(clock.alone_at()));
+        let own = self.local.next().and_then(passes);
+        alone.into_iter().chain(own).min()
+    }
+
+    /// Returns the expiry state that a transaction needs, given the local wall clock `wall`.
+    pub(crate) fn expiry_context(
+        &self,
+        now: Time,
+        wall: u64,
+        clock: &ClusterClock,
+        peers: &Peers,
+    ) -> Lives {
+        Lives {
+            wall: clock.offset().to_members(wall),
+            has_compared: clock.is_known(peers),
+            trusts_clock: clock.allows_deletion(peers),
+            knows_time: clock.knows_time(now, peers),
+            clock: clock.offset(),
+            hidden: self.hidden,
+            is_used: self.is_used,
+            is_away: self.is_used && peers.any_member_absent(),
+        }
+    }
+
+    /// Updates the index from the expiry record of `key` in the store. Returns true if this hides a
+    /// value that was visible.
+    pub(crate) fn reindex(
+        &mut self,
+        now: Time,
+        key: &Name,
+        clock: &ClusterClock,
+        keys: &KeySpace,
+        peers: &Peers,
+    ) -> bool {
+        if key.as_bytes() == DEADLINES {
+            self.is_used = true;
+            return false;
+        }
+        let place = keys.store().root().children().get(key);
+        let word = place.and_then(|place| {
+            let at = word_of(place.children())?;
+            let shows = has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
+            Some((at, shows))
+        });
+        let showed = self.words.get(key).is_some_and(|word| word.shows);
+        let has_value = || place.is_some_and(|place| has_value(place.children()));
+        let has_expired = showed && word.is_some_and(|(_, shows)| !shows) && has_value();
+
+        let said = word.map(|(at, _)| at);
+        self.local.compare(key, said);
+        self.set_word(now, key, word);
+        has_expired
+    }
+}
