@@ -123,7 +123,7 @@ impl DistributedData {
                 Ok(Some(running.store.clone()))
             }
             State::Running(running) => {
-                let node = running.store.0.node.clone();
+                let node = running.store.inner.node.clone();
                 Err(StartError::OtherCluster { node })
             }
             State::Stopping => Err(StartError::Stopping),
@@ -192,7 +192,7 @@ impl DistributedData {
 impl Drop for DistributedData {
     fn drop(&mut self) {
         if let State::Running(running) = self.state.get_mut()
-            && running.store.0.is_used()
+            && running.store.inner.is_used()
         {
             running.store.end(Order::End);
         }
@@ -294,11 +294,14 @@ impl Running {
             config.max_memory,
             cluster.rejoin().and_then(|rejoin| rejoin.nodes()),
         );
-        let store = Store(Arc::new(inner), orders);
-        let driver = Driver::new(store.0.clone(), wire, ordered, config.stop_timeout);
+        let store = Store {
+            inner: Arc::new(inner),
+            commands: orders,
+        };
+        let driver = Driver::new(store.inner.clone(), wire, ordered, config.stop_timeout);
         let writer = cluster.folder().cloned().zip(log).zip(disk);
         let writer = writer.map(|((folder, log), disk)| DiskWriter {
-            store: Arc::clone(&store.0),
+            store: Arc::clone(&store.inner),
             disk,
             folder,
             log,

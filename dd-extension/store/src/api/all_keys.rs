@@ -64,18 +64,18 @@ impl Store {
         loop {
             self.check()?;
             let list =
-                |prefix: &[u8], after: Option<&[u8]>, limit| self.0.keys(prefix, after, limit);
+                |prefix: &[u8], after: Option<&[u8]>, limit| self.inner.keys(prefix, after, limit);
             let page = keys.page(list, last.as_deref(), DELETES);
             if page.is_empty() {
                 return Ok(deleted);
             }
-            let (now, wall) = (self.0.now(), wall());
-            let mut replica = self.0.replica.write();
+            let (now, wall) = (self.inner.now(), wall());
+            let mut replica = self.inner.replica.write();
             // Publish a stale view so that reads don't wait while large values are deleted.
             let shown = replica.show();
             deleted += replica.delete_keys(now, wall, &page)?;
             drop(shown);
-            self.0.wake_after(&replica);
+            self.inner.wake_after(&replica);
             last = page.last().cloned();
         }
     }

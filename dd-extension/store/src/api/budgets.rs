@@ -144,7 +144,7 @@ impl OpenBudgets {
     /// closure.
     pub fn try_spend(&self, name: &str, units: u64) -> Result<bool, StoreError> {
         self.store.check()?;
-        Ok(self.store.0.try_spend(&self.budget(name), units))
+        Ok(self.store.inner.try_spend(&self.budget(name), units))
     }
 
     /// Returns the number of units that no node has leased or spent, as seen by this node, or
@@ -156,7 +156,7 @@ impl OpenBudgets {
     /// closure.
     pub fn left(&self, name: &str) -> Result<Option<u64>, StoreError> {
         self.store.check()?;
-        let store = &self.store.0;
+        let store = &self.store.inner;
         let (budget, replica) = (self.budget(name), store.replica.read());
         Ok(budget.left(&replica, store.now()))
     }
@@ -170,7 +170,7 @@ impl OpenBudgets {
     /// closure.
     pub fn in_hand(&self, name: &str) -> Result<u64, StoreError> {
         self.store.check()?;
-        Ok(self.store.0.in_hand(&self.budget(name)))
+        Ok(self.store.inner.in_hand(&self.budget(name)))
     }
 
     /// Adds new or refunded units to a stock. Returns false if the stock has not been counted.
@@ -182,7 +182,7 @@ impl OpenBudgets {
     /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn put(&self, name: &str, units: u64) -> Result<bool, StoreError> {
         self.store.check()?;
-        let (store, budget) = (&self.store.0, self.budget(name));
+        let (store, budget) = (&self.store.inner, self.budget(name));
         let mut replica = store.replica.write();
         let is_in = budget.put(&mut replica, store.now(), wall(), units)?;
         store.wake_after(&replica);
@@ -211,7 +211,7 @@ impl OpenBudgets {
         let (handle, budget) = (&self.store, self.budget(name));
         // Check first that all members respond, so that an absent one does not interrupt spending.
         handle.refreshed(Consistency::All).await?;
-        let store = &handle.0;
+        let store = &handle.inner;
         if Count::awaits_removed(&store.replica.read(), &budget) {
             return Err(CountBudgetError::Removed);
         }
@@ -225,7 +225,7 @@ impl OpenBudgets {
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();
-            store.work.notify_one();
+            store.driver.wake();
             let turn = store.pause.read().await;
             let is_known = {
                 let replica = store.replica.read();
@@ -236,7 +236,7 @@ impl OpenBudgets {
             if is_known {
                 break;
             }
-            if store.now() >= began + store.deadline {
+            if store.now() >= began + store.barriers.timeout {
                 // The barrier's error identifies the missing members.
                 handle.confirmed(Consistency::All).await?;
                 return Err(CountBudgetError::Removed);
@@ -261,12 +261,12 @@ impl OpenBudgets {
     /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn give_back(&self) -> Result<(), StoreError> {
         self.store.check()?;
-        let store = &self.store.0;
+        let store = &self.store.inner;
         store.give_back(|budget| {
             budget.supply == self.family.supply
                 && budget.key.starts_with(self.family.prefix.as_bytes())
         })?;
-        store.work.notify_one();
+        store.driver.wake();
         Ok(())
     }
 
@@ -287,7 +287,7 @@ struct Counting<'s> {
 impl Drop for Counting<'_> {
     fn drop(&mut self) {
         if let Some(count) = self.count.take() {
-            count.end(&mut self.store.0.replica.write());
+            count.end(&mut self.store.inner.replica.write());
         }
     }
 }
@@ -295,7 +295,7 @@ impl Drop for Counting<'_> {
 impl Store {
     /// Spends `units` from the local lease, claiming more from a majority of nodes if necessary.
     pub(crate) async fn spend(&self, budget: &Budget, units: u64) -> Result<(), SpendError> {
-        let store = &self.0;
+        let store = &self.inner;
         // Fast path: the lease usually has enough units.
         if store
             .pause
@@ -323,7 +323,7 @@ impl Store {
                 }
                 Next::Wait(due) => due,
             };
-            store.work.notify_one();
+            store.driver.wake();
             // Check again at `due`, even if no peer has responded.
             let _late = timeout_at(store.instant(due), progress).await;
         }

@@ -108,7 +108,7 @@ pub type Alone = ExclusivePermit;
 impl ByteStore {
     /// Takes an O(1) snapshot of the store, which can be read without blocking other callers.
     pub fn view(&self) -> View {
-        self.0.0.look(Replica::freeze, View::clone)
+        self.0.inner.look(Replica::freeze, View::clone)
     }
 
     /// Returns the shape and tree of each value at `key`, like [`Store::shapes`] and
@@ -119,7 +119,7 @@ impl ByteStore {
     /// Returns a [`StoreError`] if the store is stopped or `key` is invalid.
     pub fn trees(&self, key: &[u8]) -> Result<Vec<(Shape, Node)>, StoreError> {
         self.0.check_with(key)?;
-        let store = &self.0.0;
+        let store = &self.0.inner;
         let shapes = store.replica.read().shapes(key).into_iter();
         // An expired key stays in the replica for a while, but must be hidden.
         let trees = shapes.filter_map(|shape| {
@@ -141,13 +141,13 @@ impl ByteStore {
     /// Spends `units` from this node's lease. Returns false if the lease has too few, in which case
     /// [`spend`](Self::spend) can claim more.
     pub fn try_spend(&self, budget: &Budget, units: u64) -> bool {
-        self.0.0.try_spend(budget, units)
+        self.0.inner.try_spend(budget, units)
     }
 
     /// Returns the number of units that are leased to this node or unclaimed, and the time left in
     /// the current window. A stock has no window.
     pub fn left(&self, budget: &Budget) -> Option<(u64, Duration)> {
-        self.0.0.left(budget)
+        self.0.inner.left(budget)
     }
 
     /// Checks that all members have enough memory for a write that grows the store.
@@ -158,7 +158,7 @@ impl ByteStore {
     ///
     /// Returns [`StoreError::OutOfMemory`] if a member has reached its memory limit.
     pub fn check_memory(&self) -> Result<(), StoreError> {
-        self.0.0.check_memory(self.0.0.now())
+        self.0.inner.check_memory(self.0.inner.now())
     }
 
     /// Returns the process's resident memory in bytes, if the operating system reports it.
@@ -169,17 +169,17 @@ impl ByteStore {
     /// Returns the bytes that count towards the memory limit. Without a limit, this equals
     /// [`memory`](Self::memory).
     pub fn memory_in_use(&self) -> Option<u64> {
-        self.0.0.memory.in_use()
+        self.0.inner.memory.in_use()
     }
 
     /// Returns the process's memory limit in bytes, if it has one.
     pub fn memory_limit(&self) -> Option<u64> {
-        self.0.0.memory.limit()
+        self.0.inner.memory.limit()
     }
 
     /// Returns the process's peak memory use in bytes, if the operating system reports it.
     pub fn memory_peak(&self) -> Option<u64> {
-        self.0.0.memory.peak()
+        self.0.inner.memory.peak()
     }
 
     /// Runs `write` atomically. `then` runs before the next write, so a server can publish changes
@@ -194,7 +194,7 @@ impl ByteStore {
         write: impl FnOnce(Writing<'_, '_>) -> Result<R, E>,
         then: impl FnOnce(&Result<R, E>),
     ) -> Result<R, E> {
-        let store = &self.0.0;
+        let store = &self.0.inner;
         let (now, wall) = (store.now(), wall());
         let mut replica = store.replica.write();
         let shown = options.long.then(|| replica.show());
@@ -232,14 +232,14 @@ impl ByteStore {
     ///
     /// Call it before writing more for a client, so that clients can't outpace replication.
     pub async fn pace_writes(&self) {
-        self.0.0.backlog.wait(&self.0.0.work).await;
+        self.0.inner.backlog.wait(&self.0.inner.driver.wakeup).await;
     }
 
     /// Acquires a write permit, waiting while another task holds an [exclusive
     /// permit](Self::exclusive_permit). Writing without a permit during that time would block a
     /// runtime thread.
     pub async fn write_permit(&self) -> WritePermit {
-        WritePermit(Arc::clone(&self.0.0.pause).read_owned().await)
+        WritePermit(Arc::clone(&self.0.inner.pause).read_owned().await)
     }
 
     /// Tries to acquire a write permit without waiting.
@@ -248,14 +248,14 @@ impl ByteStore {
     ///
     /// Fails if another task holds an exclusive permit.
     pub fn try_write_permit(&self) -> Result<WritePermit, TryLockError> {
-        let permit = Arc::clone(&self.0.0.pause).try_read_owned();
+        let permit = Arc::clone(&self.0.inner.pause).try_read_owned();
         permit.map(WritePermit)
     }
 
     /// Acquires an exclusive permit, waiting until all other permits are released. Use it for a
     /// slow write that runs outside the runtime's threads.
     pub async fn exclusive_permit(&self) -> ExclusivePermit {
-        ExclusivePermit(Arc::clone(&self.0.0.pause).write_owned().await)
+        ExclusivePermit(Arc::clone(&self.0.inner.pause).write_owned().await)
     }
 
     /// Deprecated alias of [`write_permit`](Self::write_permit).
@@ -285,7 +285,7 @@ impl ByteStore {
         let prefix = Name::new(prefix);
         KeyChanges {
             store: self.0.clone(),
-            mark: self.0.0.subscribers.add_to_prefix(prefix.clone()),
+            mark: self.0.inner.subscribers.add_to_prefix(prefix.clone()),
             prefix: Some(prefix),
         }
     }
@@ -301,36 +301,36 @@ impl ByteStore {
 
     /// Returns whether this is the only node in the cluster.
     pub fn is_alone(&self) -> bool {
-        self.0.0.replica.read().is_alone()
+        self.0.inner.replica.read().is_alone()
     }
 
     /// Returns the number of other nodes in the cluster.
     pub fn other_nodes(&self) -> usize {
-        self.0.0.replica.read().nodes().saturating_sub(1)
+        self.0.inner.replica.read().nodes().saturating_sub(1)
     }
 
     /// Returns whether a long sync is applied only in part, and how often that has begun.
     pub fn syncing(&self) -> (bool, u64) {
-        self.0.0.replica.read().syncing()
+        self.0.inner.replica.read().syncing()
     }
 
     /// Returns the number of keys that this node has seen expire since it started.
     pub fn expired_keys(&self) -> u64 {
-        self.0.0.replica.read().counts().keys_expired
+        self.0.inner.replica.read().counts().keys_expired
     }
 
     /// Returns the number of other live members. On a [read replica](crate::Cluster::read), returns
     /// the number of read replicas that it feeds.
     pub fn followers(&self) -> usize {
-        let store = &self.0.0;
+        let store = &self.0.inner;
         if store.replica.read().is_reader() {
-            let readers = store.readers.lock();
+            let readers = store.membership.readers.lock();
             return readers
                 .iter()
                 .filter(|reader| reader.source == store.node)
                 .count();
         }
-        let members = store.members.lock();
+        let members = store.membership.members.lock();
         let is_there = |other: &&Member| other.node != store.node && other.state.is_alive();
         members.iter().filter(is_there).count()
     }
@@ -338,15 +338,15 @@ impl ByteStore {
     /// Returns whether this [read replica](crate::Cluster::read) has a source, or `None` on a
     /// member.
     pub fn is_fed(&self) -> Option<bool> {
-        let store = &self.0.0;
+        let store = &self.0.inner;
         let is_source = |other: &Member| other.node != store.node && other.state == MemberState::Up;
         let is_reader = store.replica.read().is_reader();
-        is_reader.then(|| store.members.lock().iter().any(is_source))
+        is_reader.then(|| store.membership.members.lock().iter().any(is_source))
     }
 
     /// Returns the number of other nodes known to have all local writes.
     pub fn confirmed_now(&self) -> usize {
-        let mut replica = self.0.0.replica.write();
+        let mut replica = self.0.inner.replica.write();
         let Ok(confirm) = replica.begin_confirm(1) else {
             return 0;
         };
@@ -357,13 +357,18 @@ impl ByteStore {
 
     /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
-        self.0.0.replica.read().ending_keys()
+        self.0.inner.replica.read().ending_keys()
     }
 
     /// Publishes `number` in the status and metrics until the caller drops it.
     pub fn contribute(&self, what: Contribution, number: &Arc<impl Number>) {
         let number: Weak<dyn Number> = Arc::downgrade(number) as _;
-        self.0.0.contributed.lock().insert(what, number);
+        self.0
+            .inner
+            .diagnostics
+            .contributed
+            .lock()
+            .insert(what, number);
     }
 
     /// Publishes the expiry time of the Redis server's certificate in the metrics.
@@ -380,12 +385,12 @@ impl ByteStore {
 
     /// Returns whether the store is stopped.
     pub fn is_stopped(&self) -> bool {
-        self.0.0.is_stopped()
+        self.0.inner.is_stopped()
     }
 
     /// Returns the causal context: the set of events that this node has seen.
     pub fn context(&self) -> Context {
-        self.0.0.replica.read().context().clone()
+        self.0.inner.replica.read().context().clone()
     }
 
     /// Returns the keys starting with `prefix` that have events missing from `told`.
@@ -393,7 +398,7 @@ impl ByteStore {
     /// Returns `None` if `told` is missing removals that were already garbage-collected, or a
     /// removal that has no key.
     pub fn changed_since(&self, told: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
-        let state = self.0.0.replica.read().state();
+        let state = self.0.inner.replica.read().state();
         if state.is_behind_floor(told) {
             return None;
         }
@@ -417,7 +422,7 @@ impl ByteStore {
     /// example because a member is down. They read as empty, but
     /// [`changed_since`](Self::changed_since) doesn't report their expiry.
     pub fn ended_keys(&self, prefix: &Name) -> Vec<Name> {
-        let replica = self.0.0.replica.read();
+        let replica = self.0.inner.replica.read();
         let ended = replica.ended_keys().filter(|key| key.starts_with(prefix));
         ended.cloned().collect()
     }
@@ -430,7 +435,7 @@ impl ByteStore {
     /// Returns a [`StoreError`] if the store is stopped.
     pub fn disk(&self) -> Result<Option<DiskStatus>, StoreError> {
         self.0.check()?;
-        let store = &self.0.0;
+        let store = &self.0.inner;
         Ok(DiskStatus::of(store, &store.replica.read()))
     }
 
@@ -439,8 +444,8 @@ impl ByteStore {
         let store = self.0.clone();
         async move {
             // The `ready` channel is also notified when the store stops.
-            let mut ready = store.0.ready.subscribe();
-            while !store.0.is_stopped() && ready.changed().await.is_ok() {}
+            let mut ready = store.inner.lifecycle.ready.subscribe();
+            while !store.inner.is_stopped() && ready.changed().await.is_ok() {}
         }
     }
 }
@@ -459,11 +464,11 @@ impl KeyChanges {
     pub async fn wait(&self) -> bool {
         poll_fn(|cx| match self.mark.poll_news(cx) {
             // `take` also clears the stop notification, so check the flag too.
-            Poll::Pending if !self.store.0.is_stopped() => Poll::Pending,
+            Poll::Pending if !self.store.inner.is_stopped() => Poll::Pending,
             _ => Poll::Ready(()),
         })
         .await;
-        !self.store.0.is_stopped()
+        !self.store.inner.is_stopped()
     }
 
     /// Takes the accumulated changes, with the number of times that each key changed.
@@ -474,19 +479,22 @@ impl KeyChanges {
     /// Starts watching `key`. Don't add the same key twice.
     pub fn add(&self, key: &[u8]) {
         let mark = Arc::clone(&self.mark);
-        self.store.0.subscribers.mark_key(Name::new(key), mark);
+        self.store.inner.subscribers.mark_key(Name::new(key), mark);
     }
 
     /// Stops watching a `key` that was [added](Self::add).
     pub fn remove(&self, key: &[u8]) {
-        self.store.0.subscribers.remove_from_key(key, &self.mark);
+        self.store
+            .inner
+            .subscribers
+            .remove_from_key(key, &self.mark);
     }
 }
 
 impl Drop for KeyChanges {
     fn drop(&mut self) {
         if let Some(prefix) = &self.prefix {
-            let subscribers = &self.store.0.subscribers;
+            let subscribers = &self.store.inner.subscribers;
             subscribers.remove_from_prefix(prefix, &self.mark);
         }
     }

@@ -81,11 +81,11 @@ impl Store {
     /// Returns a [`StoreError`] if the store has stopped or rejects the write.
     pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
         self.check()?;
-        let (now, deadline) = (self.0.now(), at.map(millis));
-        let mut replica = self.0.replica.write();
+        let (now, deadline) = (self.inner.now(), at.map(millis));
+        let mut replica = self.inner.replica.write();
         let there = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
         drop(replica);
-        self.0.work.notify_one();
+        self.inner.driver.wake();
         Ok(there)
     }
 
@@ -97,7 +97,7 @@ impl Store {
     /// inside a store closure.
     pub fn deadline<T>(&self, key: &Key<T>) -> Result<Option<SystemTime>, StoreError> {
         self.check_with(key.as_bytes())?;
-        let deadline = self.0.replica.read().deadline(key.as_bytes());
+        let deadline = self.inner.replica.read().deadline(key.as_bytes());
         let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
         Ok(deadline.and_then(time))
     }
@@ -138,12 +138,12 @@ impl Store {
         if !keys.suffix().is_empty() {
             return Err(StoreError::PartOfFamily);
         }
-        let (now, prefix) = (self.0.now(), keys.prefix().as_bytes());
-        self.0
+        let (now, prefix) = (self.inner.now(), keys.prefix().as_bytes());
+        self.inner
             .replica
             .write()
             .expire_idle(now, wall(), prefix, lasts)?;
-        self.0.work.notify_one();
+        self.inner.driver.wake();
         Ok(())
     }
 }

@@ -162,8 +162,8 @@ impl<'s> Waiting<'s> {
         drop(turn);
         let since = store.now();
         let deadline = since + within.min(MAX_DEADLINE);
-        let deadline = store.deadlines.add(deadline);
-        store.work.notify_one();
+        let deadline = store.barriers.deadlines.add(deadline);
+        store.driver.wake();
         Ok(Self {
             store,
             barrier,
@@ -175,7 +175,7 @@ impl<'s> Waiting<'s> {
 
     async fn refresh(store: &'s Inner) -> Result<Self, TooManyBarriers> {
         let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
-        Self::begin(store, begin, store.deadline).await
+        Self::begin(store, begin, store.barriers.timeout).await
     }
 
     /// Waits until the required number of nodes have responded. See [`reached`](Self::reached).
@@ -195,7 +195,7 @@ impl<'s> Waiting<'s> {
             let mut progress = std::pin::pin!(self.store.progress.notified());
             progress.as_mut().enable();
             let turn = self.store.pause.read().await;
-            let is_late = self.store.deadlines.has_passed(self.deadline);
+            let is_late = self.store.barriers.deadlines.has_passed(self.deadline);
             let (answered, nodes) = {
                 let replica = self.store.replica.read();
                 (counted(&replica), replica.nodes())
@@ -223,16 +223,16 @@ impl<'s> Waiting<'s> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.store.deadlines.remove(self.deadline);
+        self.store.barriers.deadlines.remove(self.deadline);
         if let Ok(_turn) = self.store.pause.try_read() {
             self.barrier.end(&mut self.store.replica.write());
         } else {
             // Cancelled while a long operation holds the replica. Let the driver end the barrier
             // later.
-            self.store.given_up.lock().push(self.barrier);
-            self.store.work.notify_one();
+            self.store.barriers.cancelled.lock().push(self.barrier);
+            self.store.driver.wake();
         }
-        let mut counts = self.store.barriers.lock();
+        let mut counts = self.store.barriers.counts.lock();
         if *self.is_reached.get_mut() {
             counts.reached += 1;
         } else {
@@ -271,7 +271,7 @@ impl Store {
         self.check_level(consistency).await?;
         let begin =
             |replica: &mut Replica| replica.begin_confirm_at(consistency).map(Barrier::Confirm);
-        let waiting = Waiting::begin(&self.0, begin, self.0.deadline).await?;
+        let waiting = Waiting::begin(&self.inner, begin, self.inner.barriers.timeout).await?;
         waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
@@ -283,7 +283,7 @@ impl Store {
     /// Returns a [`BarrierError`] if the quorum is not reached.
     pub async fn confirmed_by(&self, needed: usize, within: Duration) -> Result<(), BarrierError> {
         let begin = |replica: &mut Replica| replica.begin_confirm(needed).map(Barrier::Confirm);
-        let waiting = Waiting::begin(&self.0, begin, within).await?;
+        let waiting = Waiting::begin(&self.inner, begin, within).await?;
         waiting.answered(|_| needed).await
     }
 
@@ -310,7 +310,7 @@ impl Store {
             return Ok(());
         }
         self.check_level(consistency).await?;
-        let waiting = Waiting::refresh(&self.0).await?;
+        let waiting = Waiting::refresh(&self.inner).await?;
         waiting.answered(|nodes| consistency.needed(nodes)).await
     }
 
@@ -329,7 +329,7 @@ impl Store {
     /// Returns [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`]
     /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
     pub async fn handed_over(&self) -> Result<(), BarrierError> {
-        let turn = self.0.pause.read().await;
+        let turn = self.inner.pause.read().await;
         let events = self.token()?.0;
         drop(turn);
         let holders = |replica: &Replica| {
@@ -342,14 +342,14 @@ impl Store {
                 .into_iter()
                 .collect()
         };
-        let end = self.0.now() + self.0.deadline.min(MAX_DEADLINE);
+        let end = self.inner.now() + self.inner.barriers.timeout.min(MAX_DEADLINE);
         loop {
             // Peers do not acknowledge events that they receive from third nodes, so keep polling
             // them.
             let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
-            let waiting = Waiting::begin(&self.0, begin, HAND_OVER_POLL).await?;
+            let waiting = Waiting::begin(&self.inner, begin, HAND_OVER_POLL).await?;
             match waiting.reached(|_| 1, &holders).await {
-                Err(BarrierError::TimedOut { .. }) if self.0.now() < end => {}
+                Err(BarrierError::TimedOut { .. }) if self.inner.now() < end => {}
                 outcome => return outcome,
             }
         }
@@ -364,7 +364,7 @@ impl Store {
     /// closure.
     pub fn token(&self) -> Result<Token, StoreError> {
         self.check()?;
-        Ok(Token(self.0.replica.read().context().clone()))
+        Ok(Token(self.inner.replica.read().context().clone()))
     }
 
     /// Waits until this node has all the data that another node had when it created `token`.
@@ -382,21 +382,24 @@ impl Store {
             let seen = replica.has_seen(&token.0);
             seen.then(|| replica.node().clone()).into_iter().collect()
         };
-        let turn = self.0.pause.read().await;
-        let has_seen = self.0.replica.read().has_seen(&token.0);
+        let turn = self.inner.pause.read().await;
+        let has_seen = self.inner.replica.read().has_seen(&token.0);
         drop(turn);
         if !has_seen {
             // A refresh asks the peers which events they have, and then fetches the missing ones.
-            return Waiting::refresh(&self.0).await?.reached(|_| 1, here).await;
+            return Waiting::refresh(&self.inner)
+                .await?
+                .reached(|_| 1, here)
+                .await;
         }
         Ok(())
     }
 
     /// Fails if this node cannot reach `consistency` with the current members.
     async fn check_level(&self, consistency: Consistency) -> Result<(), BarrierError> {
-        let turn = self.0.pause.read().await;
+        let turn = self.inner.pause.read().await;
         let (nodes, is_reader) = {
-            let replica = self.0.replica.read();
+            let replica = self.inner.replica.read();
             (replica.nodes(), replica.is_reader())
         };
         drop(turn);

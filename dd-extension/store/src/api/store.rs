@@ -28,11 +28,11 @@ use crate::wall_clock::{self, wall};
 /// return the previous state. Calling a store from inside a closure fails with
 /// [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
 #[derive(Clone, Debug)]
-pub struct Store(
-    pub(crate) Arc<Inner>,
-    /// The store stops when the last clone of this sender is dropped.
-    pub(crate) watch::Sender<Order>,
-);
+pub struct Store {
+    pub(crate) inner: Arc<Inner>,
+    /// Tells the driver to stop. The store also stops when the last clone of this sender is dropped.
+    pub(crate) commands: watch::Sender<Order>,
+}
 
 impl Store {
     /// Atomically updates the value at `key` on the local replica.
@@ -85,14 +85,14 @@ impl Store {
     /// Returns a [`StoreError`] if the store has stopped or rejects the delete.
     pub fn delete<T>(&self, key: &Key<T>) -> Result<bool, StoreError> {
         self.check()?;
-        let (now, key) = (self.0.now(), key.as_bytes());
-        let mut replica = self.0.replica.write();
+        let (now, key) = (self.inner.now(), key.as_bytes());
+        let mut replica = self.inner.replica.write();
         let removed = if replica.is_owned_by_another(key) {
             replica.delete_keys(now, wall(), &[Name::new(key)])? > 0
         } else {
             replica.delete(now, key)?
         };
-        self.0.wake_after(&replica);
+        self.inner.wake_after(&replica);
         Ok(removed)
     }
 
@@ -107,7 +107,7 @@ impl Store {
     /// inside a store closure.
     pub fn subscribe<T: Crdt>(&self, key: &Key<T>) -> Result<Subscription<T>, StoreError> {
         self.check_with(key.as_bytes())?;
-        Ok(Subscription::new(&self.0, key.clone()))
+        Ok(Subscription::new(&self.inner, key.clone()))
     }
 
     /// Waits until the value at `key` satisfies `is_wanted`, and returns it.
@@ -152,7 +152,7 @@ impl Store {
     /// closure.
     pub fn subscribe_all<T: Crdt>(&self, keys: &Keys<T>) -> Result<SubscriptionAll<T>, StoreError> {
         self.check()?;
-        Ok(SubscriptionAll::new(&self.0, keys.clone()))
+        Ok(SubscriptionAll::new(&self.inner, keys.clone()))
     }
 
     /// Returns the value of the register at `key`, or `None` if it is not set.
@@ -183,7 +183,7 @@ impl Store {
     pub fn get<T: Crdt>(&self, key: &Key<T>) -> Result<Snapshot<T>, StoreError> {
         self.check_with(key.as_bytes())?;
         Ok(Snapshot::new(
-            self.0.value(key.as_bytes(), &Shape::of::<T>()),
+            self.inner.value(key.as_bytes(), &Shape::of::<T>()),
         ))
     }
 
@@ -199,15 +199,15 @@ impl Store {
         update: impl FnOnce(&mut T::Edit<'_>) -> Result<R, E>,
     ) -> Result<R, TryUpdateError<E>> {
         self.check()?;
-        let (now, wall) = (self.0.now(), wall());
-        self.0.check_memory(now)?;
+        let (now, wall) = (self.inner.now(), wall());
+        self.inner.check_memory(now)?;
         reentrancy::run(|| {
-            let mut replica = self.0.replica.write();
+            let mut replica = self.inner.replica.write();
             let result =
                 replica.update::<T, R, TryUpdateError<E>>(now, wall, key.as_bytes(), |edit| {
                     update(edit).map_err(TryUpdateError::Closure)
                 });
-            self.0.wake_after(&replica);
+            self.inner.wake_after(&replica);
             result
         })
     }
@@ -237,14 +237,14 @@ impl Store {
         rest: impl std::fmt::Display,
     ) -> Result<Key<T>, StoreError> {
         self.check()?;
-        let (now, prefix) = (self.0.now(), keys.prefix().as_bytes());
-        let key = keys.of(&self.0.node, rest);
+        let (now, prefix) = (self.inner.now(), keys.prefix().as_bytes());
+        let key = keys.of(&self.inner.node, rest);
         // An overlong prefix gets a more specific error below.
         if prefix.len() <= MAX_FAMILY {
             dd_gossip::check_key(key.as_bytes())?;
         }
-        self.0.replica.write().own(now, prefix)?;
-        self.0.work.notify_one();
+        self.inner.replica.write().own(now, prefix)?;
+        self.inner.driver.wake();
         Ok(key)
     }
 
@@ -295,7 +295,7 @@ impl Store {
     /// inside a store closure.
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
         self.check_with(key.as_bytes())?;
-        Ok(self.0.replica.read().shapes(key.as_bytes()))
+        Ok(self.inner.replica.read().shapes(key.as_bytes()))
     }
 
     /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See
@@ -307,7 +307,7 @@ impl Store {
     /// inside a store closure.
     pub fn tree(&self, key: &str, shape: &Shape) -> Result<Option<Node>, StoreError> {
         self.check_with(key.as_bytes())?;
-        Ok(self.0.value(key.as_bytes(), shape))
+        Ok(self.inner.value(key.as_bytes(), shape))
     }
 
     /// Returns the current time for use in [deadlines](Self::expire_at). This is the system time,
@@ -318,13 +318,13 @@ impl Store {
 
     /// Returns this node's name.
     pub fn node(&self) -> &NodeId {
-        &self.0.node
+        &self.inner.node
     }
 
     /// Returns the replica ID under which this process writes. It changes after a
     /// [repair](crate::Repair).
     pub fn replica_id(&self) -> ReplicaId {
-        self.0.replica_id()
+        self.inner.replica_id()
     }
 
     /// Waits for the initial catch-up, after which this node has all the data of the first peer
@@ -355,9 +355,9 @@ impl Store {
     ///
     /// Returns [`StoreError::Stopped`] if the store has stopped.
     pub async fn ready(&self) -> Result<(), StoreError> {
-        let mut ready = self.0.ready.subscribe();
+        let mut ready = self.inner.lifecycle.ready.subscribe();
         loop {
-            if self.0.is_stopped() {
+            if self.inner.is_stopped() {
                 return Err(StoreError::Stopped);
             }
             if *ready.borrow_and_update() {
@@ -371,15 +371,15 @@ impl Store {
 
     /// Returns true if the catch-up that [`ready`](Self::ready) waits for is complete.
     pub fn is_ready(&self) -> bool {
-        *self.0.ready.borrow()
+        *self.inner.lifecycle.ready.borrow()
     }
 }
 
 impl Store {
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         reentrancy::check_outside()?;
-        self.0.note_use();
-        if self.0.is_stopped() {
+        self.inner.note_use();
+        if self.inner.is_stopped() {
             Err(StoreError::Stopped)
         } else {
             Ok(())
@@ -389,11 +389,11 @@ impl Store {
     /// Marks the store as stopped, so that calls on all handles fail, and sends `order` to the
     /// driver.
     pub(crate) fn end(&self, order: Order) {
-        self.0.stopped.store(true, Ordering::Release);
+        self.inner.lifecycle.stopped.store(true, Ordering::Release);
         // Wake tasks that wait for or serve the store now, without waiting for the handover to
         // peers.
-        self.0.ready.send_modify(|_| {});
-        self.1.send_replace(order);
+        self.inner.lifecycle.ready.send_modify(|_| {});
+        self.commands.send_replace(order);
     }
 
     /// Like [`check`](Self::check), but also validates `key`.
@@ -409,7 +409,8 @@ impl Store {
         limit: usize,
     ) -> Result<Vec<String>, StoreError> {
         self.check()?;
-        let list = |prefix: &[u8], after: Option<&[u8]>, limit| self.0.keys(prefix, after, limit);
+        let list =
+            |prefix: &[u8], after: Option<&[u8]>, limit| self.inner.keys(prefix, after, limit);
         let mut after = after.map(Name::from);
         let mut page = Vec::new();
         while page.len() < limit {
@@ -461,7 +462,10 @@ mod tests {
             None,
             None,
         );
-        Store(Arc::new(inner), watch::Sender::new(Order::Run))
+        Store {
+            inner: Arc::new(inner),
+            commands: watch::Sender::new(Order::Run),
+        }
     }
 
     #[test]
@@ -477,13 +481,13 @@ mod tests {
                 // Every read must see either the whole set or nothing.
                 let mut seen = LARGE as usize;
                 while !gone.load(Ordering::Acquire) {
-                    let locked = store.0.replica.try_read().is_none();
+                    let locked = store.inner.replica.try_read().is_none();
                     let now = store.read(&SET, |set| set.len()).unwrap();
                     assert!(now == seen || now == 0);
                     seen = now;
                     let keys = store.keys("", None, 9).unwrap().len();
                     assert!(keys == usize::from(now > 0) || keys == 0);
-                    if locked && now > 0 && store.0.replica.try_read().is_none() {
+                    if locked && now > 0 && store.inner.replica.try_read().is_none() {
                         answered.fetch_add(1, Ordering::Relaxed);
                     }
                 }

@@ -141,9 +141,9 @@ impl Store {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, TryUpdateError<E>> {
         self.check()?;
-        let (now, wall) = (self.0.now(), wall());
+        let (now, wall) = (self.inner.now(), wall());
         reentrancy::run(|| {
-            let mut replica = self.0.replica.write();
+            let mut replica = self.inner.replica.write();
             let result = replica.transaction::<R, TryUpdateError<E>>(now, wall, |tx| {
                 let mut transaction = Transaction {
                     changes: tx.reborrow(),
@@ -152,11 +152,11 @@ impl Store {
                 let value = run(&mut transaction).map_err(TryUpdateError::Closure)?;
                 // The memory limit never rejects deletes.
                 if transaction.edits {
-                    self.0.check_memory(now)?;
+                    self.inner.check_memory(now)?;
                 }
                 Ok(value)
             });
-            self.0.wake_after(&replica);
+            self.inner.wake_after(&replica);
             result
         })
     }

@@ -105,7 +105,12 @@ impl Store {
     }
 
     fn data_directory(&self) -> Result<&Path, PersistError> {
-        Ok(&self.0.disk.as_ref().ok_or(PersistError::NoFolder)?.folder)
+        Ok(&self
+            .inner
+            .disk
+            .as_ref()
+            .ok_or(PersistError::NoFolder)?
+            .folder)
     }
 
     /// Merges all set-aside files if `apply` is set. Returns the affected keys and the files.
@@ -115,7 +120,7 @@ impl Store {
         let (mut changed, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
         for file in &files {
             let (report, restored) = read_file(file, u64::MAX)?;
-            let state = self.0.replica.read().state();
+            let state = self.inner.replica.read().state();
             let baseline = aside::read_baseline(file)?;
             let baseline = baseline.unwrap_or_else(|| Baseline::new(&state, &report.node));
             let salvage = Salvage::new(restored, &report.node, baseline);
@@ -147,14 +152,14 @@ impl Store {
     }
 
     fn merge_batch(&self, salvage: &Salvage, keys: &[Name]) -> Result<Vec<Name>, StoreError> {
-        let now = self.0.now();
-        self.0.check_memory(now)?;
-        let mut replica = self.0.replica.write();
+        let now = self.inner.now();
+        self.inner.check_memory(now)?;
+        let mut replica = self.inner.replica.write();
         let changed = replica.update_keys::<_, UpdateError>(now, wall(), |tx| {
             let changed = keys.iter().filter(|key| tx.salvage(salvage, key));
             Ok(changed.cloned().collect())
         });
-        self.0.wake_after(&replica);
+        self.inner.wake_after(&replica);
         Ok(changed?)
     }
 }

@@ -43,8 +43,8 @@ impl Store {
     /// disk failed. After a disk failure, the store keeps running and persists everything as soon
     /// as it can.
     pub async fn persisted(&self) -> Result<(), PersistError> {
-        let disk = self.0.disk.as_ref().ok_or(PersistError::NoFolder)?;
-        if self.0.is_stopped() {
+        let disk = self.inner.disk.as_ref().ok_or(PersistError::NoFolder)?;
+        if self.inner.is_stopped() {
             return Err(StoreError::Stopped.into());
         }
         disk.commit().await
@@ -86,17 +86,17 @@ impl Store {
     /// Returns the known members in the format that [`BackupFolder`](crate::BackupFolder) expects.
     #[doc(hidden)]
     pub fn members_file(&self) -> String {
-        members_text(&self.0.members.lock())
+        members_text(&self.inner.membership.members.lock())
     }
 
     async fn copy(
         &self,
         write: impl FnOnce(&Inner) -> Result<(), Box<dyn Error>> + Send + 'static,
     ) -> Result<(), PersistError> {
-        if self.0.is_stopped() {
+        if self.inner.is_stopped() {
             return Err(StoreError::Stopped.into());
         }
-        let store = Arc::clone(&self.0);
+        let store = Arc::clone(&self.inner);
         let (done, outcome) = oneshot::channel();
         let copy = move || {
             let result = write(&store);
@@ -116,7 +116,7 @@ impl Store {
 fn write_folder(store: &Inner, folder: &Path) -> Result<(), Box<dyn Error>> {
     let data = DataFolder::open_empty(folder)?;
     write_files(store, data.files().ok_or("another copy is made there")?)?;
-    data.save_members(&store.members.lock().clone())?;
+    data.save_members(&store.membership.members.lock().clone())?;
     Ok(())
 }
 

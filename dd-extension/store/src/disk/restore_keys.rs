@@ -115,7 +115,7 @@ impl Store {
     ) -> Result<bool, RestoreKeysError> {
         self.check_caught_up()?;
         let restored = former.into().read(self)?;
-        let values = self.0.replica.read().former_values(&restored, wall());
+        let values = self.inner.replica.read().former_values(&restored, wall());
         let key = key_of_text(key);
         let key = Some(&*key).filter(|key| values.key(key).is_some());
         let (changes, removes) = (true, false);
@@ -189,7 +189,11 @@ impl Store {
     }
 
     fn past(&self, at: SystemTime) -> Result<Past, RestoreKeysError> {
-        let disk = self.0.disk.as_ref().ok_or(RestoreKeysError::NoHistory)?;
+        let disk = self
+            .inner
+            .disk
+            .as_ref()
+            .ok_or(RestoreKeysError::NoHistory)?;
         Past::find(&disk.folder, at)
     }
 
@@ -202,7 +206,7 @@ impl Store {
         self.check_caught_up()?;
         let restored = former.read(self)?;
         let prefix = &*key_of_text(prefix);
-        let values = self.0.replica.read().former_values(&restored, wall());
+        let values = self.inner.replica.read().former_values(&restored, wall());
         let keys = values.keys(Bound::Included(prefix));
         let keys = keys.take_while(|key| key.starts_with(prefix));
         let removes = false;
@@ -271,7 +275,7 @@ impl Store {
 
     fn differing(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
         let wall = wall();
-        let replica = self.0.replica.read();
+        let replica = self.inner.replica.read();
         let (present, former) = (replica.values(wall), replica.former_values(restored, wall));
         let differs = |key: &&&[u8]| match (present.key(key), former.key(key)) {
             (Some(present), Some(former)) => !present.is_same_as(former),
@@ -287,12 +291,12 @@ impl Store {
         keys: &[&[u8]],
         removes: bool,
     ) -> Result<Vec<String>, StoreError> {
-        let (now, wall) = (self.0.now(), wall());
+        let (now, wall) = (self.inner.now(), wall());
         // A revert skips the memory check, because it may be what frees memory.
         if !removes {
-            self.0.check_memory(now)?;
+            self.inner.check_memory(now)?;
         }
-        let mut replica = self.0.replica.write();
+        let mut replica = self.inner.replica.write();
         let former = replica.former_values(restored, wall);
         let result = replica.update_keys::<_, UpdateError>(now, wall, |tx| {
             let changes = |key: &&&[u8]| match former.key(key) {
@@ -301,7 +305,7 @@ impl Store {
             };
             Ok(keys.iter().filter(changes).copied().map(text).collect())
         });
-        self.0.wake_after(&replica);
+        self.inner.wake_after(&replica);
         Ok(result?)
     }
 }

@@ -203,7 +203,7 @@ impl DiskWriter {
         if !caught_up {
             self.log.note_stale();
         }
-        let members = self.store.members.lock().clone();
+        let members = self.store.membership.members.lock().clone();
         let saved = if members.is_empty() || is_reader {
             Ok(())
         } else {
@@ -224,7 +224,7 @@ impl DiskWriter {
             let snapshot = self::snapshot(&store.replica.read(), votes);
             if let Some(kept) = commit(&snapshot) {
                 store.replica.write().handle_written(&kept);
-                store.work.notify_one();
+                store.driver.wake();
                 store.progress.notify_waiters();
                 disk.finish(between.number, None);
                 last = Some(Instant::now());
@@ -239,7 +239,7 @@ impl DiskWriter {
         {
             let now = self.store.now();
             self.store.replica.write().handle_kept(now, kept);
-            self.store.work.notify_one();
+            self.store.driver.wake();
             self.store.progress.notify_waiters();
         }
         if caught_up && committed.is_ok() {

@@ -92,17 +92,20 @@ impl Driver {
             replica.handle_connected(now, peer);
         }
         drop(replica);
-        store.member_log.lock().note(now, &store.node, &members);
-        *store.members.lock() = members;
-        *store.readers.lock() = wire.readers();
+        store.membership.log.lock().note(now, &store.node, &members);
+        *store.membership.members.lock() = members;
+        *store.membership.readers.lock() = wire.readers();
         // The transport reports a repeated refusal only once, so import the refusals that occurred
         // before the store started.
         let refusals = wire.refusals();
         let count = refusals.len() as u64;
-        store.refusal_count.store(count, Ordering::Relaxed);
+        store
+            .diagnostics
+            .refusal_count
+            .store(count, Ordering::Relaxed);
         let now = SystemTime::now();
         let refusals = refusals.into_iter().map(|refusal| (refusal, now));
-        *store.refusals.lock() = refusals.collect();
+        *store.diagnostics.refusals.lock() = refusals.collect();
         Self {
             store,
             wire,
@@ -151,7 +154,7 @@ impl Driver {
     /// Runs one turn: handles timeouts, sends pending frames and dispatches events.
     fn turn(&mut self) {
         self.repair_later();
-        let given_up = std::mem::take(&mut *self.store.given_up.lock());
+        let given_up = std::mem::take(&mut *self.store.barriers.cancelled.lock());
         let mut replica = self.store.replica.write();
         for barrier in given_up {
             barrier.end(&mut replica);
@@ -163,7 +166,7 @@ impl Driver {
             replica.handle_timeout(now);
         }
         self.store.tell_memory(now, &mut replica);
-        self.store.member_log.lock().warn(now);
+        self.store.membership.log.lock().warn(now);
         // A paused tokio clock only advances when all tasks are idle, so don't busy-wait on it.
         let is_paused = self.turned_at.replace(now) == Some(now) && is_paused();
         let soon = !is_paused && replica.poll_timeout() <= now + BUSY_WAIT;
@@ -178,25 +181,26 @@ impl Driver {
         self.store.stale_views.sweep();
         self.wake_barriers(now);
         let transport = self.wire.transport();
-        *self.store.transport_stats.lock() = transport.stats();
+        *self.store.diagnostics.transport_stats.lock() = transport.stats();
         if now >= self.round_trips_at {
             self.round_trips_at = now + ROUND_TRIPS;
             let round_trip = |peer| Some((Clone::clone(peer), transport.round_trip(peer)?));
-            *self.store.round_trips.lock() = self.peers.keys().filter_map(round_trip).collect();
+            *self.store.diagnostics.round_trips.lock() =
+                self.peers.keys().filter_map(round_trip).collect();
         }
     }
 
     /// Wakes the calls that wait for other nodes, if input has arrived or a deadline has passed.
     fn wake_barriers(&mut self, now: Time) {
-        if self.store.deadlines.pass(now) | std::mem::take(&mut self.heard) {
+        if self.store.barriers.deadlines.pass(now) | std::mem::take(&mut self.heard) {
             self.store.progress.notify_waiters();
         }
     }
 
     async fn wait(&mut self, due: Time) -> Woken {
         let memory = self.store.memory.next_look(self.store.now());
-        let warning = self.store.member_log.lock().next();
-        let own = self.store.deadlines.next().into_iter();
+        let warning = self.store.membership.log.lock().next();
+        let own = self.store.barriers.deadlines.next().into_iter();
         let own = own.chain(memory).chain(warning);
         let due = own.fold(due, Time::min);
         let late_from = due.max(self.store.now());
@@ -213,7 +217,7 @@ impl Driver {
             event = poll_fn(|cx| wire.poll_event(cx)) => Woken::Wire(event),
             // Let transport tasks and clients run first, even if the timer has already fired.
             () = tokio::task::yield_now(), if more => Woken::Work,
-            () = self.store.work.notified(), if !more => Woken::Work,
+            () = self.store.driver.wakeup.notified(), if !more => Woken::Work,
             () = poll_fn(|cx| timer.as_mut().poll(cx)), if !more => Woken::Work,
         };
         self.store.awake();
@@ -257,11 +261,11 @@ impl Driver {
             WireEvent::Members => {
                 let members = self.wire.members();
                 self.store.replica.write().set_members(now, &members);
-                let mut log = self.store.member_log.lock();
+                let mut log = self.store.membership.log.lock();
                 log.note(now, &self.store.node, &members);
                 drop(log);
-                *self.store.members.lock() = members;
-                *self.store.readers.lock() = self.wire.readers();
+                *self.store.membership.members.lock() = members;
+                *self.store.membership.readers.lock() = self.wire.readers();
                 return;
             }
         };
@@ -308,9 +312,12 @@ impl Driver {
 
     fn note_refusal(&self, whom: String, reason: String) {
         if !reason.starts_with(NOBODY_ANSWERED) {
-            self.store.refusal_count.fetch_add(1, Ordering::Relaxed);
+            self.store
+                .diagnostics
+                .refusal_count
+                .fetch_add(1, Ordering::Relaxed);
         }
-        let mut refusals = self.store.refusals.lock();
+        let mut refusals = self.store.diagnostics.refusals.lock();
         if refusals.len() == MAX_REFUSALS {
             refusals.pop_front();
         }
@@ -381,7 +388,7 @@ impl Driver {
         loop {
             // Hold the lock while moving conflicts, so that a status finds each one either in this
             // set or in the replica.
-            let mut conflicts = self.store.conflicts.lock();
+            let mut conflicts = self.store.diagnostics.conflicts.lock();
             let mut replica = self.store.replica.write();
             // A later subscriber will see these changes in its initial values.
             if self.store.subscribers.is_empty() {
@@ -415,7 +422,7 @@ impl Driver {
                         %peer,
                         "equal contexts with unequal state: this replica's memory or the peer's is damaged"
                     );
-                    let mut diverged = self.store.diverged.lock();
+                    let mut diverged = self.store.diagnostics.diverged.lock();
                     diverged.entry(peer).or_insert_with(SystemTime::now);
                 }
                 Some(other) => {
@@ -465,7 +472,7 @@ impl Driver {
             .await
             .is_ok();
         self.store.subscribers.close();
-        self.store.ready.send_modify(|_| {});
+        self.store.lifecycle.ready.send_modify(|_| {});
         if flushed && closed {
             Ok(())
         } else {
@@ -527,7 +534,7 @@ impl Driver {
             // time out as usual.
             self.wake_barriers(now);
             let (store, wire) = (&self.store, &mut self.wire);
-            let deadline = store.deadlines.next();
+            let deadline = store.barriers.deadlines.next();
             let event = tokio::select! {
                 biased;
                 event = poll_fn(|cx| wire.poll_event(cx)) => event,
@@ -535,7 +542,7 @@ impl Driver {
                     log!(info, node = %store.node, silent = ?lacking, "stopping without silent peers");
                     return;
                 }
-                () = store.work.notified() => continue,
+                () = store.driver.wakeup.notified() => continue,
                 () = sleep_until(store.instant(deadline.unwrap_or(now))), if deadline.is_some() => continue,
             };
             if event.heard().is_some_and(|peer| lacking.contains(peer)) {
@@ -564,9 +571,9 @@ impl Driver {
 impl Drop for Driver {
     /// Notifies waiting callers, even if the runtime aborts the task.
     fn drop(&mut self) {
-        self.store.stopped.store(true, Ordering::Release);
+        self.store.lifecycle.stopped.store(true, Ordering::Release);
         self.store.subscribers.close();
-        self.store.ready.send_modify(|_| {});
+        self.store.lifecycle.ready.send_modify(|_| {});
         self.store.progress.notify_waiters();
     }
 }

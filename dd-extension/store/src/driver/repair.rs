@@ -93,13 +93,13 @@ impl Driver {
             replica.handle_connected(now, peer);
         }
         drop(replica);
-        self.store.ready.send_replace(false);
+        self.store.lifecycle.ready.send_replace(false);
         if damage != Damage::Sealed {
             self.repairs.last = Some(Instant::now());
         }
         self.repairs.under_way = true;
         self.repairs.waits = None;
-        let mut repairs = self.store.repairs.lock();
+        let mut repairs = self.store.diagnostics.repairs.lock();
         if repairs.len() == MAX_REPAIRS {
             repairs.pop_front();
         }
@@ -130,9 +130,9 @@ impl Driver {
     /// Handles the end of the initial catch-up after a start or a repair.
     pub(crate) fn caught_up(&mut self) {
         log!(info, node = %self.store.node, "caught up");
-        self.store.ready.send_replace(true);
+        self.store.lifecycle.ready.send_replace(true);
         if std::mem::take(&mut self.repairs.under_way) {
-            self.store.diverged.lock().clear();
+            self.store.diagnostics.diverged.lock().clear();
             self.store.subscribers.changed(&Changed::All);
         }
     }

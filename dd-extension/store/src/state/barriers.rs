@@ -3,9 +3,34 @@
 //! The driver's timer fires all of them, because a caller may wait on another runtime or on none.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use dd_gossip::{Confirm, NodeId, Refresh, Replica, Time};
 use parking_lot::Mutex;
+
+use crate::state::diagnostics::BarrierCounts;
+
+/// The state that all barriers of a store share.
+#[derive(Debug)]
+pub(crate) struct Barriers {
+    /// The default timeout, from [`StoreConfig::deadline`](crate::StoreConfig::deadline).
+    pub(crate) timeout: Duration,
+    pub(crate) deadlines: Deadlines,
+    /// Cancelled barriers that the driver still has to end.
+    pub(crate) cancelled: Mutex<Vec<Barrier>>,
+    pub(crate) counts: Mutex<BarrierCounts>,
+}
+
+impl Barriers {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self {
+            timeout,
+            deadlines: Deadlines::default(),
+            cancelled: Mutex::default(),
+            counts: Mutex::default(),
+        }
+    }
+}
 
 /// The pending deadlines, at most one per barrier. A sequence number makes each one unique.
 #[derive(Debug, Default)]

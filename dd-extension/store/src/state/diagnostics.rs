@@ -1,9 +1,33 @@
 //! What the driver and the handles record for the status report.
 
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
-use dd_gossip::Damage;
+use crdt_core::Name;
+use dd_gossip::{Damage, NodeId, TransportStats};
+use parking_lot::Mutex;
+
+/// Measurements and recent incidents. They are only reported, and do not affect replication.
+#[derive(Debug, Default)]
+pub(crate) struct Diagnostics {
+    pub(crate) transport_stats: Mutex<TransportStats>,
+    pub(crate) round_trips: Mutex<BTreeMap<NodeId, Duration>>,
+    /// The most recent refused connections and frames, as `((peer, reason), time)`.
+    pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
+    /// Total number of refusals.
+    pub(crate) refusal_count: AtomicU64,
+    /// Keys that were found with values of several types. Lock this before the replica.
+    pub(crate) conflicts: Mutex<BTreeSet<Name>>,
+    /// Peers that had a different state after the same events, and when that was first detected.
+    pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
+    pub(crate) repairs: Mutex<VecDeque<Repair>>,
+    /// The end time and duration of the most recent process stall.
+    pub(crate) last_stall: Mutex<Option<(SystemTime, Duration)>>,
+    /// Statistics contributed by servers, available for as long as the server keeps them alive.
+    pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+}
 
 /// A record of a repair, in which the store discarded its damaged replica and resynced from its
 /// peers.

@@ -146,7 +146,7 @@ impl Inner {
 
     /// Returns whether too many members are down to reach a majority.
     fn is_cut_off(&self, replica: &Replica, now: Time) -> bool {
-        let down = self.member_log.lock().down_for(now, CUT_OFF);
+        let down = self.membership.log.lock().down_for(now, CUT_OFF);
         let nodes = replica.nodes();
         nodes.saturating_sub(down) < Consistency::majority().needed(nodes)
     }

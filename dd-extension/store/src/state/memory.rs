@@ -250,7 +250,7 @@ impl Inner {
             memory.settle(&state);
         }
         if state.own != before {
-            self.work.notify_one();
+            self.driver.wake();
         }
         let own = (state.own == Level::Out).then_some(&self.node);
         match own.or(state.other.as_ref()).cloned() {

@@ -9,22 +9,21 @@ pub(crate) mod member_log;
 pub(crate) mod memory;
 pub(crate) mod subscribers;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use crdt_core::kernel::{Node, NodeRef};
 use crdt_core::{Name, ReplicaId, Shape};
-use dd_gossip::{FedReader, Member, NodeId, Replica, StaleViews, Time, TransportStats, View};
+use dd_gossip::{FedReader, Member, NodeId, Replica, StaleViews, Time, View};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cluster::certificate::Certificate;
 use crate::state::backpressure::Backlog;
-use crate::state::barriers::{Barrier, Deadlines};
-use crate::state::diagnostics::{BarrierCounts, Contribution, Number, Repair};
+use crate::state::barriers::Barriers;
+use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
 use crate::state::leases::Hands;
 use crate::state::member_log::MemberLog;
@@ -55,6 +54,7 @@ pub(crate) enum Order {
     End,
 }
 
+/// The state that a store's handles, driver, disk writer and subscriptions share.
 #[derive(Debug)]
 pub(crate) struct Inner {
     pub(crate) node: NodeId,
@@ -64,51 +64,62 @@ pub(crate) struct Inner {
     /// A copy of the replica's ID, so that it can be read inside closures, which hold the replica
     /// lock.
     pub(crate) replica_id: Mutex<ReplicaId>,
+    /// Write-locked during long operations on the replica. Async tasks take a read permit before
+    /// they take the replica lock, which would otherwise block a runtime thread.
+    pub(crate) pause: Arc<tokio::sync::RwLock<()>>,
+    pub(crate) lifecycle: LifecycleFlags,
+    pub(crate) driver: DriverWaker,
+    /// Wakes tasks that are waiting for other nodes: barriers, and claims of budget units.
+    pub(crate) progress: Notify,
+    pub(crate) barriers: Barriers,
     pub(crate) subscribers: Subscribers,
     pub(crate) hands: Hands,
     pub(crate) backlog: Backlog,
-    pub(crate) stopped: AtomicBool,
-    /// Whether any call has been made through a handle.
-    used: AtomicBool,
-    /// Write-locked during long operations on the replica. Async tasks wait here before they take
-    /// the replica lock, which would otherwise block a runtime thread.
-    pub(crate) pause: Arc<tokio::sync::RwLock<()>>,
-    /// Wakes the driver.
-    pub(crate) work: Notify,
-    /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
-    /// `sleep` sets it under the replica lock, and `awake` resets it without the lock.
-    sleeps_until: AtomicU64,
-    /// Wakes tasks that are waiting for other nodes.
-    pub(crate) progress: Notify,
-    pub(crate) deadline: Duration,
-    pub(crate) deadlines: Deadlines,
-    pub(crate) ready: watch::Sender<bool>,
-    pub(crate) transport_stats: Mutex<TransportStats>,
-    pub(crate) members: Mutex<Vec<Member>>,
-    pub(crate) member_log: Mutex<MemberLog>,
-    pub(crate) readers: Mutex<Vec<FedReader>>,
-    pub(crate) refusals: Mutex<VecDeque<((String, String), SystemTime)>>,
-    /// Total number of refusals.
-    pub(crate) refusal_count: AtomicU64,
-    pub(crate) barriers: Mutex<BarrierCounts>,
-    /// Cancelled barriers that the driver still has to end.
-    pub(crate) given_up: Mutex<Vec<Barrier>>,
-    /// Lock order: take this before the replica lock.
-    pub(crate) conflicts: Mutex<BTreeSet<Name>>,
-    pub(crate) round_trips: Mutex<BTreeMap<NodeId, Duration>>,
-    pub(crate) diverged: Mutex<BTreeMap<NodeId, SystemTime>>,
-    /// The end time and duration of the most recent process stall.
-    pub(crate) standstill: Mutex<Option<(SystemTime, Duration)>>,
-    pub(crate) repairs: Mutex<VecDeque<Repair>>,
-    pub(crate) certificate: Certificate,
-    /// Statistics contributed by servers, available for as long as the server keeps them alive.
-    pub(crate) contributed: Mutex<BTreeMap<Contribution, Weak<dyn Number>>>,
+    pub(crate) membership: MembershipState,
+    pub(crate) diagnostics: Diagnostics,
     /// Persistence state, if the node has a data directory.
     pub(crate) disk: Option<Arc<Disk>>,
     pub(crate) memory: Memory,
+    /// The instant from which the replica's [`Time`] is measured.
+    started: Instant,
+}
+
+/// How far the store is between starting and stopping.
+#[derive(Debug)]
+pub(crate) struct LifecycleFlags {
+    /// Whether the replica has caught up. Receivers are also notified when the store stops.
+    pub(crate) ready: watch::Sender<bool>,
+    /// Whether any call has been made through a handle.
+    used: AtomicBool,
+    pub(crate) stopped: AtomicBool,
+}
+
+/// Lets other tasks wake the driver.
+#[derive(Debug)]
+pub(crate) struct DriverWaker {
+    pub(crate) wakeup: Notify,
+    /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
+    /// `Inner::sleep` sets it under the replica lock, and `Inner::awake` resets it without the lock.
+    sleeps_until: AtomicU64,
+}
+
+impl DriverWaker {
+    /// Makes the driver run another tick.
+    pub(crate) fn wake(&self) {
+        self.wakeup.notify_one();
+    }
+}
+
+/// What the store knows about its cluster. The driver updates the member and read replica lists.
+#[derive(Debug, Default)]
+pub(crate) struct MembershipState {
+    pub(crate) members: Mutex<Vec<Member>>,
+    pub(crate) readers: Mutex<Vec<FedReader>>,
+    pub(crate) log: Mutex<MemberLog>,
     /// The expected cluster size, if configured.
     pub(crate) expected_nodes: Option<usize>,
-    started: Instant,
+    /// The validity of this node's certificate.
+    pub(crate) certificate: Certificate,
 }
 
 impl Inner {
@@ -128,36 +139,29 @@ impl Inner {
             replica_id: Mutex::new(replica.replica_id()),
             stale_views: replica.stale_views().clone(),
             replica: RwLock::new(replica),
+            pause: Arc::default(),
+            lifecycle: LifecycleFlags {
+                ready: watch::Sender::new(ready),
+                used: AtomicBool::new(false),
+                stopped: AtomicBool::new(false),
+            },
+            driver: DriverWaker {
+                wakeup: Notify::new(),
+                sleeps_until: AtomicU64::new(u64::MAX),
+            },
+            progress: Notify::new(),
+            barriers: Barriers::new(deadline),
             subscribers: Subscribers::default(),
             hands: Hands::default(),
             backlog: Backlog::default(),
-            stopped: AtomicBool::new(false),
-            used: AtomicBool::new(false),
-            pause: Arc::default(),
-            work: Notify::new(),
-            sleeps_until: AtomicU64::new(u64::MAX),
-            progress: Notify::new(),
-            deadline,
-            deadlines: Deadlines::default(),
-            ready: watch::Sender::new(ready),
-            transport_stats: Mutex::default(),
-            members: Mutex::default(),
-            member_log: Mutex::default(),
-            readers: Mutex::default(),
-            refusals: Mutex::default(),
-            refusal_count: AtomicU64::default(),
-            barriers: Mutex::default(),
-            given_up: Mutex::default(),
-            conflicts: Mutex::default(),
-            round_trips: Mutex::default(),
-            diverged: Mutex::default(),
-            standstill: Mutex::default(),
-            repairs: Mutex::default(),
-            certificate,
-            contributed: Mutex::default(),
+            membership: MembershipState {
+                expected_nodes,
+                certificate,
+                ..MembershipState::default()
+            },
+            diagnostics: Diagnostics::default(),
             disk,
             memory,
-            expected_nodes,
             started,
         }
     }
@@ -172,8 +176,8 @@ impl Inner {
     /// Call this while still holding the replica lock for the write.
     pub(crate) fn wake_after(&self, replica: &Replica) {
         let due = nanos(replica.poll_timeout());
-        if due < self.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
-            self.work.notify_one();
+        if due < self.driver.sleeps_until.load(Ordering::Relaxed) || !self.subscribers.is_empty() {
+            self.driver.wake();
         }
     }
 
@@ -183,13 +187,15 @@ impl Inner {
         // The read lock keeps writes out until the wakeup time is stored.
         let replica = self.replica.read();
         let due = replica.poll_timeout();
-        self.sleeps_until.store(nanos(due), Ordering::Relaxed);
+        self.driver
+            .sleeps_until
+            .store(nanos(due), Ordering::Relaxed);
         due
     }
 
     /// Records that the driver is awake.
     pub(crate) fn awake(&self) {
-        self.sleeps_until.store(u64::MAX, Ordering::Relaxed);
+        self.driver.sleeps_until.store(u64::MAX, Ordering::Relaxed);
     }
 
     /// Records a stall if the driver woke much too late, which happens when the process or machine
@@ -200,28 +206,28 @@ impl Inner {
                 warn, node = %self.node, seconds = late.as_secs(),
                 "this process stalled: its machine was suspended, migrated or overloaded"
             );
-            *self.standstill.lock() = Some((SystemTime::now(), late));
+            *self.diagnostics.last_stall.lock() = Some((SystemTime::now(), late));
         }
     }
 
     /// Returns the current value of a server's statistic, if a server provides it.
     pub(crate) fn contributed(&self, what: Contribution) -> Option<u64> {
-        let number = self.contributed.lock().get(&what)?.upgrade()?;
+        let number = self.diagnostics.contributed.lock().get(&what)?.upgrade()?;
         Some(number.now())
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
+        self.lifecycle.stopped.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_used(&self) -> bool {
-        self.used.load(Ordering::Relaxed)
+        self.lifecycle.used.load(Ordering::Relaxed)
     }
 
     pub(crate) fn note_use(&self) {
         // Load first, so that threads don't contend on a cache line that every call writes.
         if !self.is_used() {
-            self.used.store(true, Ordering::Relaxed);
+            self.lifecycle.used.store(true, Ordering::Relaxed);
         }
     }
 

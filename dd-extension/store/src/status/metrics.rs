@@ -480,7 +480,7 @@ impl Families {
     /// one.
     fn redis(&mut self, store: &Store) {
         let clients = store
-            .0
+            .inner
             .contributed(crate::by_bytes::Contribution::RedisClients);
         self.gauge(
             "dd_redis_clients",
@@ -488,7 +488,7 @@ impl Families {
             clients.map(|clients| ([], clients)),
         );
         let ends = store
-            .0
+            .inner
             .contributed(crate::by_bytes::Contribution::RedisCertificateEnds);
         self.gauge(
             "dd_redis_certificate_expiry_timestamp_seconds",

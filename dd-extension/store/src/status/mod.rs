@@ -200,7 +200,7 @@ impl Store {
     /// closure.
     pub fn status(&self) -> Result<StoreStatus, StoreError> {
         self.check()?;
-        Ok(StoreStatus::of(&self.0))
+        Ok(StoreStatus::of(&self.inner))
     }
 
     /// Returns the problems of this node and its cluster, most urgent first, each with a suggested
@@ -224,7 +224,7 @@ impl StoreStatus {
     }
 
     pub(crate) fn of(store: &Inner) -> Self {
-        let known = store.conflicts.lock();
+        let known = store.diagnostics.conflicts.lock();
         let replica = store.replica.read();
         let mut conflicts = known.clone();
         drop(known);
@@ -246,7 +246,7 @@ impl StoreStatus {
         regions.retain(|region| region.members > 0);
         drop(replica);
         let now = SystemTime::now();
-        let certificate = store.certificate.lock();
+        let certificate = store.membership.certificate.lock();
         let ends = certificate
             .as_ref()
             .map(|valid| (valid.until, valid.state(now)));
@@ -255,25 +255,25 @@ impl StoreStatus {
         let view = store.look(Replica::freeze, View::clone);
         let prefixes = view.values(wall()).prefixes(MAX_PREFIXES).into_iter();
         let prefixes = prefixes.map(|(prefix, keys)| (key_text(&prefix).into_owned(), keys));
-        let log = store.member_log.lock();
+        let log = store.membership.log.lock();
         let (alone_since, member_events) = (log.alone_since(), log.events());
         drop(log);
-        let refusals = store.refusals.lock().iter().cloned().unzip();
+        let refusals = store.diagnostics.refusals.lock().iter().cloned().unzip();
         let (refusals, refused_at): (Vec<_>, Vec<_>) = refusals;
         Self {
             cluster,
             is_reader,
             replica: store.replica.write().status(),
-            members: store.members.lock().clone(),
-            expected_nodes: store.expected_nodes,
+            members: store.membership.members.lock().clone(),
+            expected_nodes: store.membership.expected_nodes,
             alone_since,
-            standstill: *store.standstill.lock(),
+            standstill: *store.diagnostics.last_stall.lock(),
             prefixes: prefixes.collect(),
             member_events,
-            all_readers: store.readers.lock().clone(),
+            all_readers: store.membership.readers.lock().clone(),
             regions,
             profiles,
-            transport: *store.transport_stats.lock(),
+            transport: *store.diagnostics.transport_stats.lock(),
             subscriptions: store.subscribers.len(),
             subscriptions_behind: store.subscribers.behind(),
             conflicts,
@@ -284,12 +284,12 @@ impl StoreStatus {
             memory_limit: store.memory.limit(),
             out_of_memory,
             out_of_memory_since: store.memory.out_since(),
-            refusal_count: store.refusal_count.load(Ordering::Relaxed),
-            barriers: *store.barriers.lock(),
-            round_trips: store.round_trips.lock().clone(),
+            refusal_count: store.diagnostics.refusal_count.load(Ordering::Relaxed),
+            barriers: *store.barriers.counts.lock(),
+            round_trips: store.diagnostics.round_trips.lock().clone(),
             records_awaited,
-            diverged: store.diverged.lock().clone(),
-            repairs: store.repairs.lock().iter().copied().collect(),
+            diverged: store.diagnostics.diverged.lock().clone(),
+            repairs: store.diagnostics.repairs.lock().iter().copied().collect(),
             valid_until,
             certificate,
             disk,

@@ -149,7 +149,7 @@ impl Store {
             return;
         }
         sleep(FIRST).await;
-        while !self.0.is_stopped() {
+        while !self.inner.is_stopped() {
             let permit = self.by_bytes().write_permit().await;
             if let Err(error) = self.tell_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
@@ -161,20 +161,20 @@ impl Store {
 
     fn tell_profile_now(&self) -> Result<(), StoreError> {
         self.check()?;
-        let (now, own) = (self.0.now(), NodeProfile::own(&self.0));
-        let mut replica = self.0.replica.write();
+        let (now, own) = (self.inner.now(), NodeProfile::own(&self.inner));
+        let mut replica = self.inner.replica.write();
         // Read replicas cannot write.
         if replica.is_alone() || replica.is_reader() {
             return Ok(());
         }
         let told = replica
             .profiles::<Stored>()
-            .find(|(node, _)| *node == self.0.node);
+            .find(|(node, _)| *node == self.inner.node);
         if !told.is_some_and(|(_, told)| own.is_near(&told.into())) {
             replica.set_profile(now, wall(), &Stored::from(&own))?;
         }
         replica.forget_profiles::<Stored>(now)?;
-        self.0.wake_after(&replica);
+        self.inner.wake_after(&replica);
         Ok(())
     }
 }
