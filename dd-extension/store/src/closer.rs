@@ -32,7 +32,7 @@ pub struct Closer(Arc<Mutex<State>>);
 
 /// The stream's side of a [`Closer`]. Dropping it has no effect.
 #[derive(Debug, Default)]
-pub(crate) struct End(Arc<Mutex<State>>);
+pub(crate) struct CloseSignal(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -53,13 +53,13 @@ impl Closer {
     }
 }
 
-impl End {
+impl CloseSignal {
     pub(crate) fn closer(&self) -> Closer {
         Closer(Arc::clone(&self.0))
     }
 
     /// Returns true if the stream was closed. Otherwise registers the task to be woken on close.
-    pub(crate) fn has_come(&self, cx: &Context<'_>) -> bool {
+    pub(crate) fn is_closed(&self, cx: &Context<'_>) -> bool {
         let mut state = self.0.lock();
         if !state.closed
             && !state

@@ -68,7 +68,7 @@ pub(crate) fn listed(nodes: &[NodeId]) -> String {
 }
 
 /// Formats the outcome of each connection attempt, for appending to an error message.
-fn said(reasons: &[(String, String)]) -> String {
+fn format_attempts(reasons: &[(String, String)]) -> String {
     let one = |(whom, reason): &(String, String)| format!("; {whom}: {reason}");
     reasons.iter().map(one).collect()
 }
@@ -179,7 +179,7 @@ pub enum JoinError {
     /// No member answered before the join timeout.
     #[error("no member answered within {waited:?} at {}{}{}; if there is no cluster yet, or all of \
          its nodes were stopped, start it with `Cluster::bootstrap`",
-        .seeds.join(", "), waiting(.newcomers), said(.reasons))]
+        .seeds.join(", "), waiting(.newcomers), format_attempts(.reasons))]
     NoAnswer {
         /// The seeds that were tried.
         seeds: Vec<String>,
@@ -194,7 +194,7 @@ pub enum JoinError {
     /// No node agreed to serve this read replica.
     #[error("no node agreed to serve this read replica within {waited:?} at {}{}. A cluster with a \
          fixed list of peers does not serve read replicas",
-        .seeds.join(", "), said(.reasons))]
+        .seeds.join(", "), format_attempts(.reasons))]
     NoSource {
         /// The seeds that were tried.
         seeds: Vec<String>,

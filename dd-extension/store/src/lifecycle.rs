@@ -12,17 +12,17 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::api::Store;
-use crate::cluster::network::Wire;
+use crate::cluster::network::NetworkHandle;
 use crate::cluster::{Cluster, ClusterRef};
 use crate::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
-use crate::data_dir::{DataFolder, stamp};
+use crate::data_dir::{DataDir, stamp};
 use crate::disk::writer::{DiskThread, DiskWriter};
 use crate::driver::Driver;
 use crate::error::{NotStarted, StartError, StopError};
 use crate::host;
 use crate::state::disk::Disk;
-use crate::state::leases::tend;
-use crate::state::{Inner, Order};
+use crate::state::leases::maintain_leases;
+use crate::state::{DriverCommand, Inner};
 use crate::wall_clock::{is_paused, wall};
 
 /// Owns the process's store. Put it in a `static` to access the store from anywhere.
@@ -118,7 +118,7 @@ impl DistributedData {
     /// Returns the handle if the store is already running with `cluster`.
     fn running(&self, cluster: &Cluster) -> Result<Option<Store>, StartError> {
         match &*self.state.lock() {
-            State::Running(running) if running.is_over() => Ok(None),
+            State::Running(running) if running.has_exited() => Ok(None),
             State::Running(running) if running.cluster.is(cluster) => {
                 Ok(Some(running.store.clone()))
             }
@@ -138,7 +138,7 @@ impl DistributedData {
     /// Returns [`NotStarted`] before `start` and after `stop`.
     pub fn get(&self) -> Result<Store, NotStarted> {
         match &*self.state.lock() {
-            State::Running(running) if !running.is_over() => Ok(running.store.clone()),
+            State::Running(running) if !running.has_exited() => Ok(running.store.clone()),
             _ => Err(NotStarted),
         }
     }
@@ -178,7 +178,7 @@ impl DistributedData {
         };
         // Allow a restart even if this future is cancelled.
         let _idle = Idle(&self.state);
-        running.store.end(Order::Stop);
+        running.store.end(DriverCommand::Stop);
         running.task.await.unwrap_or_else(|ended| {
             Err(if ended.is_panic() {
                 StopError::Panicked
@@ -194,7 +194,7 @@ impl Drop for DistributedData {
         if let State::Running(running) = self.state.get_mut()
             && running.store.inner.is_used()
         {
-            running.store.end(Order::End);
+            running.store.end(DriverCommand::Dropped);
         }
     }
 }
@@ -213,9 +213,9 @@ impl Default for DistributedData {
     }
 }
 
-/// Returns the names of the current members known to `wire`.
-fn others(wire: &Wire) -> Vec<NodeId> {
-    let members = wire.members().into_iter();
+/// Returns the names of the current members known to `network`.
+fn others(network: &NetworkHandle) -> Vec<NodeId> {
+    let members = network.members().into_iter();
     let members = members.filter(|member| member.state.is_member());
     members.map(|member| member.node).collect()
 }
@@ -232,7 +232,7 @@ impl Running {
         is_paused();
         let random = || host::random().map_err(|error| StartError::Random(error.to_string()));
         let (nonce, tail) = (random()?, random()? as u16);
-        let wire = cluster.take_wire()?;
+        let network = cluster.take_network()?;
         let has_state = opened
             .as_ref()
             .is_some_and(|opened| opened.restored.is_some());
@@ -241,10 +241,10 @@ impl Running {
             peers: if cluster.is_reader() {
                 Vec::new()
             } else {
-                others(&wire)
+                others(&network)
             },
             // A new cluster has no earlier writes, unless there is state on disk.
-            bootstrap: cluster.takes_founding() && !has_state,
+            bootstrap: cluster.take_bootstrap_flag() && !has_state,
             timing: config.timing,
             limits: config.limits,
             chunk: CHUNK,
@@ -274,8 +274,8 @@ impl Running {
         });
         let disk = cluster.folder().filter(|_| log.is_some());
         let disk = disk.map(|folder| {
-            let history_begins = Arc::clone(folder.history_begins());
-            Arc::new(Disk::new(folder.path(), history_begins))
+            let history_start = Arc::clone(folder.history_start());
+            Arc::new(Disk::new(folder.path(), history_start))
         });
         replica.accept_values(ACCEPTED);
         if cluster.is_listed() {
@@ -284,7 +284,7 @@ impl Running {
         if config.history.is_some() {
             replica.note_replaced();
         }
-        let (orders, ordered) = watch::channel(Order::Run);
+        let (commands, command_receiver) = watch::channel(DriverCommand::Run);
         let inner = Inner::new(
             replica,
             config.deadline,
@@ -296,9 +296,14 @@ impl Running {
         );
         let store = Store {
             inner: Arc::new(inner),
-            commands: orders,
+            commands,
         };
-        let driver = Driver::new(store.inner.clone(), wire, ordered, config.stop_timeout);
+        let driver = Driver::new(
+            store.inner.clone(),
+            network,
+            command_receiver,
+            config.stop_timeout,
+        );
         let writer = cluster.folder().cloned().zip(log).zip(disk);
         let writer = writer.map(|((folder, log), disk)| DiskWriter {
             store: Arc::clone(&store.inner),
@@ -318,14 +323,14 @@ impl Running {
     }
 
     /// Returns whether the task ended without a stop, because its runtime shut down.
-    fn is_over(&self) -> bool {
+    fn has_exited(&self) -> bool {
         self.task.is_finished()
     }
 }
 
 /// Runs the driver and the lease task until the store stops, then makes the final disk commit.
 async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> {
-    let tending = tokio::spawn(host::inherit(tend(Arc::clone(&driver.store))));
+    let tending = tokio::spawn(host::inherit(maintain_leases(Arc::clone(&driver.store))));
     let stopped = driver.run().await;
     tending.abort();
     let written = match disk {
@@ -348,7 +353,7 @@ async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> 
 /// Opens and loads the store files in the data directory.
 async fn open(
     cluster: &Cluster,
-    folder: Arc<DataFolder>,
+    folder: Arc<DataDir>,
     config: StoreConfig,
 ) -> Result<Opened<Box<dyn Storage>>, StartError> {
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
@@ -356,7 +361,7 @@ async fn open(
     let (id, node) = (cluster.id().clone(), cluster.node().clone());
     let mut files = folder.files().ok_or(StartError::InUse)?;
     if let Some(keep) = config.history {
-        files.keep_history(keep).map_err(StartError::History)?;
+        files.enable_history(keep).map_err(StartError::History)?;
     }
     let host = host::current();
     let files: Box<dyn Storage> = match &host {

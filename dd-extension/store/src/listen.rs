@@ -7,8 +7,8 @@ use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Listen backlog: the maximum number of connections waiting to be accepted.
-const WAITING: u32 = 1024;
-const TAKEN: &str = "the address is in use: stop the program that is listening on it (find it with `ss -lntp`), or choose another port";
+const LISTEN_BACKLOG: u32 = 1024;
+const ADDRESS_IN_USE: &str = "the address is in use: stop the program that is listening on it (find it with `ss -lntp`), or choose another port";
 
 /// Number of file descriptors that client connections must leave free.
 ///
@@ -48,17 +48,19 @@ pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     // two listeners bind the same port.
     #[cfg(not(windows))]
     socket.set_reuseaddr(true)?;
-    take_both(SockRef::from(&socket), address);
-    let bound = socket.bind(address).and_then(|()| socket.listen(WAITING));
+    enable_dual_stack(SockRef::from(&socket), address);
+    let bound = socket
+        .bind(address)
+        .and_then(|()| socket.listen(LISTEN_BACKLOG));
     bound.map_err(|error| match error.kind() {
-        ErrorKind::AddrInUse => io::Error::new(ErrorKind::AddrInUse, TAKEN),
+        ErrorKind::AddrInUse => io::Error::new(ErrorKind::AddrInUse, ADDRESS_IN_USE),
         _ => error,
     })
 }
 
 /// Makes a socket on `[::]` accept IPv4, overriding the system default (`net.ipv6.bindv6only` on
 /// Linux).
-fn take_both(socket: SockRef<'_>, address: SocketAddr) {
+fn enable_dual_stack(socket: SockRef<'_>, address: SocketAddr) {
     if address.is_ipv6()
         && address.ip().is_unspecified()
         && let Err(error) = socket.set_only_v6(false)
@@ -85,7 +87,7 @@ mod tests {
             let socket = TcpSocket::new_v6().unwrap();
             // Simulate a system that defaults to IPv6-only sockets.
             SockRef::from(&socket).set_only_v6(true).unwrap();
-            take_both(SockRef::from(&socket), address.parse().unwrap());
+            enable_dual_stack(SockRef::from(&socket), address.parse().unwrap());
             SockRef::from(&socket).only_v6().unwrap()
         };
         assert!(!only_v6("[::]:0"));

@@ -12,9 +12,9 @@ use crate::wall_clock::wall;
 use crate::{Store, StoreError};
 
 /// Number of keys per page. A lock is held for only one page at a time.
-const PAGE: usize = 1000;
+const PAGE_SIZE: usize = 1000;
 /// Number of keys deleted per batch. A batch blocks other writers for a few milliseconds.
-const DELETES: usize = 512;
+const DELETE_BATCH_SIZE: usize = 512;
 
 impl Store {
     /// Iterates in order over the keys in `keys` that have a value of type `T`, with their values.
@@ -65,7 +65,7 @@ impl Store {
             self.check()?;
             let list =
                 |prefix: &[u8], after: Option<&[u8]>, limit| self.inner.keys(prefix, after, limit);
-            let page = keys.page(list, last.as_deref(), DELETES);
+            let page = keys.page(list, last.as_deref(), DELETE_BATCH_SIZE);
             if page.is_empty() {
                 return Ok(deleted);
             }
@@ -122,7 +122,7 @@ impl Store {
             family,
             page: Vec::new().into_iter(),
             last: None,
-            is_over: false,
+            is_exhausted: false,
         }
     }
 }
@@ -133,7 +133,7 @@ struct Pages<T> {
     page: IntoIter<String>,
     /// The last key fetched so far.
     last: Option<String>,
-    is_over: bool,
+    is_exhausted: bool,
 }
 
 impl<T> Iterator for Pages<T> {
@@ -143,18 +143,21 @@ impl<T> Iterator for Pages<T> {
         if let Some(key) = self.page.next() {
             return Some(Ok(key));
         }
-        if self.is_over {
+        if self.is_exhausted {
             return None;
         }
-        match self.store.names(&self.family, self.last.as_deref(), PAGE) {
+        match self
+            .store
+            .names(&self.family, self.last.as_deref(), PAGE_SIZE)
+        {
             Ok(page) => {
-                self.is_over = page.len() < PAGE;
+                self.is_exhausted = page.len() < PAGE_SIZE;
                 self.last = page.last().cloned();
                 self.page = page.into_iter();
                 self.page.next().map(Ok)
             }
             Err(error) => {
-                self.is_over = true;
+                self.is_exhausted = true;
                 Some(Err(error))
             }
         }
@@ -180,7 +183,7 @@ impl<T: Crdt> Iterator for Values<T> {
                 let list = |prefix: &[u8], after: Option<&[u8]>, limit| {
                     self.view.keys(prefix, after, limit)
                 };
-                let page = self.keys.page(list, self.last.as_deref(), PAGE);
+                let page = self.keys.page(list, self.last.as_deref(), PAGE_SIZE);
                 self.last = Some(page.last()?.clone());
                 self.page = page.into_iter();
                 continue;

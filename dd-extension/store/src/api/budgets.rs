@@ -9,7 +9,7 @@ use tokio::time::timeout_at;
 use crate::api::Store;
 use crate::api::quorum::BarrierError;
 use crate::error::{SpendError, StoreError};
-use crate::state::leases::{LOOK, Next};
+use crate::state::leases::{LEASE_POLL_INTERVAL, SpendStep};
 use crate::wall_clock::wall;
 
 /// A group of budgets that share a key prefix. Open it with [`Store::budgets`].
@@ -112,7 +112,7 @@ impl Store {
     /// Returns a [`StoreError`] if the prefix is not a valid key, the store has stopped, or this is
     /// called from inside a store closure.
     pub fn budgets(&self, family: &Budgets) -> Result<OpenBudgets, StoreError> {
-        self.check_with(family.prefix.as_bytes())?;
+        self.check_key(family.prefix.as_bytes())?;
         Ok(OpenBudgets {
             store: self.clone(),
             family: *family,
@@ -215,7 +215,7 @@ impl OpenBudgets {
         if Count::awaits_removed(&store.replica.read(), &budget) {
             return Err(CountBudgetError::Removed);
         }
-        let mut counting = Counting {
+        let mut counting = CountGuard {
             store: handle,
             count: None,
         };
@@ -226,13 +226,13 @@ impl OpenBudgets {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();
             store.driver.wake();
-            let turn = store.pause.read().await;
+            let permit = store.write_permits.read().await;
             let is_known = {
                 let replica = store.replica.read();
                 let count = counting.count.as_ref();
                 count.is_some_and(|count| count.is_known(&replica))
             };
-            drop(turn);
+            drop(permit);
             if is_known {
                 break;
             }
@@ -241,7 +241,8 @@ impl OpenBudgets {
                 handle.confirmed(Consistency::All).await?;
                 return Err(CountBudgetError::Removed);
             }
-            let _late = timeout_at(store.instant(store.now() + LOOK), progress).await;
+            let _late =
+                timeout_at(store.instant(store.now() + LEASE_POLL_INTERVAL), progress).await;
         }
         let units = left().await;
         if let Some(count) = counting.count.take() {
@@ -279,12 +280,12 @@ impl OpenBudgets {
 }
 
 /// A guard that aborts the count if the caller cancels it.
-struct Counting<'s> {
+struct CountGuard<'s> {
     store: &'s Store,
     count: Option<Count>,
 }
 
-impl Drop for Counting<'_> {
+impl Drop for CountGuard<'_> {
     fn drop(&mut self) {
         if let Some(count) = self.count.take() {
             count.end(&mut self.store.inner.replica.write());
@@ -298,30 +299,30 @@ impl Store {
         let store = &self.inner;
         // Fast path: the lease usually has enough units.
         if store
-            .pause
+            .write_permits
             .try_read()
-            .is_ok_and(|_turn| store.try_spend(budget, units))
+            .is_ok_and(|_permit| store.try_spend(budget, units))
         {
             return Ok(());
         }
-        let hand = store.hand(budget);
-        let (mut claim, mut has_asked) = (None, false);
+        let lease = store.lease(budget);
+        let (mut claim, mut has_refreshed) = (None, false);
         loop {
             let mut progress = std::pin::pin!(store.progress.notified());
             progress.as_mut().enable();
-            let turn = store.pause.read().await;
-            let next = store.spend_or_claim(&hand, units, &mut claim)?;
-            drop(turn);
+            let permit = store.write_permits.read().await;
+            let next = store.spend_or_claim(&lease, units, &mut claim)?;
+            drop(permit);
             let due = match next {
-                Next::Done => return Ok(()),
-                Next::Ask if has_asked => return Err(SpendError::Uncounted),
-                Next::Ask => {
-                    let asked = self.refreshed(Consistency::majority()).await;
-                    asked.map_err(|_| SpendError::CutOff)?;
-                    has_asked = true;
+                SpendStep::Done => return Ok(()),
+                SpendStep::QuorumRead if has_refreshed => return Err(SpendError::Uncounted),
+                SpendStep::QuorumRead => {
+                    let refreshed = self.refreshed(Consistency::majority()).await;
+                    refreshed.map_err(|_| SpendError::CutOff)?;
+                    has_refreshed = true;
                     continue;
                 }
-                Next::Wait(due) => due,
+                SpendStep::Wait(due) => due,
             };
             store.driver.wake();
             // Check again at `due`, even if no peer has responded.

@@ -43,7 +43,7 @@ pub use crate::secrets::{AcceptedSecret, Secrets};
 pub use crate::state::diagnostics::{Contribution, Number};
 use crate::state::disk::DiskStatus;
 use crate::state::memory::resident;
-use crate::state::subscribers::Mark;
+use crate::state::subscribers::DirtyKeys;
 pub use crate::wall_clock::wall;
 
 impl Store {
@@ -108,7 +108,7 @@ pub type Alone = ExclusivePermit;
 impl ByteStore {
     /// Takes an O(1) snapshot of the store, which can be read without blocking other callers.
     pub fn view(&self) -> View {
-        self.0.inner.look(Replica::freeze, View::clone)
+        self.0.inner.read_or_stale(Replica::freeze, View::clone)
     }
 
     /// Returns the shape and tree of each value at `key`, like [`Store::shapes`] and
@@ -118,7 +118,7 @@ impl ByteStore {
     ///
     /// Returns a [`StoreError`] if the store is stopped or `key` is invalid.
     pub fn trees(&self, key: &[u8]) -> Result<Vec<(Shape, Node)>, StoreError> {
-        self.0.check_with(key)?;
+        self.0.check_key(key)?;
         let store = &self.0.inner;
         let shapes = store.replica.read().shapes(key).into_iter();
         // An expired key stays in the replica for a while, but must be hidden.
@@ -206,7 +206,7 @@ impl ByteStore {
                 is_alone,
             });
             if !is_alone {
-                store.backlog.add(transaction.events());
+                store.backpressure.add(transaction.events());
             }
             done
         };
@@ -232,14 +232,18 @@ impl ByteStore {
     ///
     /// Call it before writing more for a client, so that clients can't outpace replication.
     pub async fn pace_writes(&self) {
-        self.0.inner.backlog.wait(&self.0.inner.driver.wakeup).await;
+        self.0
+            .inner
+            .backpressure
+            .wait(&self.0.inner.driver.wakeup)
+            .await;
     }
 
     /// Acquires a write permit, waiting while another task holds an [exclusive
     /// permit](Self::exclusive_permit). Writing without a permit during that time would block a
     /// runtime thread.
     pub async fn write_permit(&self) -> WritePermit {
-        WritePermit(Arc::clone(&self.0.inner.pause).read_owned().await)
+        WritePermit(Arc::clone(&self.0.inner.write_permits).read_owned().await)
     }
 
     /// Tries to acquire a write permit without waiting.
@@ -248,14 +252,14 @@ impl ByteStore {
     ///
     /// Fails if another task holds an exclusive permit.
     pub fn try_write_permit(&self) -> Result<WritePermit, TryLockError> {
-        let permit = Arc::clone(&self.0.inner.pause).try_read_owned();
+        let permit = Arc::clone(&self.0.inner.write_permits).try_read_owned();
         permit.map(WritePermit)
     }
 
     /// Acquires an exclusive permit, waiting until all other permits are released. Use it for a
     /// slow write that runs outside the runtime's threads.
     pub async fn exclusive_permit(&self) -> ExclusivePermit {
-        ExclusivePermit(Arc::clone(&self.0.inner.pause).write_owned().await)
+        ExclusivePermit(Arc::clone(&self.0.inner.write_permits).write_owned().await)
     }
 
     /// Deprecated alias of [`write_permit`](Self::write_permit).
@@ -285,7 +289,7 @@ impl ByteStore {
         let prefix = Name::new(prefix);
         KeyChanges {
             store: self.0.clone(),
-            mark: self.0.inner.subscribers.add_to_prefix(prefix.clone()),
+            dirty: self.0.inner.subscribers.add_to_prefix(prefix.clone()),
             prefix: Some(prefix),
         }
     }
@@ -294,7 +298,7 @@ impl ByteStore {
     pub fn changes_of_some(&self) -> KeyChanges {
         KeyChanges {
             store: self.0.clone(),
-            mark: Arc::default(),
+            dirty: Arc::default(),
             prefix: None,
         }
     }
@@ -454,7 +458,7 @@ impl ByteStore {
 #[derive(Debug)]
 pub struct KeyChanges {
     store: Store,
-    mark: Arc<Mark>,
+    dirty: Arc<DirtyKeys>,
     /// `None` if keys are added individually.
     prefix: Option<Name>,
 }
@@ -462,7 +466,7 @@ pub struct KeyChanges {
 impl KeyChanges {
     /// Waits until there are changes to [take](Self::take). Returns false if the store is stopped.
     pub async fn wait(&self) -> bool {
-        poll_fn(|cx| match self.mark.poll_news(cx) {
+        poll_fn(|cx| match self.dirty.poll_notified(cx) {
             // `take` also clears the stop notification, so check the flag too.
             Poll::Pending if !self.store.inner.is_stopped() => Poll::Pending,
             _ => Poll::Ready(()),
@@ -473,13 +477,16 @@ impl KeyChanges {
 
     /// Takes the accumulated changes, with the number of times that each key changed.
     pub fn take(&self) -> Changed {
-        self.mark.take()
+        self.dirty.take()
     }
 
     /// Starts watching `key`. Don't add the same key twice.
     pub fn add(&self, key: &[u8]) {
-        let mark = Arc::clone(&self.mark);
-        self.store.inner.subscribers.mark_key(Name::new(key), mark);
+        let dirty = Arc::clone(&self.dirty);
+        self.store
+            .inner
+            .subscribers
+            .register_key(Name::new(key), dirty);
     }
 
     /// Stops watching a `key` that was [added](Self::add).
@@ -487,7 +494,7 @@ impl KeyChanges {
         self.store
             .inner
             .subscribers
-            .remove_from_key(key, &self.mark);
+            .remove_from_key(key, &self.dirty);
     }
 }
 
@@ -495,7 +502,7 @@ impl Drop for KeyChanges {
     fn drop(&mut self) {
         if let Some(prefix) = &self.prefix {
             let subscribers = &self.store.inner.subscribers;
-            subscribers.remove_from_prefix(prefix, &self.mark);
+            subscribers.remove_from_prefix(prefix, &self.dirty);
         }
     }
 }

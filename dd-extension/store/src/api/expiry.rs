@@ -83,10 +83,10 @@ impl Store {
         self.check()?;
         let (now, deadline) = (self.inner.now(), at.map(millis));
         let mut replica = self.inner.replica.write();
-        let there = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
+        let exists = replica.expire_at(now, wall(), key.as_bytes(), deadline)?;
         drop(replica);
         self.inner.driver.wake();
-        Ok(there)
+        Ok(exists)
     }
 
     /// Returns the time at which the value at `key` expires, if it has a deadline.
@@ -96,13 +96,13 @@ impl Store {
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
     /// inside a store closure.
     pub fn deadline<T>(&self, key: &Key<T>) -> Result<Option<SystemTime>, StoreError> {
-        self.check_with(key.as_bytes())?;
+        self.check_key(key.as_bytes())?;
         let deadline = self.inner.replica.read().deadline(key.as_bytes());
         let time = |millis| UNIX_EPOCH.checked_add(Duration::from_millis(millis));
         Ok(deadline.and_then(time))
     }
 
-    /// Expires each key in `keys` once it has not been written for `lasts`. `None` removes the
+    /// Expires each key in `keys` once it has not been written for `idle_timeout`. `None` removes the
     /// timeout.
     ///
     /// The timeout is replicated, so it only needs to be set on one node. If several prefixes match
@@ -132,7 +132,7 @@ impl Store {
     pub fn expire_idle<T>(
         &self,
         keys: &Keys<T>,
-        lasts: Option<Duration>,
+        idle_timeout: Option<Duration>,
     ) -> Result<(), StoreError> {
         self.check()?;
         if !keys.suffix().is_empty() {
@@ -142,7 +142,7 @@ impl Store {
         self.inner
             .replica
             .write()
-            .expire_idle(now, wall(), prefix, lasts)?;
+            .expire_idle(now, wall(), prefix, idle_timeout)?;
         self.inner.driver.wake();
         Ok(())
     }

@@ -143,7 +143,7 @@ impl From<Token> for Context {
 }
 
 /// A guard for a pending barrier. Dropping it ends the barrier.
-struct Waiting<'s> {
+struct BarrierGuard<'s> {
     store: &'s Inner,
     barrier: Barrier,
     deadline: Deadline,
@@ -151,15 +151,15 @@ struct Waiting<'s> {
     is_reached: AtomicBool,
 }
 
-impl<'s> Waiting<'s> {
+impl<'s> BarrierGuard<'s> {
     async fn begin(
         store: &'s Inner,
         begin: impl FnOnce(&mut Replica) -> Result<Barrier, TooManyBarriers>,
         within: Duration,
     ) -> Result<Self, TooManyBarriers> {
-        let turn = store.pause.read().await;
+        let permit = store.write_permits.read().await;
         let barrier = begin(&mut store.replica.write())?;
-        drop(turn);
+        drop(permit);
         let since = store.now();
         let deadline = since + within.min(MAX_DEADLINE);
         let deadline = store.barriers.deadlines.add(deadline);
@@ -194,13 +194,13 @@ impl<'s> Waiting<'s> {
         loop {
             let mut progress = std::pin::pin!(self.store.progress.notified());
             progress.as_mut().enable();
-            let turn = self.store.pause.read().await;
+            let permit = self.store.write_permits.read().await;
             let is_late = self.store.barriers.deadlines.has_passed(self.deadline);
             let (answered, nodes) = {
                 let replica = self.store.replica.read();
                 (counted(&replica), replica.nodes())
             };
-            drop(turn);
+            drop(permit);
             let needed = needed(nodes);
             if answered.len() >= needed {
                 self.is_reached.store(true, Ordering::Relaxed);
@@ -221,10 +221,10 @@ impl<'s> Waiting<'s> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for BarrierGuard<'_> {
     fn drop(&mut self) {
         self.store.barriers.deadlines.remove(self.deadline);
-        if let Ok(_turn) = self.store.pause.try_read() {
+        if let Ok(_permit) = self.store.write_permits.try_read() {
             self.barrier.end(&mut self.store.replica.write());
         } else {
             // Cancelled while a long operation holds the replica. Let the driver end the barrier
@@ -271,8 +271,8 @@ impl Store {
         self.check_level(consistency).await?;
         let begin =
             |replica: &mut Replica| replica.begin_confirm_at(consistency).map(Barrier::Confirm);
-        let waiting = Waiting::begin(&self.inner, begin, self.inner.barriers.timeout).await?;
-        waiting.answered(|nodes| consistency.needed(nodes)).await
+        let guard = BarrierGuard::begin(&self.inner, begin, self.inner.barriers.timeout).await?;
+        guard.answered(|nodes| consistency.needed(nodes)).await
     }
 
     /// Like [`confirmed`](Self::confirmed), but waits for `needed` nodes with a timeout of
@@ -283,8 +283,8 @@ impl Store {
     /// Returns a [`BarrierError`] if the quorum is not reached.
     pub async fn confirmed_by(&self, needed: usize, within: Duration) -> Result<(), BarrierError> {
         let begin = |replica: &mut Replica| replica.begin_confirm(needed).map(Barrier::Confirm);
-        let waiting = Waiting::begin(&self.inner, begin, within).await?;
-        waiting.answered(|_| needed).await
+        let guard = BarrierGuard::begin(&self.inner, begin, within).await?;
+        guard.answered(|_| needed).await
     }
 
     /// Queries the number of nodes that `consistency` requires, including this node, and waits
@@ -310,8 +310,8 @@ impl Store {
             return Ok(());
         }
         self.check_level(consistency).await?;
-        let waiting = Waiting::refresh(&self.inner).await?;
-        waiting.answered(|nodes| consistency.needed(nodes)).await
+        let guard = BarrierGuard::refresh(&self.inner).await?;
+        guard.answered(|nodes| consistency.needed(nodes)).await
     }
 
     /// Waits until another member has confirmed all of this node's data, including writes from
@@ -329,9 +329,9 @@ impl Store {
     /// Returns [`BarrierError::TimedOut`] if no member confirmed in time, [`BarrierError::Store`]
     /// if the store has stopped, and [`BarrierError::TooMany`] if too many barriers are waiting.
     pub async fn handed_over(&self) -> Result<(), BarrierError> {
-        let turn = self.inner.pause.read().await;
+        let permit = self.inner.write_permits.read().await;
         let events = self.token()?.0;
-        drop(turn);
+        drop(permit);
         let holders = |replica: &Replica| {
             let is_safe = replica.is_reader()
                 || replica.nodes() == 1
@@ -347,8 +347,8 @@ impl Store {
             // Peers do not acknowledge events that they receive from third nodes, so keep polling
             // them.
             let begin = |replica: &mut Replica| replica.begin_refresh().map(Barrier::Refresh);
-            let waiting = Waiting::begin(&self.inner, begin, HAND_OVER_POLL).await?;
-            match waiting.reached(|_| 1, &holders).await {
+            let guard = BarrierGuard::begin(&self.inner, begin, HAND_OVER_POLL_INTERVAL).await?;
+            match guard.reached(|_| 1, &holders).await {
                 Err(BarrierError::TimedOut { .. }) if self.inner.now() < end => {}
                 outcome => return outcome,
             }
@@ -382,12 +382,12 @@ impl Store {
             let seen = replica.has_seen(&token.0);
             seen.then(|| replica.node().clone()).into_iter().collect()
         };
-        let turn = self.inner.pause.read().await;
+        let permit = self.inner.write_permits.read().await;
         let has_seen = self.inner.replica.read().has_seen(&token.0);
-        drop(turn);
+        drop(permit);
         if !has_seen {
             // A refresh asks the peers which events they have, and then fetches the missing ones.
-            return Waiting::refresh(&self.inner)
+            return BarrierGuard::refresh(&self.inner)
                 .await?
                 .reached(|_| 1, here)
                 .await;
@@ -397,12 +397,12 @@ impl Store {
 
     /// Fails if this node cannot reach `consistency` with the current members.
     async fn check_level(&self, consistency: Consistency) -> Result<(), BarrierError> {
-        let turn = self.inner.pause.read().await;
+        let permit = self.inner.write_permits.read().await;
         let (nodes, is_reader) = {
             let replica = self.inner.replica.read();
             (replica.nodes(), replica.is_reader())
         };
-        drop(turn);
+        drop(permit);
         if is_reader && consistency != Consistency::Local {
             return Err(BarrierError::Reader);
         }
@@ -418,4 +418,4 @@ impl Store {
 pub const MAX_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Interval at which [`Store::handed_over`] asks the other members which events they have.
-const HAND_OVER_POLL: Duration = Duration::from_millis(500);
+const HAND_OVER_POLL_INTERVAL: Duration = Duration::from_millis(500);

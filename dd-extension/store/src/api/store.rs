@@ -15,7 +15,7 @@ use crate::api::snapshot::Snapshot;
 use crate::api::subscription::{Subscription, SubscriptionAll};
 use crate::error::{StoreError, TryUpdateError};
 use crate::key::{Key, Keys, OwnedKeys};
-use crate::state::{Inner, Order};
+use crate::state::{DriverCommand, Inner};
 use crate::wall_clock::{self, wall};
 
 /// A handle to this process's store. Clones refer to the same store.
@@ -31,7 +31,7 @@ use crate::wall_clock::{self, wall};
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
     /// Tells the driver to stop. The store also stops when the last clone of this sender is dropped.
-    pub(crate) commands: watch::Sender<Order>,
+    pub(crate) commands: watch::Sender<DriverCommand>,
 }
 
 impl Store {
@@ -106,7 +106,7 @@ impl Store {
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
     /// inside a store closure.
     pub fn subscribe<T: Crdt>(&self, key: &Key<T>) -> Result<Subscription<T>, StoreError> {
-        self.check_with(key.as_bytes())?;
+        self.check_key(key.as_bytes())?;
         Ok(Subscription::new(&self.inner, key.clone()))
     }
 
@@ -181,7 +181,7 @@ impl Store {
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
     /// inside a store closure.
     pub fn get<T: Crdt>(&self, key: &Key<T>) -> Result<Snapshot<T>, StoreError> {
-        self.check_with(key.as_bytes())?;
+        self.check_key(key.as_bytes())?;
         Ok(Snapshot::new(
             self.inner.value(key.as_bytes(), &Shape::of::<T>()),
         ))
@@ -294,7 +294,7 @@ impl Store {
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
     /// inside a store closure.
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
-        self.check_with(key.as_bytes())?;
+        self.check_key(key.as_bytes())?;
         Ok(self.inner.replica.read().shapes(key.as_bytes()))
     }
 
@@ -306,7 +306,7 @@ impl Store {
     /// Returns a [`StoreError`] if `key` is invalid, the store has stopped, or this is called from
     /// inside a store closure.
     pub fn tree(&self, key: &str, shape: &Shape) -> Result<Option<Node>, StoreError> {
-        self.check_with(key.as_bytes())?;
+        self.check_key(key.as_bytes())?;
         Ok(self.inner.value(key.as_bytes(), shape))
     }
 
@@ -378,7 +378,7 @@ impl Store {
 impl Store {
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         reentrancy::check_outside()?;
-        self.inner.note_use();
+        self.inner.record_use();
         if self.inner.is_stopped() {
             Err(StoreError::Stopped)
         } else {
@@ -386,18 +386,18 @@ impl Store {
         }
     }
 
-    /// Marks the store as stopped, so that calls on all handles fail, and sends `order` to the
+    /// Marks the store as stopped, so that calls on all handles fail, and sends `command` to the
     /// driver.
-    pub(crate) fn end(&self, order: Order) {
+    pub(crate) fn end(&self, command: DriverCommand) {
         self.inner.lifecycle.stopped.store(true, Ordering::Release);
         // Wake tasks that wait for or serve the store now, without waiting for the handover to
         // peers.
         self.inner.lifecycle.ready.send_modify(|_| {});
-        self.commands.send_replace(order);
+        self.commands.send_replace(command);
     }
 
     /// Like [`check`](Self::check), but also validates `key`.
-    pub(crate) fn check_with(&self, key: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), StoreError> {
         self.check()?;
         Ok(dd_gossip::check_key(key)?)
     }
@@ -464,7 +464,7 @@ mod tests {
         );
         Store {
             inner: Arc::new(inner),
-            commands: watch::Sender::new(Order::Run),
+            commands: watch::Sender::new(DriverCommand::Run),
         }
     }
 

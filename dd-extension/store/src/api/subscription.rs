@@ -15,18 +15,18 @@ use crdt_core::{Crdt, Name, Shape};
 use futures_core::Stream;
 
 use crate::api::snapshot::{Change, Snapshot};
-use crate::closer::{Closer, End};
-use crate::coop::Turns;
+use crate::closer::{CloseSignal, Closer};
+use crate::coop::CoopBudget;
 use crate::key::{Key, Keys};
 use crate::state::Inner;
-use crate::state::subscribers::Mark;
+use crate::state::subscribers::DirtyKeys;
 
 /// Maximum number of keys read per step of a prefix scan, so that no lock is held for long.
-const PAGE: usize = 256;
+const PAGE_SIZE: usize = 256;
 
 /// The change count assumed for a key after dirty tracking overflowed: the delivered change, plus
 /// at least one missed change.
-const UNCOUNTED: u64 = 2;
+const UNKNOWN_CHANGE_COUNT: u64 = 2;
 
 /// Returns the store, unless it has stopped or been dropped.
 fn running(store: &Weak<Inner>) -> Option<Arc<Inner>> {
@@ -39,24 +39,24 @@ pub struct Subscription<T> {
     store: Weak<Inner>,
     key: Key<T>,
     shape: Shape,
-    mark: Arc<Mark>,
-    told: Option<Snapshot<T>>,
-    end: End,
-    turns: Turns,
+    dirty: Arc<DirtyKeys>,
+    delivered: Option<Snapshot<T>>,
+    end: CloseSignal,
+    coop: CoopBudget,
 }
 
 impl<T: Crdt> Subscription<T> {
     pub(crate) fn new(store: &Arc<Inner>, key: Key<T>) -> Self {
-        let mark = store.subscribers.add_to_key(Name::new(key.as_bytes()));
+        let dirty = store.subscribers.add_to_key(Name::new(key.as_bytes()));
         let store = Arc::downgrade(store);
         Self {
             store,
             key,
             shape: Shape::of::<T>(),
-            mark,
-            told: None,
-            end: End::default(),
-            turns: Turns::default(),
+            dirty,
+            delivered: None,
+            end: CloseSignal::default(),
+            coop: CoopBudget::default(),
         }
     }
 
@@ -77,29 +77,32 @@ impl<T: Crdt> Subscription<T> {
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<Change<T>>> {
         loop {
             // Check before waiting: a store that has already stopped would never wake us.
-            if self.end.has_come(cx) || running(&self.store).is_none() {
+            if self.end.is_closed(cx) || running(&self.store).is_none() {
                 return Poll::Ready(None);
             }
-            ready!(self.turns.poll_turn(cx));
-            if self.told.is_some() {
-                ready!(self.turns.waits(self.mark.poll_news(cx)));
+            ready!(self.coop.poll_proceed(cx));
+            if self.delivered.is_some() {
+                ready!(self.coop.reset_if_pending(self.dirty.poll_notified(cx)));
             }
             let due = {
-                let mut due = self.mark.due.lock();
+                let mut due = self.dirty.due.lock();
                 (std::mem::take(&mut due.keys), std::mem::take(&mut due.all))
             };
             let Some(store) = running(&self.store) else {
                 return Poll::Ready(None);
             };
             let after = Snapshot::new(store.value(self.key.as_bytes(), &self.shape));
-            let initial = self.told.is_none();
-            let before = self.told.clone().unwrap_or_else(|| Snapshot::new(None));
+            let initial = self.delivered.is_none();
+            let before = self
+                .delivered
+                .clone()
+                .unwrap_or_else(|| Snapshot::new(None));
             if initial || !before.same(&after) {
-                self.told = Some(after.clone());
+                self.delivered = Some(after.clone());
                 let changes = due.0.values().sum::<u64>();
                 let missed = match (initial, due.1) {
                     (true, _) => 0,
-                    (false, true) => UNCOUNTED - 1,
+                    (false, true) => UNKNOWN_CHANGE_COUNT - 1,
                     (false, false) => changes.saturating_sub(1),
                 };
                 return Poll::Ready(Some(Change {
@@ -135,13 +138,13 @@ pub struct SubscriptionAll<T> {
     store: Weak<Inner>,
     keys: Keys<T>,
     shape: Shape,
-    mark: Arc<Mark>,
-    told: BTreeMap<Name, Snapshot<T>>,
+    dirty: Arc<DirtyKeys>,
+    delivered: BTreeMap<Name, Snapshot<T>>,
     waiting: BTreeMap<Name, u64>,
     scan: Scan,
     initial: bool,
-    end: End,
-    turns: Turns,
+    end: CloseSignal,
+    coop: CoopBudget,
 }
 
 /// The phase of a full key scan, and the key to resume after (`None` to start from the first).
@@ -156,18 +159,18 @@ enum Scan {
 
 impl<T: Crdt> SubscriptionAll<T> {
     pub(crate) fn new(store: &Arc<Inner>, keys: Keys<T>) -> Self {
-        let mark = store.subscribers.add_to_family(&keys);
+        let dirty = store.subscribers.subscribe_to_keys(&keys);
         Self {
             store: Arc::downgrade(store),
             keys,
             shape: Shape::of::<T>(),
-            mark,
-            told: BTreeMap::new(),
+            dirty,
+            delivered: BTreeMap::new(),
             waiting: BTreeMap::new(),
             scan: Scan::There(None),
             initial: true,
-            end: End::default(),
-            turns: Turns::default(),
+            end: CloseSignal::default(),
+            coop: CoopBudget::default(),
         }
     }
 
@@ -187,29 +190,29 @@ impl<T: Crdt> SubscriptionAll<T> {
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Key<T>, Change<T>)>> {
         loop {
-            if self.end.has_come(cx) {
+            if self.end.is_closed(cx) {
                 return Poll::Ready(None);
             }
             let Some(store) = running(&self.store) else {
                 return Poll::Ready(None);
             };
-            ready!(self.turns.poll_turn(cx));
+            ready!(self.coop.poll_proceed(cx));
             if let Some((name, changes)) = self.waiting.pop_first() {
-                if let Some(told) = self.tell(&store, name, changes) {
-                    return Poll::Ready(Some(told));
+                if let Some(delivered) = self.deliver(&store, name, changes) {
+                    return Poll::Ready(Some(delivered));
                 }
-            } else if !self.next_page(&store) && !self.take_due() {
-                ready!(self.turns.waits(self.mark.poll_news(cx)));
+            } else if !self.next_page(&store) && !self.take_dirty() {
+                ready!(self.coop.reset_if_pending(self.dirty.poll_notified(cx)));
             }
         }
     }
 
-    fn tell(&mut self, store: &Inner, name: Name, changes: u64) -> Option<(Key<T>, Change<T>)> {
+    fn deliver(&mut self, store: &Inner, name: Name, changes: u64) -> Option<(Key<T>, Change<T>)> {
         // Clear the key's dirty mark: the value read below includes all changes marked so far.
-        let more = self.mark.due.lock().keys.remove(&name).unwrap_or_default();
+        let more = self.dirty.due.lock().keys.remove(&name).unwrap_or_default();
         let after = Snapshot::new(store.value(&name, &self.shape));
         let before = self
-            .told
+            .delivered
             .get(&name)
             .cloned()
             .unwrap_or_else(|| Snapshot::new(None));
@@ -218,9 +221,9 @@ impl<T: Crdt> SubscriptionAll<T> {
         }
         let key = Key::of(String::from_utf8(name.to_vec()).ok()?);
         if after.exists() {
-            self.told.insert(name, after.clone());
+            self.delivered.insert(name, after.clone());
         } else {
-            self.told.remove(&name);
+            self.delivered.remove(&name);
         }
         let initial = self.initial && !matches!(self.scan, Scan::Done);
         let missed = if initial {
@@ -245,8 +248,12 @@ impl<T: Crdt> SubscriptionAll<T> {
             Scan::There(after) => {
                 let list =
                     |prefix: &[u8], after: Option<&[u8]>, limit| store.keys(prefix, after, limit);
-                let page = self.keys.page(list, after.as_deref(), PAGE);
-                let changes = if self.initial { 1 } else { UNCOUNTED };
+                let page = self.keys.page(list, after.as_deref(), PAGE_SIZE);
+                let changes = if self.initial {
+                    1
+                } else {
+                    UNKNOWN_CHANGE_COUNT
+                };
                 if let Some(last) = page.last() {
                     self.scan = Scan::There(Some(last.clone()));
                 } else if !std::mem::take(&mut self.initial) {
@@ -257,22 +264,22 @@ impl<T: Crdt> SubscriptionAll<T> {
             }
             Scan::Told(after) => {
                 let after = after.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
-                let told = self.told.range::<Name, _>((after, Bound::Unbounded));
-                let page: Vec<&Name> = told.map(|(name, _)| name).take(PAGE).collect();
+                let delivered = self.delivered.range::<Name, _>((after, Bound::Unbounded));
+                let page: Vec<&Name> = delivered.map(|(name, _)| name).take(PAGE_SIZE).collect();
                 if let Some(last) = page.last() {
                     self.scan = Scan::Told(Some(Name::clone(last)));
                 }
                 let gone = |name: &&Name| store.value(name, &self.shape).is_none();
                 let gone = page.into_iter().filter(gone).cloned();
-                self.waiting = gone.map(|name| (name, UNCOUNTED)).collect();
+                self.waiting = gone.map(|name| (name, UNKNOWN_CHANGE_COUNT)).collect();
                 true
             }
             Scan::Done => false,
         }
     }
 
-    fn take_due(&mut self) -> bool {
-        let mut due = self.mark.due.lock();
+    fn take_dirty(&mut self) -> bool {
+        let mut due = self.dirty.due.lock();
         if std::mem::take(&mut due.all) {
             self.scan = Scan::There(None);
             return true;
@@ -295,7 +302,7 @@ impl<T> Drop for Subscription<T> {
     fn drop(&mut self) {
         if let Some(store) = self.store.upgrade() {
             let subscribers = &store.subscribers;
-            subscribers.remove_from_key(self.key.as_bytes(), &self.mark);
+            subscribers.remove_from_key(self.key.as_bytes(), &self.dirty);
         }
     }
 }
@@ -304,7 +311,7 @@ impl<T> Drop for SubscriptionAll<T> {
     fn drop(&mut self) {
         if let Some(store) = self.store.upgrade() {
             let subscribers = &store.subscribers;
-            subscribers.remove_from_family(&self.keys, &self.mark);
+            subscribers.unsubscribe_from_keys(&self.keys, &self.dirty);
         }
     }
 }

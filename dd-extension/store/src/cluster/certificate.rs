@@ -8,12 +8,12 @@ use dd_gossip::NodeId;
 use parking_lot::Mutex;
 
 /// Maximum interval between checks, since the clock can be adjusted and the certificate replaced.
-const LOOK: Duration = Duration::from_secs(60);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between checks.
-const PAUSE: Duration = Duration::from_millis(1);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The validity of the current certificate, or `None` for a custom transport. Shared by the cluster
-/// handle, the wire and the store.
+/// handle, the network handle and the store.
 pub(crate) type Certificate = Arc<Mutex<Option<Validity>>>;
 
 /// A certificate's expiry time, and the last warning logged about it.
@@ -23,7 +23,7 @@ pub(crate) struct Validity {
     node: NodeId,
     /// When the certificate becomes due for renewal.
     ends_soon: SystemTime,
-    said: CertificateState,
+    logged: CertificateState,
 }
 
 /// How close a certificate is to expiry.
@@ -55,12 +55,12 @@ impl Validity {
             until,
             node,
             ends_soon,
-            said: CertificateState::Valid,
+            logged: CertificateState::Valid,
         }
     }
 
     /// Logs an expiry warning if one is due. Returns the delay until the next check.
-    pub(crate) fn look(&mut self, now: SystemTime) -> Duration {
+    pub(crate) fn check_expiry(&mut self, now: SystemTime) -> Duration {
         let notice = self.notice(now);
         let node = &self.node;
         match notice {
@@ -76,7 +76,7 @@ impl Validity {
             ),
             Some(CertificateState::Valid) | None => {}
         }
-        self.pause(now)
+        self.next_check_in(now)
     }
 
     /// Returns how close the certificate is to expiry at `now`.
@@ -93,17 +93,18 @@ impl Validity {
     /// Returns the state to log, if it has not been logged yet.
     fn notice(&mut self, now: SystemTime) -> Option<CertificateState> {
         let due = self.state(now);
-        if due <= self.said {
+        if due <= self.logged {
             return None;
         }
-        self.said = due;
+        self.logged = due;
         Some(due)
     }
 
-    fn pause(&self, now: SystemTime) -> Duration {
+    fn next_check_in(&self, now: SystemTime) -> Duration {
         let ahead = [self.ends_soon, self.until].into_iter();
         let next = ahead.filter_map(|at| at.duration_since(now).ok()).min();
-        next.unwrap_or(LOOK).clamp(PAUSE, LOOK)
+        next.unwrap_or(MAX_CHECK_INTERVAL)
+            .clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL)
     }
 }
 
@@ -117,13 +118,13 @@ mod tests {
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut one = Validity::new("a".parse().unwrap(), at(60), at(90));
         assert_eq!(one.notice(at(59)), None);
-        assert_eq!(one.pause(at(59)), Duration::from_secs(1));
+        assert_eq!(one.next_check_in(at(59)), Duration::from_secs(1));
         assert_eq!(one.notice(at(60)), Some(CertificateState::EndsSoon));
         assert_eq!(one.notice(at(61)), None);
-        assert_eq!(one.pause(at(61)), Duration::from_secs(29));
+        assert_eq!(one.next_check_in(at(61)), Duration::from_secs(29));
         assert_eq!(one.notice(at(90)), Some(CertificateState::Over));
         assert_eq!(one.notice(at(91)), None);
-        assert_eq!(one.pause(at(91)), LOOK);
+        assert_eq!(one.next_check_in(at(91)), MAX_CHECK_INTERVAL);
         // After the clock is set back, no warning repeats, but the reported state follows the
         // clock.
         assert_eq!(one.notice(at(70)), None);
@@ -140,6 +141,6 @@ mod tests {
         let taken = || Validity::new("a".parse().unwrap(), at(1000), at(2000));
         assert_eq!(taken().notice(at(2000)), Some(CertificateState::Over));
         assert_eq!(taken().notice(at(1999)), Some(CertificateState::EndsSoon));
-        assert_eq!(taken().pause(begin), LOOK);
+        assert_eq!(taken().next_check_in(begin), MAX_CHECK_INTERVAL);
     }
 }

@@ -3,14 +3,14 @@
 use crate::wall_clock::wall;
 
 /// Number of random low bits, which distinguish starts within the same millisecond.
-const RANDOM: u32 = 16;
+const RANDOM_BITS: u32 = 16;
 
 /// Returns the generation for a node that starts now.
 pub(crate) fn now(random: u64) -> u64 {
-    (wall() << RANDOM) | u64::from(random as u16)
+    (wall() << RANDOM_BITS) | u64::from(random as u16)
 }
 
 /// Returns the start time encoded in `generation`, in milliseconds since the Unix epoch.
 pub(crate) fn started(generation: u64) -> u64 {
-    generation >> RANDOM
+    generation >> RANDOM_BITS
 }

@@ -11,8 +11,8 @@ use dd_gossip::{Member, NodeId};
 use futures_core::Stream;
 use tokio::sync::watch;
 
-use crate::closer::{Closer, End};
-use crate::coop::Turns;
+use crate::closer::{CloseSignal, Closer};
+use crate::coop::CoopBudget;
 
 /// A member that was added, changed or forgotten.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,11 +32,11 @@ pub struct MemberChange {
 /// always reported, because it changes the generation.
 pub struct MemberChanges {
     now: watch::Receiver<Arc<[Member]>>,
-    told: BTreeMap<NodeId, Member>,
+    delivered: BTreeMap<NodeId, Member>,
     /// Waits for the next change. Resolves to false if there will be no more.
-    news: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
-    end: End,
-    turns: Turns,
+    next_update: Option<Pin<Box<dyn Future<Output = bool> + Send + Sync>>>,
+    end: CloseSignal,
+    coop: CoopBudget,
 }
 
 impl MemberChanges {
@@ -44,10 +44,10 @@ impl MemberChanges {
         now.mark_changed();
         Self {
             now,
-            told: BTreeMap::new(),
-            news: None,
-            end: End::default(),
-            turns: Turns::default(),
+            delivered: BTreeMap::new(),
+            next_update: None,
+            end: CloseSignal::default(),
+            coop: CoopBudget::default(),
         }
     }
 
@@ -66,19 +66,19 @@ impl MemberChanges {
 
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Option<MemberChange>> {
         loop {
-            if self.end.has_come(cx) {
+            if self.end.is_closed(cx) {
                 return Poll::Ready(None);
             }
-            ready!(self.turns.poll_turn(cx));
+            ready!(self.coop.poll_proceed(cx));
             if let Some(change) = self.difference() {
                 return Poll::Ready(Some(change));
             }
-            let news = self.news.get_or_insert_with(|| {
+            let next_update = self.next_update.get_or_insert_with(|| {
                 let mut now = self.now.clone();
                 Box::pin(async move { now.changed().await.is_ok() })
             });
-            let more = ready!(news.as_mut().poll(cx));
-            self.news = None;
+            let more = ready!(next_update.as_mut().poll(cx));
+            self.next_update = None;
             if !more {
                 return Poll::Ready(None);
             }
@@ -87,15 +87,15 @@ impl MemberChanges {
 
     fn difference(&mut self) -> Option<MemberChange> {
         let now = self.now.borrow_and_update().clone();
-        let changed = |member: &&Member| self.told.get(&member.node) != Some(member);
+        let changed = |member: &&Member| self.delivered.get(&member.node) != Some(member);
         if let Some(member) = now.iter().find(changed) {
-            let before = self.told.insert(member.node.clone(), member.clone());
+            let before = self.delivered.insert(member.node.clone(), member.clone());
             let after = Some(member.clone());
             return Some(MemberChange { before, after });
         }
         let known = |node: &NodeId| now.iter().any(|member| member.node == *node);
-        let gone = self.told.keys().find(|node| !known(node)).cloned()?;
-        let before = self.told.remove(&gone);
+        let gone = self.delivered.keys().find(|node| !known(node)).cloned()?;
+        let before = self.delivered.remove(&gone);
         let after = None;
         Some(MemberChange { before, after })
     }
@@ -112,7 +112,7 @@ impl Stream for MemberChanges {
 
 impl fmt::Debug for MemberChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let told = self.told.keys();
-        f.debug_set().entries(told).finish()
+        let delivered = self.delivered.keys();
+        f.debug_set().entries(delivered).finish()
     }
 }

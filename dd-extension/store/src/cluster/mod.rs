@@ -26,15 +26,15 @@ use tokio::time::{sleep, timeout};
 
 use crate::cluster::certificate::Certificate;
 use crate::cluster::members::MemberChanges;
-use crate::cluster::network::{Parts, Shared, Slot, Wire};
+use crate::cluster::network::{NetworkHandle, NetworkParts, Shared, Slot};
 #[cfg(feature = "quic")]
 use crate::cluster::quic::Rejoin;
-use crate::data_dir::DataFolder;
+use crate::data_dir::DataDir;
 use crate::error::{FolderError, JoinError, RemoveError, StartError};
 use crate::host;
 
 /// Timeout for closing connections.
-const CLOSE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time allowed for sending the leave announcement.
 const FAREWELL: Duration = Duration::from_millis(100);
 
@@ -73,7 +73,7 @@ struct Inner {
     slot: Slot,
     idle: Mutex<Option<AbortHandle>>,
     /// The data directory, which holds the member list and the store.
-    folder: OnceLock<Arc<DataFolder>>,
+    folder: OnceLock<Arc<DataDir>>,
     /// Whether the node resumed with the member list from its data directory.
     resumes: AtomicBool,
 }
@@ -93,7 +93,7 @@ impl Cluster {
         peers: Vec<(NodeId, String)>,
         transport: Box<dyn Transport>,
     ) -> Result<Self, JoinError> {
-        let parts = Parts::listed(&node, &peers, transport)?;
+        let parts = NetworkParts::listed(&node, &peers, transport)?;
         Ok(Self::of(id, node, true, parts))
     }
 
@@ -119,7 +119,7 @@ impl Cluster {
         membership: Box<dyn Membership>,
     ) -> Self {
         let dialled = BTreeMap::new();
-        let parts = Parts {
+        let parts = NetworkParts {
             transport,
             membership,
             dialled,
@@ -138,13 +138,13 @@ impl Cluster {
         if self.folder().is_some() {
             return Err(FolderError::HasOne);
         }
-        let folder = DataFolder::open(folder.as_ref())?;
+        let folder = DataDir::open(folder.as_ref())?;
         folder.members()?;
-        self.keep_in(Some(folder), false);
+        self.set_data_dir(Some(folder), false);
         Ok(self)
     }
 
-    fn of(id: ClusterId, node: NodeId, listed: bool, parts: Parts) -> Self {
+    fn of(id: ClusterId, node: NodeId, listed: bool, parts: NetworkParts) -> Self {
         let membership = parts.membership.as_ref();
         let cluster = Self::over(id, node, None, listed, None, membership);
         cluster.drive(parts);
@@ -187,14 +187,14 @@ impl Cluster {
     }
 
     /// Sets the data directory for the member list and the store.
-    pub(crate) fn keep_in(&self, folder: Option<DataFolder>, resumes: bool) {
+    pub(crate) fn set_data_dir(&self, folder: Option<DataDir>, resumes: bool) {
         self.0.resumes.store(resumes, Ordering::Relaxed);
         if let Some(folder) = folder {
             self.0.folder.get_or_init(|| Arc::new(folder));
         }
     }
 
-    pub(crate) fn folder(&self) -> Option<&Arc<DataFolder>> {
+    pub(crate) fn folder(&self) -> Option<&Arc<DataDir>> {
         self.0.folder.get()
     }
 
@@ -203,11 +203,11 @@ impl Cluster {
         self.0.resumes.load(Ordering::Relaxed)
     }
 
-    /// Creates the wire and spawns a task that drives it until a store takes over.
-    pub(crate) fn drive(&self, parts: Parts) {
+    /// Creates the network handle and spawns a task that drives it until a store takes over.
+    pub(crate) fn drive(&self, parts: NetworkParts) {
         let slot = self.0.slot.clone();
-        *slot.lock() = Some(Wire::new(parts, self.0.shared.clone()));
-        // Outside a runtime, the wire is not driven until a store starts.
+        *slot.lock() = Some(NetworkHandle::new(parts, self.0.shared.clone()));
+        // Outside a runtime, the network handle is not driven until a store starts.
         if let Ok(runtime) = Handle::try_current() {
             let task = runtime
                 .spawn(host::inherit(network::idle(slot)))
@@ -221,11 +221,11 @@ impl Cluster {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
         }
-        let wire = self.0.slot.lock().take();
-        if let Some(mut wire) = wire {
-            wire.transport().close();
-            let closed = poll_fn(|cx| wire.transport().poll_closed(cx));
-            if timeout(CLOSE, closed).await.is_err() {
+        let network = self.0.slot.lock().take();
+        if let Some(mut network) = network {
+            network.transport().close();
+            let closed = poll_fn(|cx| network.transport().poll_closed(cx));
+            if timeout(CLOSE_TIMEOUT, closed).await.is_err() {
                 log!(warn, node = %self.node(), "timed out waiting for connections to close");
             }
         }
@@ -278,7 +278,7 @@ impl Cluster {
     pub async fn leave(&self) {
         let mut left = self.0.shared.leave();
         // A running store hands over its writes first. If it stops meanwhile, no reply ever comes.
-        let has_store = || self.0.shared.is_wired() && self.0.slot.lock().is_none();
+        let has_store = || self.0.shared.has_network() && self.0.slot.lock().is_none();
         while timeout(FAREWELL, &mut left).await.is_err() && has_store() {}
         let mut members = self.0.shared.members.subscribe();
         let gone = members.wait_for(|members| {
@@ -366,19 +366,19 @@ impl Cluster {
 
     /// Returns true if the store that is starting is the first of a new cluster, and clears the
     /// flag.
-    pub(crate) fn takes_founding(&self) -> bool {
+    pub(crate) fn take_bootstrap_flag(&self) -> bool {
         self.0.founded.swap(false, Ordering::Relaxed)
     }
 
-    /// Takes the wire that was created on joining, or binds a new one to the same address.
-    pub(crate) fn take_wire(&self) -> Result<Wire, StartError> {
+    /// Takes the network handle that was created on joining, or binds a new one to the same address.
+    pub(crate) fn take_network(&self) -> Result<NetworkHandle, StartError> {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();
         }
-        if let Some(wire) = self.0.slot.lock().take() {
-            return Ok(wire);
+        if let Some(network) = self.0.slot.lock().take() {
+            return Ok(network);
         }
-        if self.0.shared.is_wired() {
+        if self.0.shared.has_network() {
             return Err(StartError::InUse);
         }
         let rejoin = self.0.rejoin.as_ref().ok_or(StartError::TransportUsed)?;
@@ -386,8 +386,8 @@ impl Cluster {
         // list.
         let parts = rejoin.again(self.node(), &self.members())?;
         // Drop requests that the previous wire left unhandled.
-        self.0.shared.forget_requests();
-        Ok(Wire::new(parts, self.0.shared.clone()))
+        self.0.shared.clear_requests();
+        Ok(NetworkHandle::new(parts, self.0.shared.clone()))
     }
 }
 
@@ -415,7 +415,7 @@ pub(crate) enum Rejoin {}
 
 #[cfg(not(feature = "quic"))]
 impl Rejoin {
-    fn again(&self, _node: &NodeId, _before: &[Member]) -> Result<Parts, JoinError> {
+    fn again(&self, _node: &NodeId, _before: &[Member]) -> Result<NetworkParts, JoinError> {
         match *self {}
     }
 

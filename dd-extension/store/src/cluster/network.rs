@@ -26,16 +26,16 @@ use crate::error::JoinError;
 
 /// Maximum number of membership messages queued for a blocked peer. Beyond this we disconnect the
 /// peer, and send it the full state when it reconnects.
-const MAX_WAITING: usize = 64;
+const MAX_QUEUED_MESSAGES: usize = 64;
 /// Maximum number of refusals kept for diagnosing connection failures.
 const MAX_REFUSALS: usize = 16;
 
 /// Maximum duration for which the timer is set.
-const FAR: Duration = Duration::from_secs(60 * 60);
+const MAX_TIMER_DURATION: Duration = Duration::from_secs(60 * 60);
 
 /// A network event other than a membership message.
 #[derive(Debug)]
-pub(crate) enum WireEvent {
+pub(crate) enum NetworkEvent {
     Transport(TransportEvent),
     /// The member list changed.
     Members,
@@ -43,7 +43,7 @@ pub(crate) enum WireEvent {
     Leave,
 }
 
-impl WireEvent {
+impl NetworkEvent {
     /// Returns the peer that this event shows to be alive, if any.
     pub(crate) fn heard(&self) -> Option<&NodeId> {
         match self {
@@ -67,8 +67,8 @@ pub(crate) struct Shared {
     pub(crate) refusals: Mutex<VecDeque<(String, String)>>,
     pub(crate) certificate: Certificate,
     requests: Mutex<Requests>,
-    /// The live `Wire` holds a clone, so the reference count shows whether one exists.
-    wired: Arc<()>,
+    /// The live `NetworkHandle` holds a clone, so the reference count shows whether one exists.
+    network_alive: Arc<()>,
 }
 
 #[derive(Debug, Default)]
@@ -92,18 +92,18 @@ impl Shared {
             refusals: Mutex::default(),
             certificate: Certificate::default(),
             requests: Mutex::default(),
-            wired: Arc::default(),
+            network_alive: Arc::default(),
         })
     }
 
-    /// Returns true if a `Wire` exists, regardless of which task drives it.
-    pub(crate) fn is_wired(&self) -> bool {
-        Arc::strong_count(&self.wired) > 1
+    /// Returns true if a `NetworkHandle` exists, regardless of which task drives it.
+    pub(crate) fn has_network(&self) -> bool {
+        Arc::strong_count(&self.network_alive) > 1
     }
 
     pub(crate) fn found(&self) -> oneshot::Receiver<bool> {
-        let (begins, told) = oneshot::channel();
-        self.request(|requests| requests.found = Some(begins));
+        let (start_mode, told) = oneshot::channel();
+        self.request(|requests| requests.found = Some(start_mode));
         told
     }
 
@@ -117,8 +117,8 @@ impl Shared {
         self.request(|requests| requests.remove.push(node));
     }
 
-    /// Discards pending requests, which the previous `Wire` can no longer handle.
-    pub(crate) fn forget_requests(&self) {
+    /// Discards pending requests, which the previous `NetworkHandle` can no longer handle.
+    pub(crate) fn clear_requests(&self) {
         *self.requests.lock() = Requests::default();
     }
 
@@ -134,7 +134,7 @@ impl Shared {
     }
 
     /// Marks this node as having left, because its network has shut down.
-    fn note_end(&self) {
+    fn record_shutdown(&self) {
         self.members.send_modify(|members| {
             let own = |member: &Member| member.node == self.node;
             let mut now = members.to_vec();
@@ -145,7 +145,7 @@ impl Shared {
         });
     }
 
-    fn note_refusal(&self, whom: &str, reason: &str) {
+    fn record_refusal(&self, whom: &str, reason: &str) {
         let mut refusals = self.refusals.lock();
         if refusals.len() == MAX_REFUSALS {
             refusals.pop_front();
@@ -154,8 +154,8 @@ impl Shared {
     }
 }
 
-/// The components from which a [`Wire`] is built.
-pub(crate) struct Parts {
+/// The components from which a [`NetworkHandle`] is built.
+pub(crate) struct NetworkParts {
     pub(crate) transport: Box<dyn Transport>,
     pub(crate) membership: Box<dyn Membership>,
     /// The nodes that the transport has been asked to connect to, with their addresses.
@@ -164,7 +164,7 @@ pub(crate) struct Parts {
     pub(crate) seeds: Vec<String>,
 }
 
-impl Parts {
+impl NetworkParts {
     /// Creates the parts for a static peer list. The transport keeps a connection to each peer.
     pub(crate) fn listed(
         own: &NodeId,
@@ -190,7 +190,7 @@ impl Parts {
 }
 
 /// A transport and the membership protocol that runs over it.
-pub(crate) struct Wire {
+pub(crate) struct NetworkHandle {
     transport: Box<dyn Transport>,
     membership: Box<dyn Membership>,
     shared: Arc<Shared>,
@@ -204,16 +204,16 @@ pub(crate) struct Wire {
     version: Option<u64>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Timer for the next certificate expiry check.
-    look: Option<Pin<Box<Sleep>>>,
+    certificate_timer: Option<Pin<Box<Sleep>>>,
     /// Notified when the node has left.
     leaves: Option<oneshot::Sender<()>>,
     /// Declared last so that it is dropped after the transport.
-    _wired: Arc<()>,
+    _network_alive: Arc<()>,
 }
 
-impl Wire {
-    pub(crate) fn new(parts: Parts, shared: Arc<Shared>) -> Self {
-        let Parts {
+impl NetworkHandle {
+    pub(crate) fn new(parts: NetworkParts, shared: Arc<Shared>) -> Self {
+        let NetworkParts {
             transport,
             membership,
             dialled,
@@ -222,7 +222,7 @@ impl Wire {
         Self {
             transport,
             membership,
-            _wired: Arc::clone(&shared.wired),
+            _network_alive: Arc::clone(&shared.network_alive),
             shared,
             started: Instant::now(),
             dialled,
@@ -232,7 +232,7 @@ impl Wire {
             waiting: BTreeMap::new(),
             version: None,
             timer: None,
-            look: None,
+            certificate_timer: None,
             leaves: None,
         }
     }
@@ -268,23 +268,23 @@ impl Wire {
         self.shared.refusals.lock().clone()
     }
 
-    /// Returns the connected peers. A new owner of the wire has missed their `Connected` events.
+    /// Returns the connected peers. A new owner of the network handle has missed their `Connected` events.
     pub(crate) fn connected(&self) -> &BTreeSet<NodeId> {
         &self.connected
     }
 
-    pub(crate) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<WireEvent> {
+    pub(crate) fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<NetworkEvent> {
         loop {
-            if self.do_requests(cx) {
-                return Poll::Ready(WireEvent::Leave);
+            if self.handle_requests(cx) {
+                return Poll::Ready(NetworkEvent::Leave);
             }
-            if self.turn() {
-                return Poll::Ready(WireEvent::Members);
+            if self.tick() {
+                return Poll::Ready(NetworkEvent::Members);
             }
             match self.transport.poll_event(cx) {
                 Poll::Ready(event) => {
-                    if let Some(event) = self.absorb(event) {
-                        return Poll::Ready(WireEvent::Transport(event));
+                    if let Some(event) = self.handle_transport_event(event) {
+                        return Poll::Ready(NetworkEvent::Transport(event));
                     }
                 }
                 Poll::Pending if self.poll_timer(cx) => {}
@@ -302,7 +302,9 @@ impl Wire {
             return false;
         };
         // Cap the deadline, because "never" would overflow the timer's clock.
-        let due = due.since_start().min(self.started.elapsed() + FAR);
+        let due = due
+            .since_start()
+            .min(self.started.elapsed() + MAX_TIMER_DURATION);
         let due = self.started + due;
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(due)));
         if timer.deadline() != due {
@@ -317,12 +319,12 @@ impl Wire {
         let Some(validity) = certificate.as_mut() else {
             return;
         };
-        let look = self
-            .look
+        let certificate_timer = self
+            .certificate_timer
             .get_or_insert_with(|| Box::pin(sleep_until(Instant::now())));
-        while look.as_mut().poll(cx).is_ready() {
-            let pause = validity.look(SystemTime::now());
-            look.as_mut().reset(Instant::now() + pause);
+        while certificate_timer.as_mut().poll(cx).is_ready() {
+            let pause = validity.check_expiry(SystemTime::now());
+            certificate_timer.as_mut().reset(Instant::now() + pause);
         }
     }
 
@@ -331,7 +333,7 @@ impl Wire {
     }
 
     /// Handles requests from the cluster handle. Returns true if the node was asked to leave.
-    fn do_requests(&mut self, cx: &Context<'_>) -> bool {
+    fn handle_requests(&mut self, cx: &Context<'_>) -> bool {
         let (found, leave, remove) = {
             let mut requests = self.shared.requests.lock();
             let waker = requests.waker.as_ref();
@@ -343,11 +345,11 @@ impl Wire {
             (found, requests.leave.take(), remove)
         };
         let now = self.now();
-        if let Some(begins) = found {
+        if let Some(start_mode) = found {
             let is_first = !self.membership.has_joined();
             self.membership.found();
             // The caller may have stopped waiting.
-            let _ = begins.send(is_first);
+            let _ = start_mode.send(is_first);
         }
         for node in remove {
             self.membership.remove(now, &node);
@@ -359,7 +361,7 @@ impl Wire {
 
     /// Runs the membership protocol's timers and sends its messages. Returns true if the members
     /// changed.
-    fn turn(&mut self) -> bool {
+    fn tick(&mut self) -> bool {
         if let Some(at) = self.membership.poll_timeout() {
             let now = self.now();
             if at <= now {
@@ -375,7 +377,7 @@ impl Wire {
             } else {
                 let waiting = self.waiting.entry(message.to.clone()).or_default();
                 waiting.push_back(frame);
-                self.send_waiting(&message.to);
+                self.send_queued(&message.to);
             }
         }
         while let Some(node) = self.membership.poll_unwanted() {
@@ -448,7 +450,7 @@ impl Wire {
         }
     }
 
-    fn send_waiting(&mut self, peer: &NodeId) {
+    fn send_queued(&mut self, peer: &NodeId) {
         let Some(waiting) = self.waiting.get_mut(peer) else {
             return;
         };
@@ -457,7 +459,7 @@ impl Wire {
                 Ok(()) => {
                     waiting.pop_front();
                 }
-                Err(SendError::Full) if waiting.len() <= MAX_WAITING => return,
+                Err(SendError::Full) if waiting.len() <= MAX_QUEUED_MESSAGES => return,
                 Err(SendError::Full) => {
                     let reason = "the peer is not reading membership messages";
                     self.transport.disconnect(peer, reason);
@@ -471,7 +473,7 @@ impl Wire {
     }
 
     /// Passes `event` to the membership protocol. Returns it unless it was a membership message.
-    fn absorb(&mut self, event: TransportEvent) -> Option<TransportEvent> {
+    fn handle_transport_event(&mut self, event: TransportEvent) -> Option<TransportEvent> {
         match &event {
             TransportEvent::Connected { peer } => {
                 self.connected.insert(peer.clone());
@@ -482,8 +484,8 @@ impl Wire {
                 self.waiting.remove(peer);
                 self.membership.handle_disconnected(self.now(), peer);
             }
-            TransportEvent::Writable { peer } => self.send_waiting(peer),
-            TransportEvent::Refused { whom, reason } => self.shared.note_refusal(whom, reason),
+            TransportEvent::Writable { peer } => self.send_queued(peer),
+            TransportEvent::Refused { whom, reason } => self.shared.record_refusal(whom, reason),
             TransportEvent::Frame { peer, frame } => {
                 let Some(message) = membership_message(frame) else {
                     return Some(event);
@@ -497,7 +499,7 @@ impl Wire {
                 let reason = error.to_string();
                 log!(warn, %peer, reason, "rejected a membership message");
                 self.transport.disconnect(peer, &reason);
-                self.shared.note_refusal(peer.as_str(), &reason);
+                self.shared.record_refusal(peer.as_str(), &reason);
                 return None;
             }
             _ => {}
@@ -506,34 +508,34 @@ impl Wire {
     }
 }
 
-impl Drop for Wire {
+impl Drop for NetworkHandle {
     fn drop(&mut self) {
         // If no cluster handle is left, the member list has no readers.
         if Arc::strong_count(&self.shared) > 1 {
-            self.shared.note_end();
+            self.shared.record_shutdown();
         }
     }
 }
 
-/// Holds a cluster's wire while no store is driving it.
-pub(crate) type Slot = Arc<Mutex<Option<Wire>>>;
+/// Holds a cluster's network handle while no store is driving it.
+pub(crate) type Slot = Arc<Mutex<Option<NetworkHandle>>>;
 
-/// Drives the wire for as long as it is in `slot`.
+/// Drives the network handle for as long as it is in `slot`.
 pub(crate) async fn idle(slot: Slot) {
     std::future::poll_fn(|cx| {
         loop {
-            // An empty slot means that a store took the wire or the cluster has shut down.
-            let mut wire = slot.lock();
-            let Some(wire) = wire.as_mut() else {
+            // An empty slot means that a store took the network handle or the cluster has shut down.
+            let mut network = slot.lock();
+            let Some(network) = network.as_mut() else {
                 return Poll::Ready(());
             };
             // Drop store frames: no store is running here, and none has been announced to peers.
-            match wire.poll_event(cx) {
-                Poll::Ready(WireEvent::Transport(TransportEvent::Refused { whom, reason })) => {
+            match network.poll_event(cx) {
+                Poll::Ready(NetworkEvent::Transport(TransportEvent::Refused { whom, reason })) => {
                     log!(warn, whom, reason, "refused");
                 }
                 // Without a store there are no writes to hand over.
-                Poll::Ready(WireEvent::Leave) => wire.leave(),
+                Poll::Ready(NetworkEvent::Leave) => network.leave(),
                 Poll::Ready(_) => {}
                 Poll::Pending => return Poll::Pending,
             }
@@ -542,7 +544,7 @@ pub(crate) async fn idle(slot: Slot) {
     .await;
 }
 
-impl fmt::Debug for Wire {
+impl fmt::Debug for NetworkHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Wire")
             .field("transport", &self.transport)

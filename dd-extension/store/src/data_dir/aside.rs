@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use dd_gossip::Baseline;
 
-use crate::data_dir::STORE;
-use crate::data_dir::file_system::{explained, open_private, sync_folder};
+use crate::data_dir::STORE_EXTENSION;
+use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
 
 const ASIDE: &str = "aside-";
 const MERGED: &str = "merged-";
@@ -20,9 +20,9 @@ const BASELINE: &str = "seen";
 /// Lists the set-aside data files in `folder`, oldest first.
 pub(crate) fn list(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
-    for entry in fs::read_dir(folder).map_err(explained(folder))? {
-        let path = entry.map_err(explained(folder))?.path();
-        if suffix(&path).is_some() && path.extension().is_some_and(|end| end == STORE) {
+    for entry in fs::read_dir(folder).map_err(explain_io(folder))? {
+        let path = entry.map_err(explain_io(folder))?.path();
+        if suffix(&path).is_some() && path.extension().is_some_and(|end| end == STORE_EXTENSION) {
             files.push(path);
         }
     }
@@ -44,7 +44,7 @@ pub(crate) fn read_baseline(file: &Path) -> io::Result<Option<Baseline>> {
     let decode = |bytes: Vec<u8>| Baseline::from_bytes(&bytes).map_err(io::Error::other);
     match fs::read(&path).and_then(decode) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        baseline => baseline.map(Some).map_err(explained(&path)),
+        baseline => baseline.map(Some).map_err(explain_io(&path)),
     }
 }
 
@@ -54,14 +54,14 @@ pub(crate) fn write_baseline(folder: &Path, file: &Path, baseline: &Baseline) ->
     out.write_all(&baseline.to_bytes())?;
     out.sync_all()?;
     fs::rename(new, file.with_extension(BASELINE))?;
-    sync_folder(folder)
+    sync_dir(folder)
 }
 
 /// Renames `file` so that it is no longer reported, and deletes its baseline.
 pub(crate) fn mark_merged(folder: &Path, file: &Path) -> io::Result<()> {
     let merged = folder.join(format!("{MERGED}{}", suffix(file).unwrap_or_default()));
-    fs::rename(file, merged).map_err(explained(file))?;
-    sync_folder(folder)?;
+    fs::rename(file, merged).map_err(explain_io(file))?;
+    sync_dir(folder)?;
     match fs::remove_file(file.with_extension(BASELINE)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         removed => removed,

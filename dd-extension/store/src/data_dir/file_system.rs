@@ -7,8 +7,8 @@ use std::path::Path;
 use crate::error::FolderError;
 
 /// Creates a directory and any missing parents, accessible only to their owner. `sync` is
-/// [`sync_folder`], except in tests.
-pub(crate) fn make_folder(
+/// [`sync_dir`], except in tests.
+pub(crate) fn create_private_dir(
     path: &Path,
     sync: &mut dyn FnMut(&Path) -> io::Result<()>,
 ) -> Result<(), FolderError> {
@@ -24,8 +24,8 @@ pub(crate) fn make_folder(
             continue;
         }
         let named = made.and_then(|()| {
-            give_folder_to_owner_above(folder)?;
-            sync(above(folder))
+            chown_dir_to_parent_owner(folder)?;
+            sync(parent_dir(folder))
         });
         named.map_err(|source| explain(folder, source))?;
     }
@@ -48,9 +48,11 @@ pub(crate) fn free_bytes(_path: &Path) -> Option<u64> {
 }
 
 /// Returns the parent directory of `path`.
-fn above(path: &Path) -> &Path {
-    let above = path.parent().filter(|above| !above.as_os_str().is_empty());
-    above.unwrap_or(Path::new("."))
+fn parent_dir(path: &Path) -> &Path {
+    let parent_dir = path
+        .parent()
+        .filter(|parent_dir| !parent_dir.as_os_str().is_empty());
+    parent_dir.unwrap_or(Path::new("."))
 }
 
 /// Opens a file, creating it with owner-only permissions if it does not exist.
@@ -68,7 +70,7 @@ pub(crate) fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result
         Err(error) if error.kind() == ErrorKind::AlreadyExists => options.open(path),
         made => {
             let made = made?;
-            give_to_owner_above(&made, path)?;
+            chown_to_parent_owner(&made, path)?;
             Ok(made)
         }
     }
@@ -79,9 +81,9 @@ pub(crate) fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result
 /// Root often prepares a directory for a node that runs as a dedicated user. Only call this for new
 /// files: an existing one could be a link that the user planted to another user's file.
 #[cfg(unix)]
-fn give_to_owner_above(made: &File, path: &Path) -> io::Result<()> {
+fn chown_to_parent_owner(made: &File, path: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt;
-    let owner = fs::metadata(above(path))?;
+    let owner = fs::metadata(parent_dir(path))?;
     if made.metadata()?.uid() == 0 && owner.uid() != 0 {
         let given = std::os::unix::fs::fchown(made, Some(owner.uid()), Some(owner.gid()));
         if let Err(error) = given {
@@ -93,27 +95,27 @@ fn give_to_owner_above(made: &File, path: &Path) -> io::Result<()> {
 }
 
 #[cfg(not(unix))]
-fn give_to_owner_above(_: &File, _: &Path) -> io::Result<()> {
+fn chown_to_parent_owner(_: &File, _: &Path) -> io::Result<()> {
     Ok(())
 }
 
 #[cfg(unix)]
-fn give_folder_to_owner_above(path: &Path) -> io::Result<()> {
+fn chown_dir_to_parent_owner(path: &Path) -> io::Result<()> {
     use rustix::fs::{Mode, OFlags};
     // Don't follow symlinks, in case a user has swapped the directory for one.
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = rustix::fs::open(path, flags, Mode::empty())?;
-    give_to_owner_above(&folder.into(), path)
+    chown_to_parent_owner(&folder.into(), path)
 }
 
 #[cfg(not(unix))]
-fn give_folder_to_owner_above(_: &Path) -> io::Result<()> {
+fn chown_dir_to_parent_owner(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
 /// Fsyncs a directory so that its entries survive a power loss.
 #[cfg(unix)]
-pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(path: &Path) -> io::Result<()> {
     use rustix::io::Errno;
     let synced = File::open(path)?.sync_all();
     // Some file systems cannot fsync directories, so retrying would never succeed. They persist
@@ -129,7 +131,7 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
 
 /// Does nothing: on this platform directories cannot be opened, and entries are already durable.
 #[cfg(not(unix))]
-pub(crate) fn sync_folder(_: &Path) -> io::Result<()> {
+pub(crate) fn sync_dir(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
@@ -167,7 +169,7 @@ pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
     }
     #[cfg(unix)]
     if let (ErrorKind::PermissionDenied, Some(there)) = (source.kind(), there)
-        && let Some(error) = of_another_user(there, rustix::process::geteuid().as_raw())
+        && let Some(error) = foreign_owner_error(there, rustix::process::geteuid().as_raw())
     {
         return error;
     }
@@ -177,14 +179,14 @@ pub(crate) fn explain(path: &Path, source: io::Error) -> FolderError {
 
 /// Returns an error if `path` is owned by a user other than `user`.
 #[cfg(unix)]
-fn of_another_user(path: &Path, user: u32) -> Option<FolderError> {
+fn foreign_owner_error(path: &Path, user: u32) -> Option<FolderError> {
     let owner = std::os::unix::fs::MetadataExt::uid(&fs::metadata(path).ok()?);
     let path = path.display().to_string();
     (owner != user).then_some(FolderError::OtherUser { path, owner, user })
 }
 
 /// Like [`explain`], for callers that need an `io::Error`.
-pub(crate) fn explained(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
+pub(crate) fn explain_io(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |source| io::Error::new(source.kind(), explain(path, source))
 }
 
@@ -199,16 +201,16 @@ mod tests {
         let mut make = |path: &str| {
             let mut sync = |folder: &Path| {
                 synced.push(folder.to_owned());
-                sync_folder(folder)
+                sync_dir(folder)
             };
-            make_folder(&place.path().join(path), &mut sync).unwrap();
+            create_private_dir(&place.path().join(path), &mut sync).unwrap();
             std::mem::take(&mut synced)
         };
         let at = place.path();
         assert_eq!(make("a/b/c"), [at.to_owned(), at.join("a"), at.join("a/b")]);
         assert_eq!(make("a/b/c"), [at; 0]);
         fs::write(at.join("file"), "").unwrap();
-        let error = make_folder(&at.join("file"), &mut sync_folder).unwrap_err();
+        let error = create_private_dir(&at.join("file"), &mut sync_dir).unwrap_err();
         assert!(
             error.to_string().contains("file: not a directory"),
             "{error}"
@@ -221,8 +223,8 @@ mod tests {
     fn a_folder_that_cannot_be_synced_is_passed_over() {
         let folder = Path::new("/proc");
         File::open(folder).unwrap().sync_all().unwrap_err();
-        sync_folder(folder).unwrap();
-        sync_folder(&folder.join("nothing")).unwrap_err();
+        sync_dir(folder).unwrap();
+        sync_dir(&folder.join("nothing")).unwrap_err();
     }
 
     #[cfg(unix)]
@@ -233,12 +235,12 @@ mod tests {
         // Only root can change the owner. For other users there is no ownership to transfer.
         let is_root = chown(place.path(), Some(1234), Some(4321)).is_ok();
         let folder = place.path().join("a/b");
-        make_folder(&folder, &mut sync_folder).unwrap();
+        create_private_dir(&folder, &mut sync_dir).unwrap();
         let file = folder.join("file");
         open_private(&file, OpenOptions::new().append(true)).unwrap();
         let owner = fs::metadata(place.path()).unwrap();
         assert!(!is_root || owner.uid() == 1234);
-        for path in [folder.as_path(), above(&folder), &file] {
+        for path in [folder.as_path(), parent_dir(&folder), &file] {
             let found = fs::metadata(path).unwrap();
             assert_eq!((found.uid(), found.gid()), (owner.uid(), owner.gid()));
             assert_eq!(found.mode() & 0o077, 0, "others read nothing");
@@ -252,7 +254,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let link = place.path().join("data");
         symlink("/unmounted/disk", &link).unwrap();
-        let error = make_folder(&link, &mut sync_folder).unwrap_err();
+        let error = create_private_dir(&link, &mut sync_dir).unwrap_err();
         assert!(
             matches!(&error, FolderError::Dangling { path, target }
             if *path == link.display().to_string() && target == "/unmounted/disk"),
@@ -260,8 +262,8 @@ mod tests {
         );
 
         let own = fs::metadata(place.path()).unwrap().uid();
-        assert!(of_another_user(place.path(), own).is_none());
-        let error = of_another_user(place.path(), own + 1).unwrap();
+        assert!(foreign_owner_error(place.path(), own).is_none());
+        let error = foreign_owner_error(place.path(), own + 1).unwrap();
         let said = format!("chown -R {} {}", own + 1, place.path().display());
         assert!(error.to_string().contains(&said), "{error}");
     }

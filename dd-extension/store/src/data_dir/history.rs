@@ -20,14 +20,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crdt_core::{Name, ReplicaId};
 
-use crate::data_dir::STORE;
-use crate::data_dir::file_system::{explain, explained, make_folder, open_private, sync_folder};
+use crate::data_dir::STORE_EXTENSION;
+use crate::data_dir::file_system::{
+    create_private_dir, explain, explain_io, open_private, sync_dir,
+};
 use crate::data_dir::uptime::{Coverage, Span, Uptime, as_millis};
 use crate::error::{FolderError, RestoreKeysError, VerifyError};
 use crate::wall_clock::wall;
 
-const FOLDER: &str = "history";
-const TIMES: &str = "times";
+const HISTORY_DIR: &str = "history";
+const TIMES_EXTENSION: &str = "times";
 const REPLACED: &str = "replaced ";
 const RETIRED: &str = "retired ";
 /// A probe file, moved from the data directory to the history to check that renaming works. A
@@ -52,8 +54,8 @@ impl History {
     /// Opens the history of the data directory `store`. History older than `keep` is deleted, one
     /// whole file at a time.
     pub(crate) fn open(store: &Path, keep: Duration) -> Result<Self, FolderError> {
-        let folder = store.join(FOLDER);
-        make_folder(&folder, &mut sync_folder)?;
+        let folder = store.join(HISTORY_DIR);
+        create_private_dir(&folder, &mut sync_dir)?;
         let (probe, moved) = (store.join(PROBE), folder.join(PROBE));
         let made = open_private(&probe, OpenOptions::new().write(true));
         made.map_err(|error| explain(&probe, error))?;
@@ -101,7 +103,7 @@ impl History {
     /// Starts a span with a commit line of its own, so that no time in it resolves to a commit that
     /// was dated by another clock.
     fn begin_span(&mut self, store: &Path, now: u64, interval: Duration) -> io::Result<()> {
-        let newest = numbers(store, &[STORE])?.pop_last();
+        let newest = numbers(store, &[STORE_EXTENSION])?.pop_last();
         if let Some((_, path)) = newest
             && let Some(file) = path.file_name().and_then(|name| name.to_str())
             && let Some((_, times)) = self.paths(file)
@@ -131,27 +133,28 @@ impl History {
             self.times = None;
             let removed = remove(&store).and_then(|()| remove(&times));
             self.warn(removed, file);
-            self.note(folder, file);
+            self.record(folder, file);
         }
     }
 
     /// Records a commit that ends at the current length of `file`. Returns false if another program
     /// deleted the earlier records.
-    pub(crate) fn note(&mut self, folder: &Path, file: &str) -> bool {
+    pub(crate) fn record(&mut self, folder: &Path, file: &str) -> bool {
         // Writing a large snapshot delays the heartbeat, but is no stall.
         let now = wall();
         self.uptime.extend(now);
         let Some((_, times)) = self.paths(file) else {
             return true;
         };
-        let is_deleted = |noted: &mut (String, File)| noted.0 == file && !times.exists();
+        let is_deleted =
+            |history_file: &mut (String, File)| history_file.0 == file && !times.exists();
         let is_whole = self.times.take_if(is_deleted).is_none();
         if !is_whole {
             log!(warn, folder = %self.folder.display(), "another program deleted the history: it begins anew");
         }
         let length = fs::metadata(folder.join(file)).map(|file| file.len());
-        let noted = length.and_then(|length| self.write_time(file, &times, now, length));
-        self.warn(noted, file);
+        let history_file = length.and_then(|length| self.write_time(file, &times, now, length));
+        self.warn(history_file, file);
         is_whole
     }
 
@@ -160,9 +163,9 @@ impl History {
         let (name, mut times) = match open {
             Some(open) => open,
             None => {
-                make_folder(&self.folder, &mut sync_folder).map_err(io::Error::other)?;
+                create_private_dir(&self.folder, &mut sync_dir).map_err(io::Error::other)?;
                 let times = open_private(path, OpenOptions::new().append(true));
-                (file.to_owned(), times.map_err(explained(path))?)
+                (file.to_owned(), times.map_err(explain_io(path))?)
             }
         };
         let replaced = std::mem::take(&mut self.replaced);
@@ -179,14 +182,14 @@ impl History {
         let Some((store, times)) = self.paths(file) else {
             return false;
         };
-        let moved = fs::rename(folder.join(file), store).and_then(|()| sync_folder(&self.folder));
+        let moved = fs::rename(folder.join(file), store).and_then(|()| sync_dir(&self.folder));
         let has_moved = moved.is_ok();
         self.warn(moved, file);
         let retired = open_private(&times, OpenOptions::new().append(true))
             .and_then(|mut times| writeln!(times, "{RETIRED}{}", self.uptime.running()));
         self.warn(retired, file);
         let oldest = wall().saturating_sub(as_millis(self.keep));
-        let forgotten = self.outlived().and_then(|most| self.forget(oldest, most));
+        let forgotten = self.outlived().and_then(|max| self.prune(oldest, max));
         self.warn(forgotten, file);
         has_moved
     }
@@ -196,13 +199,13 @@ impl History {
         let Some(limit) = self.uptime.running().checked_sub(as_millis(self.keep)) else {
             return Ok(0);
         };
-        let is_outlived = |file: &Noted| file.retired.is_some_and(|retired| retired <= limit);
+        let is_outlived = |file: &HistoryFile| file.retired.is_some_and(|retired| retired <= limit);
         let last = files(&self.folder)?.iter().rposition(is_outlived);
         Ok(last.map_or(0, |last| last + 1))
     }
 
-    /// Removes up to `most` of the files before the last one that ended before `oldest`.
-    fn forget(&self, oldest: u64, most: usize) -> io::Result<()> {
+    /// Removes up to `max` of the files before the last one that ended before `oldest`.
+    fn prune(&self, oldest: u64, max: usize) -> io::Result<()> {
         let files = files(&self.folder)?;
         let ended = |at: usize| files[at].commits.last().map(|(ended, _)| *ended);
         let is_old = |at: &usize| {
@@ -210,13 +213,15 @@ impl History {
             ended(*at).is_some_and(|at| at < oldest) && ended(*at - 1) <= ended(*at)
         };
         let kept = (1..files.len()).rev().find(is_old).unwrap_or(0);
-        files[..kept.min(most)].iter().try_for_each(Noted::remove)
+        files[..kept.min(max)]
+            .iter()
+            .try_for_each(HistoryFile::remove)
     }
 
     /// Removes the oldest file to free disk space. Returns whether a file was removed.
-    pub(crate) fn give_way(&self) -> bool {
+    pub(crate) fn remove_oldest(&self) -> bool {
         let files = files(&self.folder).unwrap_or_else(|error| {
-            self.warn(Err(error), FOLDER);
+            self.warn(Err(error), HISTORY_DIR);
             Vec::new()
         });
         let Some(oldest) = files.iter().find(|file| file.store.exists()) else {
@@ -233,11 +238,11 @@ impl History {
     /// Returns the earliest time covered by the history of `folder`, in Unix milliseconds.
     pub(crate) fn begins(&self, folder: &Path) -> Option<u64> {
         let files = files(&self.folder).unwrap_or_default();
-        let is_there = |file: &&Noted| {
+        let is_there = |file: &&HistoryFile| {
             let name = file.store.file_name();
             file.store.exists() || name.is_some_and(|name| folder.join(name).exists())
         };
-        files.iter().filter(is_there).find_map(Noted::begins)
+        files.iter().filter(is_there).find_map(HistoryFile::begins)
     }
 
     /// Returns the history paths of `file` and its `.times` file, or `None` if it isn't a store
@@ -245,8 +250,8 @@ impl History {
     fn paths(&self, file: &str) -> Option<(PathBuf, PathBuf)> {
         let path = self.folder.join(file);
         number(&path)?;
-        let is_store = path.extension() == Some(STORE.as_ref());
-        is_store.then(|| (path.clone(), path.with_extension(TIMES)))
+        let is_store = path.extension() == Some(STORE_EXTENSION.as_ref());
+        is_store.then(|| (path.clone(), path.with_extension(TIMES_EXTENSION)))
     }
 
     fn warn(&self, result: io::Result<()>, file: &str) {
@@ -257,7 +262,7 @@ impl History {
 }
 
 /// A superseded or active store file, with its parsed `.times` file.
-struct Noted {
+struct HistoryFile {
     store: PathBuf,
     times: PathBuf,
     /// The time of each commit and the file length after it.
@@ -269,11 +274,11 @@ struct Noted {
     retired: Option<u64>,
 }
 
-impl Noted {
+impl HistoryFile {
     /// Reads the `.times` file for `store`. Skips malformed lines: a crash may have truncated a
     /// line, and the next line is then appended to the fragment.
     fn read(store: PathBuf) -> io::Result<Self> {
-        let times = store.with_extension(TIMES);
+        let times = store.with_extension(TIMES_EXTENSION);
         let text = match fs::read_to_string(&times) {
             Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
             text => text?,
@@ -342,7 +347,7 @@ fn numbers(folder: &Path, ends: &[&str]) -> io::Result<BTreeSet<(u64, PathBuf)>>
                 .iter()
                 .any(|end| path.extension() == Some(end.as_ref()))
         {
-            found.insert((number, path.with_extension(STORE)));
+            found.insert((number, path.with_extension(STORE_EXTENSION)));
         }
     }
     Ok(found)
@@ -350,16 +355,16 @@ fn numbers(folder: &Path, ends: &[&str]) -> io::Result<BTreeSet<(u64, PathBuf)>>
 
 /// Lists the files in the history directory `folder`, oldest first. They are ordered by number,
 /// because clocks can jump.
-fn files(folder: &Path) -> io::Result<Vec<Noted>> {
+fn files(folder: &Path) -> io::Result<Vec<HistoryFile>> {
     let store = folder.parent().unwrap_or(folder);
-    let newest = numbers(store, &[STORE])?.pop_last();
+    let newest = numbers(store, &[STORE_EXTENSION])?.pop_last();
     let newest = newest.map_or(u64::MAX, |(number, _)| number);
     // Numbering restarts if the store files are deleted, so numbers above the active file's are
     // older.
-    let all = numbers(folder, &[STORE, TIMES])?.into_iter();
+    let all = numbers(folder, &[STORE_EXTENSION, TIMES_EXTENSION])?.into_iter();
     let (before, since): (Vec<_>, Vec<_>) = all.partition(|(number, _)| *number > newest);
     let all = before.into_iter().chain(since);
-    all.map(|(_, store)| Noted::read(store)).collect()
+    all.map(|(_, store)| HistoryFile::read(store)).collect()
 }
 /// Parses the number in a file name. Files that were set aside have none.
 fn number(path: &Path) -> Option<u64> {
@@ -406,7 +411,7 @@ pub(crate) struct Past {
 impl Past {
     /// Finds the state at time `at` of the store in a folder, if the history covers that time.
     pub(crate) fn find(store: &Path, at: SystemTime) -> Result<Self, RestoreKeysError> {
-        let folder = store.join(FOLDER);
+        let folder = store.join(HISTORY_DIR);
         let at = millis(at);
         let coverage =
             Coverage::read(&folder).map_err(|error| VerifyError::from(explain(&folder, error)))?;
@@ -419,13 +424,15 @@ impl Past {
 
     /// Finds the last commit whose time is in `times`.
     fn last_commit(store: &Path, times: RangeInclusive<u64>) -> Result<Self, RestoreKeysError> {
-        let folder = store.join(FOLDER);
-        let noted = match files(&folder) {
+        let folder = store.join(HISTORY_DIR);
+        let history_file = match files(&folder) {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            noted => noted.map_err(|error| VerifyError::from(explain(&folder, error)))?,
+            history_file => {
+                history_file.map_err(|error| VerifyError::from(explain(&folder, error)))?
+            }
         };
         let (mut files, mut replaced, mut begins) = (VecDeque::new(), Vec::new(), None);
-        for file in noted.into_iter().rev() {
+        for file in history_file.into_iter().rev() {
             // The newest file stays in the data directory until it is superseded.
             let current = file.store.file_name().map(|name| store.join(name));
             let current = current.filter(|path| !file.store.exists() && path.exists());
@@ -445,7 +452,11 @@ impl Past {
                     replaced,
                 });
             }
-            begins = file.commits.first().map(|(noted, _)| *noted).or(begins);
+            begins = file
+                .commits
+                .first()
+                .map(|(history_file, _)| *history_file)
+                .or(begins);
         }
         Err(match begins {
             None => RestoreKeysError::NoHistory,
@@ -468,7 +479,7 @@ mod tests {
     use dd_gossip::Storage;
 
     use super::*;
-    use crate::data_dir::{DataFolder, FolderFiles};
+    use crate::data_dir::{DataDir, DataDirFiles};
 
     const KEEP: Duration = Duration::from_secs(3600);
 
@@ -480,7 +491,7 @@ mod tests {
         now
     }
 
-    fn commit(files: &mut FolderFiles, file: &str) {
+    fn commit(files: &mut DataDirFiles, file: &str) {
         if files.length(file).unwrap().is_none() {
             files.create(file).unwrap();
         }
@@ -488,7 +499,7 @@ mod tests {
         files.sync(file).unwrap();
     }
 
-    fn replace(files: &mut FolderFiles, former: &str, file: &str) {
+    fn replace(files: &mut DataDirFiles, former: &str, file: &str) {
         commit(files, "1.new");
         files.rename("1.new", file).unwrap();
         if !former.is_empty() {
@@ -499,14 +510,14 @@ mod tests {
     #[test]
     fn each_time_has_the_file_that_counted_and_its_length() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
         let find = |at| Past::find(place.path(), at);
         assert!(matches!(
             find(SystemTime::now()),
             Err(RestoreKeysError::NoHistory)
         ));
-        files.keep_history(KEEP).unwrap();
+        files.enable_history(KEEP).unwrap();
         let before = now();
         replace(&mut files, "", "00000001.dd");
         commit(&mut files, "00000001.dd");
@@ -527,7 +538,7 @@ mod tests {
         );
         let past = find(second).unwrap();
         assert_eq!((past.length, past.files), (4, vec![current.clone()]));
-        let said = folder.history_begins().load(Ordering::Relaxed);
+        let said = folder.history_start().load(Ordering::Relaxed);
         assert!((millis(before)..=millis(first)).contains(&said));
         assert_eq!(find(SystemTime::now()).unwrap().length, 8);
         let Err(RestoreKeysError::BeforeHistory { begins }) = find(before) else {
@@ -537,7 +548,7 @@ mod tests {
 
         // On a full disk, the oldest file is removed, but never the active one.
         let history = History::open(place.path(), KEEP).unwrap();
-        assert!(history.give_way() && !history.give_way());
+        assert!(history.remove_oldest() && !history.remove_oldest());
         assert!(!former.exists() && current.exists());
         assert!(find(first).is_err());
     }
@@ -545,9 +556,9 @@ mod tests {
     #[test]
     fn files_go_once_a_later_one_is_old_enough() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
-        files.keep_history(KEEP).unwrap();
+        files.enable_history(KEEP).unwrap();
         replace(&mut files, "", "00000001.dd");
         replace(&mut files, "00000001.dd", "00000002.dd");
         replace(&mut files, "00000002.dd", "00000003.dd");
@@ -557,26 +568,26 @@ mod tests {
             fs::write(path(&format!("0000000{file}.times")), format!("{at} 4\n")).unwrap();
         }
         let history = History::open(place.path(), KEEP).unwrap();
-        history.forget(200, usize::MAX).unwrap();
+        history.prune(200, usize::MAX).unwrap();
         assert!(kept("00000001.dd"), "it is what was there before 200");
-        history.forget(201, usize::MAX).unwrap();
+        history.prune(201, usize::MAX).unwrap();
         assert!(!kept("00000001.dd") && !kept("00000001.times"));
         assert!(kept("00000002.dd"), "it is what was there at 201");
         // File names are reused after the store files have been deleted.
         files.remove("00000003.dd").unwrap();
         replace(&mut files, "", "00000002.dd");
         assert!(!kept("00000002.dd"));
-        let noted = Noted::read(path("00000002.dd")).unwrap();
-        assert_eq!(noted.commits.len(), 1);
+        let history_file = HistoryFile::read(path("00000002.dd")).unwrap();
+        assert_eq!(history_file.commits.len(), 1);
     }
 
     /// Simulates two boots at which the clock had not been set yet.
     #[test]
     fn a_clock_that_was_wrong_changes_neither_the_order_nor_what_is_kept() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
-        files.keep_history(KEEP).unwrap();
+        files.enable_history(KEEP).unwrap();
         for n in 1..=4 {
             let former = if n == 1 {
                 String::new()
@@ -600,18 +611,18 @@ mod tests {
         assert_eq!((past.length, past.files.len()), (4, 1));
         assert_eq!(find(950).files.len(), 1, "it is the newest");
         let history = History::open(place.path(), KEEP).unwrap();
-        history.forget(150, usize::MAX).unwrap();
+        history.prune(150, usize::MAX).unwrap();
         assert!(path("00000001.dd").exists() && path("00000002.dd").exists());
-        history.forget(250, usize::MAX).unwrap();
+        history.prune(250, usize::MAX).unwrap();
         assert!(!path("00000001.dd").exists() && path("00000002.dd").exists());
     }
 
     #[test]
     fn writes_that_others_replaced_before_a_commit_are_told_behind_it() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
-        files.keep_history(KEEP).unwrap();
+        files.enable_history(KEEP).unwrap();
         let by = |node| ReplicaId::new(node, 1);
         let key = |name: &str| Name::new(name.as_bytes());
         files.note_replaced(&[(key("early"), by(1))]);
@@ -638,7 +649,7 @@ mod tests {
         let Ok(other) = tempfile::tempdir_in(other) else {
             return;
         };
-        symlink(other.path(), place.path().join(FOLDER)).unwrap();
+        symlink(other.path(), place.path().join(HISTORY_DIR)).unwrap();
         let opened = History::open(place.path(), KEEP);
         let is_other = device(place.path()) != device(other.path());
         assert_eq!(
@@ -655,14 +666,14 @@ mod tests {
     #[test]
     fn a_history_that_was_deleted_begins_anew() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
-        files.keep_history(KEEP).unwrap();
+        files.enable_history(KEEP).unwrap();
         replace(&mut files, "", "00000001.dd");
-        fs::remove_dir_all(place.path().join(FOLDER)).unwrap();
+        fs::remove_dir_all(place.path().join(HISTORY_DIR)).unwrap();
         let deleted = now();
         commit(&mut files, "00000001.dd");
-        assert!(folder.history_begins().load(Ordering::Relaxed) > millis(deleted));
+        assert!(folder.history_start().load(Ordering::Relaxed) > millis(deleted));
         assert_eq!(Past::find(place.path(), now()).unwrap().length, 8);
         assert!(Past::find(place.path(), deleted).is_err());
     }
@@ -672,7 +683,9 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let read = |text: &str| {
             fs::write(place.path().join("1.times"), text).unwrap();
-            Noted::read(place.path().join("1.dd")).unwrap().commits
+            HistoryFile::read(place.path().join("1.dd"))
+                .unwrap()
+                .commits
         };
         assert_eq!(read("10 400\n20 8"), [(10, 400)]);
         let cut = "10 400\n20 830 900\nreplaced 1 6b40 1000\n50 1000\n";

@@ -12,7 +12,7 @@ use dd_gossip::{Member, MemberState, Storage};
 use parking_lot::Mutex;
 
 use crate::data_dir::file_system::{
-    drop_cached, explain, explained, make_folder, open_private, sync_folder,
+    create_private_dir, drop_cached, explain, explain_io, open_private, sync_dir,
 };
 use crate::error::FolderError;
 
@@ -24,46 +24,46 @@ mod uptime;
 
 use history::History;
 
-const LOCK: &str = "lock";
-const MEMBERS: &str = "members";
+const LOCK_FILE: &str = "lock";
+const MEMBERS_FILE: &str = "members";
 /// File extension of store files.
-pub(crate) const STORE: &str = "dd";
+pub(crate) const STORE_EXTENSION: &str = "dd";
 /// A directory that Linux file systems contain from the start.
 const LOST_AND_FOUND: &str = "lost+found";
 /// First line of the members file, which identifies its format.
-const FORMAT: &str = "members 1";
+const MEMBERS_HEADER: &str = "members 1";
 /// First line of the members file of a read replica, which lists no members. A member refuses such
 /// a directory, because read replicas discard tombstones that members need.
-const READER: &str = "reader 1";
+const READ_REPLICA_HEADER: &str = "reader 1";
 
 /// A data directory, locked for exclusive use by this process.
 #[derive(Debug)]
-pub(crate) struct DataFolder {
+pub(crate) struct DataDir {
     path: PathBuf,
     /// The lock is held for as long as this file is open.
     lock: Mutex<File>,
     /// The contents that this process last wrote to the members file.
     written: Mutex<Option<String>>,
-    /// Cloned into `FolderFiles` to detect whether a store is using the files.
+    /// Cloned into `DataDirFiles` to detect whether a store is using the files.
     in_use: Arc<()>,
-    history_begins: Arc<HistoryBegins>,
+    history_start: Arc<HistoryStart>,
 }
 
 /// Earliest time covered by the history, in Unix milliseconds, or 0 if there is none. The writer
 /// thread publishes it so that other threads needn't wait for the disk.
-pub(crate) type HistoryBegins = AtomicU64;
+pub(crate) type HistoryStart = AtomicU64;
 
-impl DataFolder {
+impl DataDir {
     /// Opens and locks the directory, creating it if necessary.
     pub(crate) fn open(path: &Path) -> Result<Self, FolderError> {
-        make_folder(path, &mut sync_folder)?;
+        create_private_dir(path, &mut sync_dir)?;
         store_files(path)?;
         Ok(Self {
             path: path.to_owned(),
             lock: Mutex::new(lock(path)?),
             written: Mutex::default(),
             in_use: Arc::default(),
-            history_begins: Arc::default(),
+            history_start: Arc::default(),
         })
     }
 
@@ -80,17 +80,17 @@ impl DataFolder {
     /// Recreates the directory, lock file and members file if another program deleted them. Without
     /// the lock file, a second process could use the directory. Returns true if nothing was
     /// missing.
-    pub(crate) fn keep(&self) -> Result<bool, FolderError> {
-        let has_lock = self.path.join(LOCK).exists();
+    pub(crate) fn recreate_if_deleted(&self) -> Result<bool, FolderError> {
+        let has_lock = self.path.join(LOCK_FILE).exists();
         if has_lock && !self.owns_lock_file()? {
             let path = self.path.display().to_string();
             return Err(FolderError::Replaced { path });
         }
         if !has_lock {
-            make_folder(&self.path, &mut sync_folder)?;
+            create_private_dir(&self.path, &mut sync_dir)?;
             *self.lock.lock() = lock(&self.path)?;
         }
-        let (written, members) = (self.written.lock(), self.path.join(MEMBERS));
+        let (written, members) = (self.written.lock(), self.path.join(MEMBERS_FILE));
         let deleted = written.as_deref().filter(|_| !members.exists());
         if let Some(text) = deleted {
             let written = self.write_members(text);
@@ -104,7 +104,7 @@ impl DataFolder {
     #[cfg(unix)]
     fn owns_lock_file(&self) -> Result<bool, FolderError> {
         use std::os::unix::fs::MetadataExt;
-        let path = self.path.join(LOCK);
+        let path = self.path.join(LOCK_FILE);
         let failed = |source| explain(&path, source);
         let held = self.lock.lock().metadata().map_err(failed)?;
         let found = fs::metadata(&path).map_err(failed)?;
@@ -140,14 +140,14 @@ impl DataFolder {
     /// Marks the directory as belonging to a read replica. If it belongs to a member, leaves it
     /// unchanged and returns the saved members.
     #[cfg(feature = "quic")]
-    pub(crate) fn keep_for_reader(&self) -> Result<Vec<Member>, FolderError> {
+    pub(crate) fn mark_as_read_replica(&self) -> Result<Vec<Member>, FolderError> {
         let members = match read_members(&self.path) {
             Err(FolderError::OfReader { .. }) => Vec::new(),
             members => members?,
         };
         if members.is_empty() {
-            let path = self.path.join(MEMBERS);
-            let written = self.save(format!("{READER}\n"));
+            let path = self.path.join(MEMBERS_FILE);
+            let written = self.save(format!("{READ_REPLICA_HEADER}\n"));
             written.map_err(|source| explain(&path, source))?;
         }
         Ok(members)
@@ -155,28 +155,28 @@ impl DataFolder {
 
     /// Atomically replaces the members file.
     pub(crate) fn write_members(&self, text: &str) -> io::Result<()> {
-        let new = self.path.join(format!("{MEMBERS}.new"));
+        let new = self.path.join(format!("{MEMBERS_FILE}.new"));
         let mut options = OpenOptions::new();
         let file = open_private(&new, options.write(true).truncate(true));
         let written = file.and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()
         });
-        written.map_err(explained(&new))?;
-        fs::rename(new, self.path.join(MEMBERS))?;
-        sync_folder(&self.path)
+        written.map_err(explain_io(&new))?;
+        fs::rename(new, self.path.join(MEMBERS_FILE))?;
+        sync_dir(&self.path)
     }
 
     /// Returns the store files, or `None` if another store in this process is using them.
-    pub(crate) fn files(&self) -> Option<FolderFiles> {
+    pub(crate) fn files(&self) -> Option<DataDirFiles> {
         let _one_asks = self.written.lock();
         let in_use = Arc::clone(&self.in_use);
-        (Arc::strong_count(&in_use) == 2).then(|| FolderFiles {
+        (Arc::strong_count(&in_use) == 2).then(|| DataDirFiles {
             path: self.path.clone(),
             open: Vec::new(),
             has_durable_names: false,
             history: None,
-            history_begins: Arc::clone(&self.history_begins),
+            history_start: Arc::clone(&self.history_start),
             _in_use: in_use,
         })
     }
@@ -185,14 +185,14 @@ impl DataFolder {
         &self.path
     }
 
-    pub(crate) fn history_begins(&self) -> &Arc<HistoryBegins> {
-        &self.history_begins
+    pub(crate) fn history_start(&self) -> &Arc<HistoryStart> {
+        &self.history_start
     }
 }
 
 /// Locks `folder` for this process.
 fn lock(folder: &Path) -> Result<File, FolderError> {
-    let path = folder.join(LOCK);
+    let path = folder.join(LOCK_FILE);
     let lock = open_private(&path, OpenOptions::new().write(true));
     let lock = lock.map_err(|source| explain(&path, source))?;
     check_lock(folder, lock.try_lock())?;
@@ -219,7 +219,7 @@ fn check_empty(folder: &Path) -> Result<(), FolderError> {
     };
     for entry in entries {
         let name = entry.map_err(failed)?.file_name();
-        if name != LOCK && name != LOST_AND_FOUND {
+        if name != LOCK_FILE && name != LOST_AND_FOUND {
             let path = folder.display().to_string();
             return Err(FolderError::NotEmpty { path });
         }
@@ -239,8 +239,8 @@ pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
         let path = entry.path();
         let stem = path.file_stem().and_then(|name| name.to_str());
         let number = stem.and_then(|name| name.parse::<u64>().ok());
-        let number = number.filter(|_| path.extension().is_some_and(|end| end == STORE));
-        let is_own = number.is_some() || entry.file_name() == MEMBERS;
+        let number = number.filter(|_| path.extension().is_some_and(|end| end == STORE_EXTENSION));
+        let is_own = number.is_some() || entry.file_name() == MEMBERS_FILE;
         if is_own && !entry.file_type().map_err(failed)?.is_file() {
             let path = path.display().to_string();
             return Err(FolderError::NoFile { path });
@@ -253,7 +253,7 @@ pub(crate) fn store_files(folder: &Path) -> Result<Vec<PathBuf>, FolderError> {
 
 /// Reads the members saved in `folder`.
 pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
-    let path = folder.join(MEMBERS);
+    let path = folder.join(MEMBERS_FILE);
     let name = || path.display().to_string();
     let text = match fs::read_to_string(&path) {
         Ok(text) => text,
@@ -262,8 +262,8 @@ pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
     };
     let mut lines = text.lines();
     let members = match lines.next() {
-        Some(FORMAT) => lines.map(read_member).collect::<Option<Vec<_>>>(),
-        Some(READER) => {
+        Some(MEMBERS_HEADER) => lines.map(read_member).collect::<Option<Vec<_>>>(),
+        Some(READ_REPLICA_HEADER) => {
             let path = folder.display().to_string();
             return Err(FolderError::OfReader { path });
         }
@@ -275,7 +275,7 @@ pub(crate) fn read_members(folder: &Path) -> Result<Vec<Member>, FolderError> {
 /// Formats the contents of the members file.
 pub(crate) fn members_text(members: &[Member]) -> String {
     let lines = members.iter().map(write_member);
-    let text = [FORMAT.to_owned()].into_iter().chain(lines);
+    let text = [MEMBERS_HEADER.to_owned()].into_iter().chain(lines);
     text.map(|line| line + "\n").collect()
 }
 
@@ -339,7 +339,7 @@ fn append(file: &mut File, bytes: &[u8]) -> io::Result<()> {
 
 /// The store files in a data directory. Errors include the file's path.
 #[derive(Debug)]
-pub(crate) struct FolderFiles {
+pub(crate) struct DataDirFiles {
     path: PathBuf,
     /// The two most recently used files. Two are needed because commits go to the previous file
     /// while a new snapshot file is being written.
@@ -348,23 +348,23 @@ pub(crate) struct FolderFiles {
     /// previous process may have failed to sync it.
     has_durable_names: bool,
     history: Option<History>,
-    history_begins: Arc<HistoryBegins>,
+    history_start: Arc<HistoryStart>,
     _in_use: Arc<()>,
 }
 
-impl FolderFiles {
+impl DataDirFiles {
     /// Enables the history, retaining superseded files for `keep`.
-    pub(crate) fn keep_history(&mut self, keep: Duration) -> Result<(), FolderError> {
+    pub(crate) fn enable_history(&mut self, keep: Duration) -> Result<(), FolderError> {
         self.history = Some(History::open(&self.path, keep)?);
-        self.tell_history();
+        self.publish_history_start();
         Ok(())
     }
 
     /// Publishes the earliest time covered by the history. Call this whenever it may have changed.
-    fn tell_history(&self) {
+    fn publish_history_start(&self) {
         if let Some(history) = &self.history {
             let begins = history.begins(&self.path).unwrap_or_default();
-            self.history_begins.store(begins, Ordering::Relaxed);
+            self.history_start.store(begins, Ordering::Relaxed);
         }
     }
 
@@ -383,7 +383,7 @@ impl FolderFiles {
                 opened.and_then(|file| call(self.keep_open(name, file)))
             }
         };
-        result.map_err(explained(&path))
+        result.map_err(explain_io(&path))
     }
 
     fn keep_open(&mut self, name: &str, file: File) -> &mut File {
@@ -396,13 +396,13 @@ impl FolderFiles {
     }
 
     fn sync_names(&mut self) -> io::Result<()> {
-        let synced = sync_folder(&self.path);
+        let synced = sync_dir(&self.path);
         self.has_durable_names = synced.is_ok();
-        synced.map_err(explained(&self.path))
+        synced.map_err(explain_io(&self.path))
     }
 }
 
-impl Storage for FolderFiles {
+impl Storage for DataDirFiles {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.path)? {
@@ -424,7 +424,7 @@ impl Storage for FolderFiles {
     fn create(&mut self, file: &str) -> io::Result<()> {
         let path = self.path.join(file);
         let made = open_private(&path, OpenOptions::new().read(true).append(true));
-        self.keep_open(file, made.map_err(explained(&path))?);
+        self.keep_open(file, made.map_err(explain_io(&path))?);
         self.has_durable_names = false;
         Ok(())
     }
@@ -439,8 +439,8 @@ impl Storage for FolderFiles {
                 )
             };
             match (&appended, &self.history) {
-                (Err(error), Some(history)) if is_full(error) && history.give_way() => {
-                    self.tell_history();
+                (Err(error), Some(history)) if is_full(error) && history.remove_oldest() => {
+                    self.publish_history_start();
                 }
                 _ => return appended,
             }
@@ -453,9 +453,9 @@ impl Storage for FolderFiles {
             self.sync_names()?;
         }
         if let Some(history) = &mut self.history {
-            let is_whole = history.note(&self.path, file);
-            if !is_whole || self.history_begins.load(Ordering::Relaxed) == 0 {
-                self.tell_history();
+            let is_whole = history.record(&self.path, file);
+            if !is_whole || self.history_start.load(Ordering::Relaxed) == 0 {
+                self.publish_history_start();
             }
         }
         Ok(())
@@ -493,11 +493,11 @@ impl Storage for FolderFiles {
             return Err(ErrorKind::AlreadyExists.into());
         }
         self.open.clear();
-        fs::rename(&from, &path).map_err(explained(&from))?;
+        fs::rename(&from, &path).map_err(explain_io(&from))?;
         self.sync_names()?;
         if let Some(history) = &mut self.history {
             history.begin(&self.path, to);
-            self.tell_history();
+            self.publish_history_start();
         }
         Ok(())
     }
@@ -507,9 +507,9 @@ impl Storage for FolderFiles {
         let history = self.history.as_mut();
         if !history.is_some_and(|history| history.take(&self.path, file)) {
             let path = self.path.join(file);
-            fs::remove_file(&path).map_err(explained(&path))?;
+            fs::remove_file(&path).map_err(explain_io(&path))?;
         }
-        self.tell_history();
+        self.publish_history_start();
         self.sync_names()
     }
 }
@@ -522,9 +522,9 @@ mod tests {
     fn members_are_read_back_and_one_process_has_the_folder() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("data");
-        let folder = DataFolder::open(&path).unwrap();
+        let folder = DataDir::open(&path).unwrap();
         assert!(matches!(
-            DataFolder::open(&path),
+            DataDir::open(&path),
             Err(FolderError::InUse { .. })
         ));
         assert_eq!(folder.members().unwrap(), []);
@@ -539,13 +539,13 @@ mod tests {
         let mut members: Vec<Member> = states.into_iter().enumerate().map(member).collect();
         folder.save_members(&members).unwrap();
         drop(folder);
-        let folder = DataFolder::open(&path).unwrap();
+        let folder = DataDir::open(&path).unwrap();
         assert_eq!(folder.members().unwrap(), members);
         // A member that may no longer return must not be waited for after a restart either.
         members[2].may_return = false;
         folder.save_members(&members).unwrap();
         assert_eq!(folder.members().unwrap()[2].state, MemberState::Left);
-        fs::write(path.join(MEMBERS), "members 1\nn1 x up host:1\n").unwrap();
+        fs::write(path.join(MEMBERS_FILE), "members 1\nn1 x up host:1\n").unwrap();
         let error = folder.members().unwrap_err();
         assert!(error.to_string().contains("remove that file"), "{error}");
     }
@@ -553,7 +553,7 @@ mod tests {
     #[test]
     fn files_are_appended_to_cut_and_renamed() {
         let place = tempfile::tempdir().unwrap();
-        let folder = DataFolder::open(place.path()).unwrap();
+        let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
         assert!(folder.files().is_none(), "one store uses them");
         let error = files.append("a", b"hello").unwrap_err();

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use dd_gossip::{DiskError, NodeId, Opened, Restored, Storage};
 
-use crate::data_dir::file_system::{explained, open_private, sync_folder};
+use crate::data_dir::file_system::{explain_io, open_private, sync_dir};
 
 const STAMP: &str = "stamp";
 
@@ -43,7 +43,7 @@ fn is_copy(folder: &Path) -> io::Result<bool> {
     });
     match compared {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        compared => compared.map_err(explained(&path)),
+        compared => compared.map_err(explain_io(&path)),
     }
 }
 
@@ -54,7 +54,7 @@ fn renew(folder: &Path) -> io::Result<()> {
     file.write_all(identity(&file.metadata()?).as_bytes())?;
     file.sync_all()?;
     fs::rename(new, folder.join(STAMP))?;
-    sync_folder(folder)
+    sync_dir(folder)
 }
 
 /// Formats the properties of a file that survive a rename or a change of owner, but not a copy.

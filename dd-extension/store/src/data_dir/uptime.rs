@@ -16,7 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-use crate::data_dir::file_system::{make_folder, open_private, sync_folder};
+use crate::data_dir::file_system::{create_private_dir, open_private, sync_dir};
 use crate::error::RestoreKeysError;
 
 const FILE: &str = "uptime";
@@ -181,7 +181,7 @@ impl Uptime {
                 .iter()
                 .map(|span| format!("{} {}\n", span.from, span.to)),
         );
-        make_folder(folder, &mut sync_folder).map_err(io::Error::other)?;
+        create_private_dir(folder, &mut sync_dir).map_err(io::Error::other)?;
         let partial = folder.join(PARTIAL);
         let mut file = open_private(&partial, OpenOptions::new().write(true).truncate(true))?;
         file.write_all(text.as_bytes())?;

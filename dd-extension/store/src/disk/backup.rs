@@ -6,7 +6,7 @@ use std::path::Path;
 use dd_gossip::Storage;
 
 use crate::data_dir::file_system::explain;
-use crate::data_dir::{DataFolder, FolderFiles, STORE};
+use crate::data_dir::{DataDir, DataDirFiles, STORE_EXTENSION};
 use crate::error::FolderError;
 
 /// The backup's file name, and its extension while incomplete. Startup ignores incomplete files.
@@ -52,9 +52,9 @@ impl<W: Write + Send + 'static> Storage for Stream<W> {
 /// Dropping it before calling [`finish`](Self::finish) discards the partial backup.
 #[derive(Debug)]
 pub struct BackupFolder {
-    folder: DataFolder,
-    files: FolderFiles,
-    is_whole: bool,
+    folder: DataDir,
+    files: DataDirFiles,
+    is_complete: bool,
 }
 
 impl BackupFolder {
@@ -64,7 +64,7 @@ impl BackupFolder {
     ///
     /// Returns a [`FolderError`] if the directory is not empty or cannot be used.
     pub fn open(path: &Path) -> Result<Self, FolderError> {
-        let folder = DataFolder::open_empty(path)?;
+        let folder = DataDir::open_empty(path)?;
         let in_use = || FolderError::InUse {
             path: path.display().to_string(),
         };
@@ -74,7 +74,7 @@ impl BackupFolder {
         Ok(Self {
             files,
             folder,
-            is_whole: false,
+            is_complete: false,
         })
     }
 
@@ -86,10 +86,10 @@ impl BackupFolder {
     /// Fails if writing to the disk fails.
     pub fn finish(mut self, members: &str) -> io::Result<()> {
         self.folder.write_members(members)?;
-        let [partial, whole] = [PARTIAL, STORE].map(|end| format!("{NAME}.{end}"));
+        let [partial, whole] = [PARTIAL, STORE_EXTENSION].map(|end| format!("{NAME}.{end}"));
         self.files.sync(&partial)?;
         self.files.rename(&partial, &whole)?;
-        self.is_whole = true;
+        self.is_complete = true;
         Ok(())
     }
 }
@@ -107,7 +107,7 @@ impl Write for BackupFolder {
 
 impl Drop for BackupFolder {
     fn drop(&mut self) {
-        if !self.is_whole {
+        if !self.is_complete {
             // If this fails, startup still won't mistake the file for a complete one.
             let _ = self.files.remove(&format!("{NAME}.{PARTIAL}"));
         }

@@ -17,7 +17,7 @@ use crate::state::disk::Disk;
 use crate::wall_clock::wall;
 
 /// Maximum number of keys merged under one hold of the replica lock.
-const BATCH: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 /// The outcome of [`Store::merge_aside`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -130,7 +130,7 @@ impl Store {
                 changed.extend(keys.changed);
                 continue;
             }
-            for batch in keys.changed.chunks(BATCH) {
+            for batch in keys.changed.chunks(BATCH_SIZE) {
                 self.check_mergeable()?;
                 changed.extend(self.merge_batch(&salvage, batch)?);
             }

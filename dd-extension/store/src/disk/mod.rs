@@ -18,7 +18,7 @@ use dd_gossip::{DiskLog, Storage};
 use tokio::sync::oneshot;
 
 use crate::api::Store;
-use crate::data_dir::{DataFolder, members_text};
+use crate::data_dir::{DataDir, members_text};
 use crate::disk::backup::Stream;
 use crate::error::{PersistError, StoreError};
 use crate::state::Inner;
@@ -114,7 +114,7 @@ impl Store {
 }
 
 fn write_folder(store: &Inner, folder: &Path) -> Result<(), Box<dyn Error>> {
-    let data = DataFolder::open_empty(folder)?;
+    let data = DataDir::open_empty(folder)?;
     write_files(store, data.files().ok_or("another copy is made there")?)?;
     data.save_members(&store.membership.members.lock().clone())?;
     Ok(())

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use dd_gossip::{ClusterId, DiskLog, NodeId, OpenError};
 
-use crate::data_dir::DataFolder;
-use crate::disk::verify::read_whole;
+use crate::data_dir::DataDir;
+use crate::disk::verify::read_undamaged;
 use crate::error::{FolderError, RestoreError};
 
 /// Copies the data from `backup` into the empty data directory `folder`, for use by `node`.
@@ -59,8 +59,8 @@ fn copy(
     node: &NodeId,
     cluster: Option<&ClusterId>,
 ) -> Result<(), RestoreError> {
-    let data = DataFolder::open_empty(folder)?;
-    let (report, mut restored) = read_whole(backup)?;
+    let data = DataDir::open_empty(folder)?;
+    let (report, mut restored) = read_undamaged(backup)?;
     if let Some(cluster) = cluster {
         restored = restored.for_cluster(cluster);
     }

@@ -10,13 +10,13 @@ use dd_gossip::{NodeId, Restored, UpdateError, is_reserved};
 
 use crate::api::Store;
 use crate::data_dir::history::Past;
-use crate::disk::verify::{each_event, read_file, read_whole};
+use crate::disk::verify::{for_each_event, read_file, read_undamaged};
 use crate::error::{RestoreKeysError, StoreError};
 use crate::key::text::{key_of_text, key_text};
 use crate::wall_clock::wall;
 
 /// Maximum number of keys per update. Limits how long other writers are blocked.
-const AT_ONCE: usize = 100;
+const BATCH_SIZE: usize = 100;
 
 /// An earlier state to restore from, identified by a path or a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl<P: AsRef<Path>> From<P> for Former {
 impl Former {
     fn read(&self, store: &Store) -> Result<Restored, RestoreKeysError> {
         match self {
-            Self::Backup(path) => Ok(read_whole(path)?.1),
+            Self::Backup(path) => Ok(read_undamaged(path)?.1),
             Self::At(at) => store.past(*at)?.read(),
         }
     }
@@ -62,7 +62,7 @@ pub struct Reverted {
 
 /// What to do with keys that differ from the earlier state.
 #[derive(Clone, Copy, Debug)]
-struct Task {
+struct RestoreMode {
     changes: bool,
     /// Whether to delete keys that didn't exist in the earlier state.
     removes: bool,
@@ -119,8 +119,8 @@ impl Store {
         let key = key_of_text(key);
         let key = Some(&*key).filter(|key| values.key(key).is_some());
         let (changes, removes) = (true, false);
-        let task = Task { changes, removes };
-        let changed = self.bring_back(&restored, key.into_iter(), task)?;
+        let task = RestoreMode { changes, removes };
+        let changed = self.restore_in_batches(&restored, key.into_iter(), task)?;
         Ok(!changed.is_empty())
     }
 
@@ -210,7 +210,7 @@ impl Store {
         let keys = values.keys(Bound::Included(prefix));
         let keys = keys.take_while(|key| key.starts_with(prefix));
         let removes = false;
-        Ok(self.bring_back(&restored, keys, Task { changes, removes })?)
+        Ok(self.restore_in_batches(&restored, keys, RestoreMode { changes, removes })?)
     }
 
     fn revert_node(
@@ -232,7 +232,7 @@ impl Store {
             None => _ = written.insert(key.clone(), [by != node, by == node]),
         };
         for file in &past.files {
-            each_event(file, &mut |path, dot| {
+            for_each_event(file, &mut |path, dot| {
                 if let (Some(key), false) = (path.first(), state.context().contains(dot)) {
                     note(key, dot.replica.node());
                 }
@@ -244,36 +244,36 @@ impl Store {
             found.map(|(key, _)| key.as_bytes())
         };
         let removes = true;
-        let task = Task { changes, removes };
+        let task = RestoreMode { changes, removes };
         Ok(Reverted {
-            keys: self.bring_back(&restored, by([false, true]), task)?,
+            keys: self.restore_in_batches(&restored, by([false, true]), task)?,
             shared: by([true, true]).map(text).collect(),
         })
     }
 
     /// Restores `keys` in batches, or only compares them in a dry run. Returns the keys that
     /// differed.
-    fn bring_back<'k>(
+    fn restore_in_batches<'k>(
         &self,
         restored: &Restored,
         keys: impl Iterator<Item = &'k [u8]>,
-        task: Task,
+        task: RestoreMode,
     ) -> Result<Vec<String>, StoreError> {
         let (mut keys, mut done) = (keys, Vec::new());
         loop {
-            let some: Vec<&[u8]> = keys.by_ref().take(AT_ONCE).collect();
+            let some: Vec<&[u8]> = keys.by_ref().take(BATCH_SIZE).collect();
             if some.is_empty() {
                 return Ok(done);
             }
             self.check()?;
             done.extend(match task.changes {
-                true => self.put_back(restored, &some, task.removes)?,
-                false => self.differing(restored, &some, task.removes),
+                true => self.restore_batch(restored, &some, task.removes)?,
+                false => self.differing_keys(restored, &some, task.removes),
             });
         }
     }
 
-    fn differing(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
+    fn differing_keys(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
         let wall = wall();
         let replica = self.inner.replica.read();
         let (present, former) = (replica.values(wall), replica.former_values(restored, wall));
@@ -285,7 +285,7 @@ impl Store {
         keys.iter().filter(differs).copied().map(text).collect()
     }
 
-    fn put_back(
+    fn restore_batch(
         &self,
         restored: &Restored,
         keys: &[&[u8]],

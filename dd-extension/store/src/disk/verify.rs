@@ -14,7 +14,7 @@ use crate::error::{FileDamage, FolderError, VerifyError};
 
 /// Maximum number of read attempts. A running node may replace its file after we list the directory
 /// and before we open the file.
-const ATTEMPTS: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
 /// The result of checking a node's files with [`verify`].
 #[derive(Clone, Debug)]
@@ -93,7 +93,7 @@ pub(crate) fn read_store(path: &Path) -> Result<(DataReport, Restored), VerifyEr
 }
 
 /// Like [`read_store`], but fails on any damage, except to the member list.
-pub(crate) fn read_whole(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
+pub(crate) fn read_undamaged(path: &Path) -> Result<(DataReport, Restored), VerifyError> {
     let (report, restored) = read_store(path)?;
     let is_lost = |damage: &&_| !matches!(damage, FileDamage::Members { .. });
     match report.damage.iter().find(is_lost) {
@@ -116,7 +116,7 @@ fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
                 }
                 Err(VerifyError::Damaged(damage)) => unreadable.push(damage),
                 Err(VerifyError::Io { source, .. })
-                    if source.kind() == ErrorKind::NotFound && attempts < ATTEMPTS =>
+                    if source.kind() == ErrorKind::NotFound && attempts < MAX_ATTEMPTS =>
                 {
                     continue 'listed;
                 }
@@ -129,8 +129,11 @@ fn read_newest(folder: &Path) -> Result<(DataReport, Restored), VerifyError> {
     }
 }
 
-/// Reads up to `most` bytes of a store file.
-pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored), VerifyError> {
+/// Reads up to `max_bytes` bytes of a store file.
+pub(crate) fn read_file(
+    path: &Path,
+    max_bytes: u64,
+) -> Result<(DataReport, Restored), VerifyError> {
     let failed = |source| io_error(path, source);
     let name = || path.display().to_string();
     let mut file = File::open(path).map_err(failed)?;
@@ -138,9 +141,9 @@ pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored)
     drop_cached(&file).map_err(failed)?;
     // Ignore anything that a running node appends after this point.
     let metadata = file.metadata().map_err(failed)?;
-    let bytes = metadata.len().min(most);
+    let bytes = metadata.len().min(max_bytes);
     let found = DiskFile::read(|at, into| read_at(&mut file, at, into), bytes);
-    let found = found.map_err(|unread| not_read(path, unread))?;
+    let found = found.map_err(|unread| read_error(path, unread))?;
     let tail = found.is_damaged.then(|| FileDamage::Behind {
         file: name(),
         byte: found.end,
@@ -163,7 +166,7 @@ pub(crate) fn read_file(path: &Path, most: u64) -> Result<(DataReport, Restored)
 }
 
 /// Calls `visit` with the path and dot of every event written to the file, including dead events.
-pub(crate) fn each_event(
+pub(crate) fn for_each_event(
     path: &Path,
     visit: &mut dyn FnMut(&[Name], Dot),
 ) -> Result<(), VerifyError> {
@@ -171,10 +174,10 @@ pub(crate) fn each_event(
     let mut file = File::open(path).map_err(failed)?;
     let length = file.metadata().map_err(failed)?.len();
     let read = |at, into: &mut [u8]| read_at(&mut file, at, into);
-    DiskFile::each_event(read, length, visit).map_err(|unread| not_read(path, unread))
+    DiskFile::each_event(read, length, visit).map_err(|unread| read_error(path, unread))
 }
 
-fn not_read(path: &Path, unread: ReadError) -> VerifyError {
+fn read_error(path: &Path, unread: ReadError) -> VerifyError {
     let (file, reason) = (path.display().to_string(), unread.to_string());
     match unread {
         ReadError::Io(source) => io_error(path, source),

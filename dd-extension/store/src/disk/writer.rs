@@ -10,7 +10,7 @@ use dd_gossip::{DiskError, DiskLog, DiskSnapshot, PersistedState, Replica, Stora
 use tokio::sync::oneshot;
 
 use crate::config::Durability;
-use crate::data_dir::DataFolder;
+use crate::data_dir::DataDir;
 use crate::data_dir::file_system::free_bytes;
 use crate::disk::merge_aside::track_aside_files;
 use crate::host;
@@ -18,19 +18,19 @@ use crate::state::Inner;
 use crate::state::disk::{Attempt, Disk};
 
 /// Retry delay when the disk is full.
-const FULL: Duration = Duration::from_secs(5);
-/// Initial retry delay after any other failure. Doubles up to `MAX_RETRY`.
-const RETRY: Duration = Duration::from_secs(1);
-const MAX_RETRY: Duration = Duration::from_secs(60);
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(5);
+/// Initial retry delay after any other failure. Doubles up to `MAX_RETRY_DELAY`.
+const INITIAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Idle commit interval with [`Durability::Acknowledged`], where new data is committed on demand.
-const IDLE: Duration = Duration::from_secs(1);
+const IDLE_COMMIT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// State of the writer thread: the running store and its files.
 pub(crate) struct DiskWriter {
     pub(crate) store: Arc<Inner>,
     pub(crate) disk: Arc<Disk>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) folder: Arc<DataDir>,
     pub(crate) log: DiskLog<Box<dyn Storage>>,
     pub(crate) durability: Durability,
 }
@@ -50,12 +50,12 @@ impl Schedule {
         let interval = match durability {
             Durability::Behind { interval } => interval,
             // The driver wakes the writer when there is something to commit.
-            Durability::Acknowledged => IDLE,
+            Durability::Acknowledged => IDLE_COMMIT_INTERVAL,
         };
         Self {
             interval,
             delay: interval,
-            backoff: RETRY,
+            backoff: INITIAL_RETRY_DELAY,
             is_failing: false,
         }
     }
@@ -63,9 +63,9 @@ impl Schedule {
     fn record(&mut self, result: &Result<(), DiskError>) {
         self.is_failing = result.is_err();
         (self.delay, self.backoff) = match result {
-            Ok(()) => (self.interval, RETRY),
-            Err(DiskError::Full) => (FULL, RETRY),
-            Err(_) => (self.backoff, MAX_RETRY.min(self.backoff * 2)),
+            Ok(()) => (self.interval, INITIAL_RETRY_DELAY),
+            Err(DiskError::Full) => (DISK_FULL_RETRY_DELAY, INITIAL_RETRY_DELAY),
+            Err(_) => (self.backoff, MAX_RETRY_DELAY.min(self.backoff * 2)),
         };
     }
 }
@@ -134,7 +134,7 @@ impl Drop for DiskThread {
 impl DiskWriter {
     /// Commits until the store stops, then makes a final commit.
     fn run(mut self) {
-        let _ends = Ends(Arc::clone(&self.disk));
+        let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
         // The history of a lone node covers its first moment, without waiting for a commit.
         if self.store.replica.read().is_caught_up() {
@@ -151,7 +151,7 @@ impl DiskWriter {
 
     /// Like [`run`](Self::run), for a simulated host whose files never block.
     async fn run_as_task(mut self) {
-        let _ends = Ends(Arc::clone(&self.disk));
+        let _exit_guard = ExitGuard(Arc::clone(&self.disk));
         let mut schedule = Schedule::new(self.durability);
         loop {
             let attempt = self.disk.wait_async(schedule.delay).await;
@@ -196,7 +196,7 @@ impl DiskWriter {
         if !caught_up && !self.log.is_contained_in(&snapshot) {
             return None;
         }
-        if let Err(error) = self.look_for_files() {
+        if let Err(error) = self.check_files() {
             self.disk.status.lock().error = Some(error.to_string());
             return Some(Err(error));
         }
@@ -230,7 +230,7 @@ impl DiskWriter {
                 last = Some(Instant::now());
             } else {
                 is_possible = false;
-                disk.put_off(&between);
+                disk.defer_interim(&between);
             }
         };
         let committed = self.log.commit_with(&snapshot, &mut between);
@@ -262,8 +262,8 @@ impl DiskWriter {
 impl DiskWriter {
     /// Checks whether another program, such as a cleanup job, deleted or modified files in the data
     /// directory. If so, the commit rewrites them.
-    fn look_for_files(&mut self) -> Result<(), DiskError> {
-        let kept = self.folder.keep().map_err(io::Error::other);
+    fn check_files(&mut self) -> Result<(), DiskError> {
+        let kept = self.folder.recreate_if_deleted().map_err(io::Error::other);
         let is_kept = kept.map_err(DiskError::of("making the folder again"))?;
         if self.log.check_file()? && is_kept {
             return Ok(());
@@ -285,9 +285,9 @@ fn snapshot(replica: &Replica, votes: bool) -> DiskSnapshot {
 }
 
 /// Guard that notifies waiters when the writer exits, even by a panic.
-struct Ends(Arc<Disk>);
+struct ExitGuard(Arc<Disk>);
 
-impl Drop for Ends {
+impl Drop for ExitGuard {
     fn drop(&mut self) {
         self.0.end();
     }

@@ -17,51 +17,51 @@ use parking_lot::RwLockWriteGuard;
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
-use crate::cluster::network::{Wire, WireEvent};
+use crate::cluster::network::{NetworkEvent, NetworkHandle};
 use crate::config::CHUNK;
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
 use crate::key::text::key_text;
-use crate::state::{Inner, MAX_CONFLICTS, MAX_REFUSALS, Order};
+use crate::state::{DriverCommand, Inner, MAX_CONFLICTS, MAX_REFUSALS};
 use crate::wall_clock::{is_paused, wall};
 
 /// Maximum number of queued inputs to handle before yielding.
-const BATCH: usize = 64;
-/// Byte budget per turn. The frame that exceeds it is still processed.
-const TURN_BYTES: usize = 64 * 1024;
+const MAX_INPUTS_PER_TICK: usize = 64;
+/// Byte budget per tick. The frame that exceeds it is still processed.
+const MAX_BYTES_PER_TICK: usize = 64 * 1024;
 /// Budget cost of a short frame, in bytes. The replica may have visited thousands of tree nodes to
 /// build it.
-const SHORT_FRAME: usize = 4 * 1024;
+const SHORT_FRAME_COST: usize = 4 * 1024;
 /// Budget cost of a full frame, in bytes. It is cheap because it is sliced from an existing
 /// message.
-const FULL_FRAME: usize = 1024;
-/// Extra send budget, in bytes, per event that clients wrote since the previous turn. Without it,
+const FULL_FRAME_COST: usize = 1024;
+/// Extra send budget, in bytes, per event that clients wrote since the previous tick. Without it,
 /// every sync would fall behind busy clients and the peer would never return to receiving pushes.
-const BYTES_FOR_EVENT: usize = 256;
+const BYTES_PER_WRITTEN_EVENT: usize = 256;
 /// Deadlines this close are busy-waited, because runtime timers can fire up to a millisecond late.
-const BUSY_WAIT: Duration = Duration::from_micros(100);
+const BUSY_WAIT_THRESHOLD: Duration = Duration::from_micros(100);
 /// How long shutdown waits for silent peers once another peer has all our writes.
 const SILENCE_LIMIT: Duration = Duration::from_secs(1);
 /// How often an active driver refreshes the round-trip times in the status.
-const ROUND_TRIPS: Duration = Duration::from_millis(100);
+const ROUND_TRIP_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) struct Driver {
     pub(crate) store: Arc<Inner>,
-    pub(crate) wire: Wire,
-    orders: watch::Receiver<Order>,
+    pub(crate) network: NetworkHandle,
+    commands: watch::Receiver<DriverCommand>,
     stop_timeout: Duration,
     /// Connected peers, each with the frame that is waiting for room in its send queue, if any.
     pub(crate) peers: BTreeMap<NodeId, Option<Bytes>>,
     /// Input has arrived since waiting barriers were last woken.
-    heard: bool,
+    has_new_input: bool,
     /// When to refresh the round-trip times next.
     round_trips_at: Time,
-    /// The time of the last turn.
-    turned_at: Option<Time>,
+    /// The time of the last tick.
+    last_tick: Option<Time>,
     timer: Pin<Box<Sleep>>,
     /// The send budget ran out, or a timer is about to fire, so the driver must not sleep.
-    more: bool,
-    /// The peer to serve first in the next turn.
+    has_more_work: bool,
+    /// The peer to serve first in the next tick.
     next: Option<NodeId>,
     /// The node was asked to leave the cluster.
     leaves: bool,
@@ -69,8 +69,8 @@ pub(crate) struct Driver {
 }
 
 /// Why the driver woke up.
-enum Woken {
-    Wire(WireEvent),
+enum WakeReason {
+    Network(NetworkEvent),
     Work,
     Stop,
 }
@@ -78,26 +78,30 @@ enum Woken {
 impl Driver {
     pub(crate) fn new(
         store: Arc<Inner>,
-        wire: Wire,
-        orders: watch::Receiver<Order>,
+        network: NetworkHandle,
+        commands: watch::Receiver<DriverCommand>,
         stop_timeout: Duration,
     ) -> Self {
         let now = store.now();
-        let connected = wire.connected().iter().cloned();
+        let connected = network.connected().iter().cloned();
         let peers: BTreeMap<_, _> = connected.map(|peer| (peer, None)).collect();
-        let members = wire.members();
+        let members = network.members();
         let mut replica = store.replica.write();
         replica.set_members(now, &members);
         for peer in peers.keys() {
             replica.handle_connected(now, peer);
         }
         drop(replica);
-        store.membership.log.lock().note(now, &store.node, &members);
+        store
+            .membership
+            .log
+            .lock()
+            .record(now, &store.node, &members);
         *store.membership.members.lock() = members;
-        *store.membership.readers.lock() = wire.readers();
+        *store.membership.readers.lock() = network.readers();
         // The transport reports a repeated refusal only once, so import the refusals that occurred
         // before the store started.
-        let refusals = wire.refusals();
+        let refusals = network.refusals();
         let count = refusals.len() as u64;
         store
             .diagnostics
@@ -108,15 +112,15 @@ impl Driver {
         *store.diagnostics.refusals.lock() = refusals.collect();
         Self {
             store,
-            wire,
-            orders,
+            network,
+            commands,
             stop_timeout,
             peers,
-            heard: false,
+            has_new_input: false,
             round_trips_at: Time::ZERO,
-            turned_at: None,
+            last_tick: None,
             timer: Box::pin(sleep_until(Instant::now())),
-            more: false,
+            has_more_work: false,
             next: None,
             leaves: false,
             repairs: Repairs::default(),
@@ -126,24 +130,24 @@ impl Driver {
     /// Runs until ordered to stop, then flushes outstanding writes to peers.
     pub(crate) async fn run(mut self) -> Result<(), StopError> {
         log!(info, node = %self.store.node, replica = %self.store.replica_id(), "store started");
-        let pause = Arc::clone(&self.store.pause);
+        let write_permits = Arc::clone(&self.store.write_permits);
         loop {
-            let turn = pause.read().await;
-            self.turn();
+            let permit = write_permits.read().await;
+            self.tick();
             let due = self.store.sleep();
-            drop(turn);
+            drop(permit);
             match self.wait(due).await {
-                Woken::Wire(event) => {
-                    let turn = pause.read().await;
-                    self.input(event);
+                WakeReason::Network(event) => {
+                    let permit = write_permits.read().await;
+                    self.handle_input(event);
                     self.drain().await;
-                    drop(turn);
+                    drop(permit);
                     if std::mem::take(&mut self.leaves) {
                         self.leave().await;
                     }
                 }
-                Woken::Work => {}
-                Woken::Stop => break,
+                WakeReason::Work => {}
+                WakeReason::Stop => break,
             }
         }
         let result = self.shut_down().await;
@@ -151,12 +155,12 @@ impl Driver {
         result
     }
 
-    /// Runs one turn: handles timeouts, sends pending frames and dispatches events.
-    fn turn(&mut self) {
-        self.repair_later();
-        let given_up = std::mem::take(&mut *self.store.barriers.cancelled.lock());
+    /// Runs one tick: handles timeouts, sends pending frames and dispatches events.
+    fn tick(&mut self) {
+        self.retry_postponed_repair();
+        let cancelled = std::mem::take(&mut *self.store.barriers.cancelled.lock());
         let mut replica = self.store.replica.write();
-        for barrier in given_up {
+        for barrier in cancelled {
             barrier.end(&mut replica);
         }
         // Read both clocks under the lock, or the wait for it would look like a clock step.
@@ -165,25 +169,25 @@ impl Driver {
         if replica.poll_timeout() <= now {
             replica.handle_timeout(now);
         }
-        self.store.tell_memory(now, &mut replica);
+        self.store.publish_memory_state(now, &mut replica);
         self.store.membership.log.lock().warn(now);
         // A paused tokio clock only advances when all tasks are idle, so don't busy-wait on it.
-        let is_paused = self.turned_at.replace(now) == Some(now) && is_paused();
-        let soon = !is_paused && replica.poll_timeout() <= now + BUSY_WAIT;
+        let is_paused = self.last_tick.replace(now) == Some(now) && is_paused();
+        let soon = !is_paused && replica.poll_timeout() <= now + BUSY_WAIT_THRESHOLD;
         let awaits_disk = replica.awaits_disk();
-        self.wire.set_current(replica.is_current());
+        self.network.set_current(replica.is_current());
         drop(replica);
         if let Some(disk) = self.store.disk.as_ref().filter(|_| awaits_disk) {
-            disk.hurry();
+            disk.request_commit();
         }
-        self.more = self.transmit(now) || soon;
-        self.tell();
+        self.has_more_work = self.transmit(now) || soon;
+        self.dispatch_events();
         self.store.stale_views.sweep();
         self.wake_barriers(now);
-        let transport = self.wire.transport();
+        let transport = self.network.transport();
         *self.store.diagnostics.transport_stats.lock() = transport.stats();
         if now >= self.round_trips_at {
-            self.round_trips_at = now + ROUND_TRIPS;
+            self.round_trips_at = now + ROUND_TRIP_REFRESH_INTERVAL;
             let round_trip = |peer| Some((Clone::clone(peer), transport.round_trip(peer)?));
             *self.store.diagnostics.round_trips.lock() =
                 self.peers.keys().filter_map(round_trip).collect();
@@ -192,17 +196,19 @@ impl Driver {
 
     /// Wakes the calls that wait for other nodes, if input has arrived or a deadline has passed.
     fn wake_barriers(&mut self, now: Time) {
-        if self.store.barriers.deadlines.pass(now) | std::mem::take(&mut self.heard) {
+        if self.store.barriers.deadlines.remove_expired(now)
+            | std::mem::take(&mut self.has_new_input)
+        {
             self.store.progress.notify_waiters();
         }
     }
 
-    async fn wait(&mut self, due: Time) -> Woken {
-        let memory = self.store.memory.next_look(self.store.now());
+    async fn wait(&mut self, due: Time) -> WakeReason {
+        let memory = self.store.memory.next_check(self.store.now());
         let warning = self.store.membership.log.lock().next();
-        let own = self.store.barriers.deadlines.next().into_iter();
-        let own = own.chain(memory).chain(warning);
-        let due = own.fold(due, Time::min);
+        let timeouts = self.store.barriers.deadlines.next().into_iter();
+        let timeouts = timeouts.chain(memory).chain(warning);
+        let due = timeouts.fold(due, Time::min);
         let late_from = due.max(self.store.now());
         let due = self.store.instant(due);
         // Keep an earlier timer: an occasional early wakeup is cheaper than resetting it every
@@ -210,62 +216,63 @@ impl Driver {
         if self.timer.is_elapsed() || due < self.timer.deadline() {
             self.timer.as_mut().reset(due);
         }
-        let (wire, timer, more) = (&mut self.wire, &mut self.timer, self.more);
-        let woken = tokio::select! {
+        let (network, timer, has_more_work) =
+            (&mut self.network, &mut self.timer, self.has_more_work);
+        let reason = tokio::select! {
             biased;
-            _ = self.orders.wait_for(|order| *order != Order::Run) => Woken::Stop,
-            event = poll_fn(|cx| wire.poll_event(cx)) => Woken::Wire(event),
+            _ = self.commands.wait_for(|command| *command != DriverCommand::Run) => WakeReason::Stop,
+            event = poll_fn(|cx| network.poll_event(cx)) => WakeReason::Network(event),
             // Let transport tasks and clients run first, even if the timer has already fired.
-            () = tokio::task::yield_now(), if more => Woken::Work,
-            () = self.store.driver.wakeup.notified(), if !more => Woken::Work,
-            () = poll_fn(|cx| timer.as_mut().poll(cx)), if !more => Woken::Work,
+            () = tokio::task::yield_now(), if has_more_work => WakeReason::Work,
+            () = self.store.driver.wakeup.notified(), if !has_more_work => WakeReason::Work,
+            () = poll_fn(|cx| timer.as_mut().poll(cx)), if !has_more_work => WakeReason::Work,
         };
         self.store.awake();
-        self.store.note_late(self.store.now().since(late_from));
-        woken
+        self.store.record_stall(self.store.now().since(late_from));
+        reason
     }
 
     /// Handles a batch of inputs that are already queued, without waiting.
     async fn drain(&mut self) {
         let mut bytes = 0;
-        for _ in 0..BATCH {
-            if bytes >= TURN_BYTES {
+        for _ in 0..MAX_INPUTS_PER_TICK {
+            if bytes >= MAX_BYTES_PER_TICK {
                 break;
             }
-            let wire = &mut self.wire;
-            let event = poll_fn(|cx| match wire.poll_event(cx) {
+            let network = &mut self.network;
+            let event = poll_fn(|cx| match network.poll_event(cx) {
                 Poll::Ready(event) => Poll::Ready(Some(event)),
                 Poll::Pending => Poll::Ready(None),
             });
             match event.await {
                 Some(event) => {
-                    if let WireEvent::Transport(TransportEvent::Frame { frame, .. }) = &event {
+                    if let NetworkEvent::Transport(TransportEvent::Frame { frame, .. }) = &event {
                         bytes += frame.len();
                     }
-                    self.input(event);
+                    self.handle_input(event);
                 }
                 None => break,
             }
         }
     }
 
-    fn input(&mut self, event: WireEvent) {
-        self.heard = true;
+    fn handle_input(&mut self, event: NetworkEvent) {
+        self.has_new_input = true;
         let now = self.store.now();
         let event = match event {
-            WireEvent::Transport(event) => event,
-            WireEvent::Leave => {
+            NetworkEvent::Transport(event) => event,
+            NetworkEvent::Leave => {
                 self.leaves = true;
                 return;
             }
-            WireEvent::Members => {
-                let members = self.wire.members();
+            NetworkEvent::Members => {
+                let members = self.network.members();
                 self.store.replica.write().set_members(now, &members);
                 let mut log = self.store.membership.log.lock();
-                log.note(now, &self.store.node, &members);
+                log.record(now, &self.store.node, &members);
                 drop(log);
                 *self.store.membership.members.lock() = members;
-                *self.store.membership.readers.lock() = self.wire.readers();
+                *self.store.membership.readers.lock() = self.network.readers();
                 return;
             }
         };
@@ -286,8 +293,8 @@ impl Driver {
                 let handled = self.store.replica.write().handle_frame(now, &peer, &frame);
                 if let Err(error) = handled {
                     let reason = error.to_string();
-                    self.wire.transport().disconnect(&peer, &reason);
-                    self.note_refusal(peer.to_string(), reason);
+                    self.network.transport().disconnect(&peer, &reason);
+                    self.record_refusal(peer.to_string(), reason);
                 }
             }
             TransportEvent::Writable { peer } => {
@@ -302,7 +309,7 @@ impl Driver {
                 } else {
                     log!(warn, node = %self.store.node, whom, reason, "refused");
                 }
-                self.note_refusal(whom, reason);
+                self.record_refusal(whom, reason);
             }
             other => {
                 log!(debug, ?other, "an event of a later transport")
@@ -310,7 +317,7 @@ impl Driver {
         }
     }
 
-    fn note_refusal(&self, whom: String, reason: String) {
+    fn record_refusal(&self, whom: String, reason: String) {
         if !reason.starts_with(NOBODY_ANSWERED) {
             self.store
                 .diagnostics
@@ -324,26 +331,26 @@ impl Driver {
         refusals.push_back(((whom, reason), SystemTime::now()));
     }
 
-    /// Sends pending frames to writable peers, round-robin, until the turn's budget runs out.
+    /// Sends pending frames to writable peers, round-robin, until the tick's budget runs out.
     /// Returns whether more may be pending.
     ///
     /// The first message of a large push, which holds a few thousand small writes, is built from a
     /// snapshot without the replica lock. Other frames are built under the lock, one at a time.
     /// Meanwhile, readers see the previous state and writers wait.
     fn transmit(&mut self, now: Time) -> bool {
-        let takes_more = |peer: &&NodeId| matches!(self.peers.get(*peer), Some(None));
+        let is_writable = |peer: &&NodeId| matches!(self.peers.get(*peer), Some(None));
         let replica = self.store.replica.read();
-        let ready = replica.ready_peers().filter(takes_more);
+        let ready = replica.ready_peers().filter(is_writable);
         let mut ready: VecDeque<NodeId> = ready.cloned().collect();
         drop(replica);
-        // Resume where the previous turn stopped.
+        // Resume where the previous tick stopped.
         if let Some(next) = self.next.take() {
             let before = ready.partition_point(|peer| *peer < next);
             ready.rotate_left(before);
         }
-        let (mut bytes, written) = (0, self.store.backlog.take());
+        let (mut bytes, written) = (0, self.store.backpressure.take());
         while let Some(peer) = ready.pop_front() {
-            if bytes >= TURN_BYTES + written * BYTES_FOR_EVENT {
+            if bytes >= MAX_BYTES_PER_TICK + written * BYTES_PER_WRITTEN_EVENT {
                 self.next = Some(peer);
                 return true;
             }
@@ -356,9 +363,9 @@ impl Driver {
             drop(replica);
             let Some(frame) = frame else { continue };
             bytes += if frame.len() < CHUNK {
-                SHORT_FRAME
+                SHORT_FRAME_COST
             } else {
-                FULL_FRAME
+                FULL_FRAME_COST
             };
             if self.send(&peer, frame) {
                 ready.push_back(peer);
@@ -369,7 +376,7 @@ impl Driver {
 
     /// Sends `frame` to `peer`. Returns whether the peer can accept more frames.
     fn send(&mut self, peer: &NodeId, frame: Bytes) -> bool {
-        match self.wire.transport().send(peer, frame.clone()) {
+        match self.network.transport().send(peer, frame.clone()) {
             Ok(()) => true,
             Err(SendError::Full) => {
                 self.peers.insert(peer.clone(), Some(frame));
@@ -384,7 +391,7 @@ impl Driver {
     }
 
     /// Dispatches the replica's events to subscribers and waiting callers.
-    fn tell(&mut self) {
+    fn dispatch_events(&mut self) {
         loop {
             // Hold the lock while moving conflicts, so that a status finds each one either in this
             // set or in the replica.
@@ -397,13 +404,13 @@ impl Driver {
             let (event, found) = (replica.poll_event(), replica.take_conflicts());
             drop(replica);
             if !found.is_empty() {
-                self.note_conflicts(&mut conflicts, found);
+                self.record_conflicts(&mut conflicts, found);
             }
             drop(conflicts);
             match event {
                 None => break,
                 Some(Event::Changed(changed)) => {
-                    if !self.repairs.under_way {
+                    if !self.repairs.in_progress {
                         self.store.subscribers.changed(&changed);
                     }
                 }
@@ -433,7 +440,7 @@ impl Driver {
     }
 
     /// Reports keys that hold values of more than one type.
-    fn note_conflicts(&self, known: &mut BTreeSet<Name>, found: BTreeSet<Name>) {
+    fn record_conflicts(&self, known: &mut BTreeSet<Name>, found: BTreeSet<Name>) {
         let replica = self.store.replica.read();
         // Make room by dropping conflicts that have been resolved.
         if known.len() + found.len() > MAX_CONFLICTS {
@@ -457,17 +464,17 @@ impl Driver {
         // Wake pending barriers so that they see that the store has stopped.
         self.store.progress.notify_waiters();
         let deadline = Instant::now() + self.stop_timeout;
-        let is_ordered = *self.orders.borrow() == Order::Stop;
+        let is_ordered = *self.commands.borrow() == DriverCommand::Stop;
         let flush = async {
             if is_ordered {
-                self.store.close_hands().await;
+                self.store.close_leases().await;
                 self.delete_owned().await;
             }
             self.flush(Replica::has_sent_all).await;
         };
         let flushed = timeout_at(deadline, flush).await.is_ok();
-        self.wire.transport().close();
-        let transport = self.wire.transport();
+        self.network.transport().close();
+        let transport = self.network.transport();
         let closed = timeout_at(deadline, poll_fn(|cx| transport.poll_closed(cx)))
             .await
             .is_ok();
@@ -485,24 +492,24 @@ impl Driver {
     async fn leave(&mut self) {
         let limit = self.stop_timeout;
         let hand_over = async {
-            self.store.close_hands().await;
+            self.store.close_leases().await;
             self.delete_owned().await;
             self.flush(Replica::has_received_all).await;
         };
         if timeout(limit, hand_over).await.is_err() {
             log!(warn, node = %self.store.node, "leaving although others lack what was written here");
         }
-        self.wire.leave();
+        self.network.leave();
     }
 
     /// Deletes the keys owned by this process. They would otherwise remain until peers notice that
     /// it is gone.
     async fn delete_owned(&mut self) {
         loop {
-            let turn = self.store.pause.read().await;
-            let more = self.store.replica.write().delete_owned(self.store.now());
-            drop(turn);
-            if !more {
+            let permit = self.store.write_permits.read().await;
+            let has_more_work = self.store.replica.write().delete_owned(self.store.now());
+            drop(permit);
+            if !has_more_work {
                 return;
             }
             tokio::task::yield_now().await;
@@ -515,29 +522,29 @@ impl Driver {
     /// silent peer if another member has everything.
     async fn flush(&mut self, has: fn(&Replica, &NodeId) -> bool) {
         let mut silent_at = Instant::now() + SILENCE_LIMIT;
-        let pause = Arc::clone(&self.store.pause);
+        let write_permits = Arc::clone(&self.store.write_permits);
         loop {
-            let turn = pause.read().await;
+            let permit = write_permits.read().await;
             let now = self.store.now();
             self.store.replica.write().push_now(now);
             if self.transmit(now) {
-                drop(turn);
+                drop(permit);
                 tokio::task::yield_now().await;
                 continue;
             }
-            let (lacking, has_another) = self.lacking(has);
-            drop(turn);
+            let (lacking, has_another) = self.members_missing_writes(has);
+            drop(permit);
             if lacking.is_empty() {
                 return;
             }
             // Clients are still served while the node leaves, so their barriers must complete or
             // time out as usual.
             self.wake_barriers(now);
-            let (store, wire) = (&self.store, &mut self.wire);
+            let (store, network) = (&self.store, &mut self.network);
             let deadline = store.barriers.deadlines.next();
             let event = tokio::select! {
                 biased;
-                event = poll_fn(|cx| wire.poll_event(cx)) => event,
+                event = poll_fn(|cx| network.poll_event(cx)) => event,
                 () = sleep_until(silent_at), if has_another => {
                     log!(info, node = %store.node, silent = ?lacking, "stopping without silent peers");
                     return;
@@ -548,15 +555,18 @@ impl Driver {
             if event.heard().is_some_and(|peer| lacking.contains(peer)) {
                 silent_at = Instant::now() + SILENCE_LIMIT;
             }
-            let turn = pause.read().await;
-            self.input(event);
-            drop(turn);
+            let permit = write_permits.read().await;
+            self.handle_input(event);
+            drop(permit);
         }
     }
 
     /// Returns the connected members that are missing local writes, and whether any other member
     /// has them all. Read replicas are ignored, because no member accepts data from them.
-    fn lacking(&self, has: fn(&Replica, &NodeId) -> bool) -> (BTreeSet<NodeId>, bool) {
+    fn members_missing_writes(
+        &self,
+        has: fn(&Replica, &NodeId) -> bool,
+    ) -> (BTreeSet<NodeId>, bool) {
         let replica = self.store.replica.read();
         let peers = self.peers.iter();
         let members = peers.filter(|(peer, _)| !replica.is_read_by(peer));

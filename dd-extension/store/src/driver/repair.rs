@@ -11,23 +11,23 @@ use crate::state::diagnostics::Repair;
 use crate::wall_clock::wall;
 
 /// Minimum interval between repairs. Damage that recurs sooner has a cause that a reset can't fix.
-const REPAIR_EVERY: Duration = Duration::from_secs(60 * 60);
+const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// Minimum interval between repairs after a rollback. A virtual machine may be rolled back several
 /// times, and isolates itself until repaired. This also limits how often a lying peer can force a
 /// full catch-up.
-const SET_BACK_EVERY: Duration = Duration::from_secs(60);
+const MIN_ROLLBACK_REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between resets of a read replica that is ahead of the members. This is not a
 /// fault, and the replica accepts no data until it is reset.
-const AHEAD_EVERY: Duration = Duration::from_secs(60);
+const MIN_READ_REPLICA_RESET_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of recent repairs kept for the status.
 pub(crate) const MAX_REPAIRS: usize = 16;
 
 /// Returns the minimum time since the last repair before `damage` can be repaired.
-fn every(damage: Damage) -> Duration {
+fn min_interval(damage: Damage) -> Duration {
     match damage {
-        Damage::SetBack => SET_BACK_EVERY,
-        Damage::Ahead => AHEAD_EVERY,
-        _ => REPAIR_EVERY,
+        Damage::SetBack => MIN_ROLLBACK_REPAIR_INTERVAL,
+        Damage::Ahead => MIN_READ_REPLICA_RESET_INTERVAL,
+        _ => MIN_REPAIR_INTERVAL,
     }
 }
 
@@ -36,18 +36,18 @@ fn every(damage: Damage) -> Duration {
 pub(crate) struct Repairs {
     last: Option<Instant>,
     /// Damage whose repair was postponed.
-    pub(crate) waits: Option<Damage>,
+    pub(crate) postponed: Option<Damage>,
     /// The reset replica is still catching up, so its changes are hidden from subscribers.
-    pub(crate) under_way: bool,
+    pub(crate) in_progress: bool,
 }
 
 impl Repairs {
     /// Returns whether the last repair is too recent to allow another one.
-    fn is_soon(&self, damage: Damage) -> bool {
+    fn is_rate_limited(&self, damage: Damage) -> bool {
         // After a partition, a replica may learn of several seals in a row. Their number is finite
         // and they indicate no fault, so they are not rate-limited.
         let last = self.last.filter(|_| damage != Damage::Sealed);
-        last.is_some_and(|last| last.elapsed() < every(damage))
+        last.is_some_and(|last| last.elapsed() < min_interval(damage))
     }
 }
 
@@ -56,15 +56,15 @@ impl Driver {
     /// repair if it is rate-limited or no suitable peer is connected.
     pub(crate) fn repair(&mut self, damage: Damage) {
         let node = self.store.node.clone();
-        let soon = self.repairs.is_soon(damage);
-        if soon || !self.can_catch_up() {
-            let why = if soon {
+        let is_rate_limited = self.repairs.is_rate_limited(damage);
+        if is_rate_limited || !self.can_catch_up() {
+            let why = if is_rate_limited {
                 "it was repaired a short time ago: look for the cause, and start the process anew"
             } else {
                 "no member is connected that it could catch up with"
             };
             log!(error, %node, ?damage, "this replica is damaged and goes on: {why}");
-            self.repairs.waits = Some(damage);
+            self.repairs.postponed = Some(damage);
             return;
         }
         let nonce = match host::random() {
@@ -74,7 +74,7 @@ impl Driver {
                 return;
             }
         };
-        let (now, members) = (self.store.now(), self.wire.members());
+        let (now, members) = (self.store.now(), self.network.members());
         let mut replica = self.store.replica.write();
         let unshared = replica.unshared();
         if damage == Damage::Sealed {
@@ -97,8 +97,8 @@ impl Driver {
         if damage != Damage::Sealed {
             self.repairs.last = Some(Instant::now());
         }
-        self.repairs.under_way = true;
-        self.repairs.waits = None;
+        self.repairs.in_progress = true;
+        self.repairs.postponed = None;
         let mut repairs = self.store.diagnostics.repairs.lock();
         if repairs.len() == MAX_REPAIRS {
             repairs.pop_front();
@@ -111,12 +111,12 @@ impl Driver {
     }
 
     /// Retries a postponed repair once it is allowed.
-    pub(crate) fn repair_later(&mut self) {
-        if let Some(damage) = self.repairs.waits
-            && !self.repairs.is_soon(damage)
+    pub(crate) fn retry_postponed_repair(&mut self) {
+        if let Some(damage) = self.repairs.postponed
+            && !self.repairs.is_rate_limited(damage)
             && self.can_catch_up()
         {
-            self.repairs.waits = None;
+            self.repairs.postponed = None;
             self.repair(damage);
         }
     }
@@ -131,7 +131,7 @@ impl Driver {
     pub(crate) fn caught_up(&mut self) {
         log!(info, node = %self.store.node, "caught up");
         self.store.lifecycle.ready.send_replace(true);
-        if std::mem::take(&mut self.repairs.under_way) {
+        if std::mem::take(&mut self.repairs.in_progress) {
             self.store.diagnostics.diverged.lock().clear();
             self.store.subscribers.changed(&Changed::All);
         }

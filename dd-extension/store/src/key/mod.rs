@@ -217,7 +217,7 @@ impl<T> Keys<T> {
                 break;
             };
             let rest = &next[prefix.len()..];
-            let Some(behind) = behind_node(rest) else {
+            let Some(behind) = strip_node_name(rest) else {
                 from = Some(next);
                 continue;
             };
@@ -235,7 +235,7 @@ impl<T> Keys<T> {
 }
 
 /// Strips the leading node name from `rest`, the part of an owned key after its prefix.
-pub(crate) fn behind_node(rest: &[u8]) -> Option<&[u8]> {
+pub(crate) fn strip_node_name(rest: &[u8]) -> Option<&[u8]> {
     let name = rest.iter().position(|byte| *byte == b'/')?;
     Some(&rest[name..])
 }

@@ -18,14 +18,14 @@ const MAX_BACKLOG: u64 = dd_gossip::MAX_PUSH_EVENTS / 4;
 const MAX_WAIT: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct WriteBackpressure {
     events: AtomicU64,
     /// FIFO queue of waiting clients. A driver tick wakes only the first.
     queue: Mutex<()>,
     cleared: Notify,
 }
 
-impl Backlog {
+impl WriteBackpressure {
     pub(crate) fn add(&self, events: u64) {
         self.events.fetch_add(events, Ordering::Relaxed);
     }
@@ -49,7 +49,7 @@ impl Backlog {
         if !self.is_full() || Handle::try_current().is_err() {
             return;
         }
-        let turn = async {
+        let tick = async {
             let _first = self.queue.lock().await;
             let cleared = self.cleared.notified();
             if self.is_full() {
@@ -58,7 +58,7 @@ impl Backlog {
             }
         };
         // On timeout, the client proceeds anyway.
-        timeout(MAX_WAIT, turn).await.unwrap_or_default();
+        timeout(MAX_WAIT, tick).await.unwrap_or_default();
     }
 }
 
@@ -73,30 +73,35 @@ mod tests {
 
     #[test]
     fn nobody_waits_outside_of_tokio() {
-        let (backlog, driver) = (Backlog::default(), Notify::new());
-        backlog.add(MAX_BACKLOG);
+        let (backpressure, driver) = (WriteBackpressure::default(), Notify::new());
+        backpressure.add(MAX_BACKLOG);
         let mut context = Context::from_waker(Waker::noop());
-        assert!(pin!(backlog.wait(&driver)).poll(&mut context).is_ready());
+        assert!(
+            pin!(backpressure.wait(&driver))
+                .poll(&mut context)
+                .is_ready()
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn clients_wait_for_a_turn_of_the_driver_and_not_for_long() {
-        let (backlog, driver, began) = (Backlog::default(), Notify::new(), Instant::now());
-        backlog.add(MAX_BACKLOG - 1);
-        backlog.wait(&driver).await;
+        let (backpressure, driver, began) =
+            (WriteBackpressure::default(), Notify::new(), Instant::now());
+        backpressure.add(MAX_BACKLOG - 1);
+        backpressure.wait(&driver).await;
         assert_eq!(began.elapsed(), Duration::ZERO);
 
-        backlog.add(1);
-        let turn = async {
+        backpressure.add(1);
+        let tick = async {
             driver.notified().await;
             tokio::time::sleep(MAX_WAIT / 2).await;
-            assert_eq!(backlog.take() as u64, MAX_BACKLOG);
+            assert_eq!(backpressure.take() as u64, MAX_BACKLOG);
         };
-        tokio::join!(backlog.wait(&driver), backlog.wait(&driver), turn);
+        tokio::join!(backpressure.wait(&driver), backpressure.wait(&driver), tick);
         assert_eq!(began.elapsed(), MAX_WAIT / 2);
 
-        backlog.add(MAX_BACKLOG);
-        backlog.wait(&driver).await;
+        backpressure.add(MAX_BACKLOG);
+        backpressure.wait(&driver).await;
         assert_eq!(began.elapsed(), MAX_WAIT / 2 + MAX_WAIT);
     }
 }

@@ -34,10 +34,10 @@ impl Barriers {
 
 /// The pending deadlines, at most one per barrier. A sequence number makes each one unique.
 #[derive(Debug, Default)]
-pub(crate) struct Deadlines(Mutex<Ahead>);
+pub(crate) struct Deadlines(Mutex<PendingDeadlines>);
 
 #[derive(Debug, Default)]
-struct Ahead {
+struct PendingDeadlines {
     deadlines: BTreeSet<Deadline>,
     next: u64,
 }
@@ -48,10 +48,10 @@ pub(crate) struct Deadline(Time, u64);
 impl Deadlines {
     /// Registers a deadline. The caller must wake the driver afterwards.
     pub(crate) fn add(&self, at: Time) -> Deadline {
-        let mut ahead = self.0.lock();
-        let deadline = Deadline(at, ahead.next);
-        ahead.next += 1;
-        ahead.deadlines.insert(deadline);
+        let mut pending = self.0.lock();
+        let deadline = Deadline(at, pending.next);
+        pending.next += 1;
+        pending.deadlines.insert(deadline);
         deadline
     }
 
@@ -70,13 +70,17 @@ impl Deadlines {
 
     /// Removes the deadlines that have passed by `now`. Returns true if there were any, in which
     /// case the caller must wake the waiters.
-    pub(crate) fn pass(&self, now: Time) -> bool {
-        let mut ahead = self.0.lock();
-        let before = ahead.deadlines.len();
-        while ahead.deadlines.first().is_some_and(|first| first.0 <= now) {
-            ahead.deadlines.pop_first();
+    pub(crate) fn remove_expired(&self, now: Time) -> bool {
+        let mut pending = self.0.lock();
+        let before = pending.deadlines.len();
+        while pending
+            .deadlines
+            .first()
+            .is_some_and(|first| first.0 <= now)
+        {
+            pending.deadlines.pop_first();
         }
-        ahead.deadlines.len() < before
+        pending.deadlines.len() < before
     }
 }
 

@@ -10,12 +10,12 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::data_dir::HistoryBegins;
+use crate::data_dir::HistoryStart;
 use crate::error::{PersistError, StoreError};
 use crate::state::Inner;
 
 /// Free bytes needed on top of a full copy of the data, for the commits before the next compaction.
-const SPARE: u64 = 16 * 1024 * 1024;
+const SPARE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The status of a node's persistence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl DiskStatus {
     /// Returns the free space required, in bytes. Compaction periodically rewrites all data while
     /// the previous file still exists.
     pub fn needed(&self) -> u64 {
-        self.bytes + SPARE
+        self.bytes + SPARE_BYTES
     }
 
     /// Returns the current status, or `None` if the store has no data directory.
@@ -64,17 +64,17 @@ impl DiskStatus {
 pub(crate) struct Disk {
     /// The data directory.
     pub(crate) folder: PathBuf,
-    orders: Mutex<Orders>,
-    news: Condvar,
-    /// Replaces `news` when the writer runs as a task.
-    task_news: Notify,
+    requests: Mutex<Requests>,
+    wakeup: Condvar,
+    /// Replaces `wakeup` when the writer runs as a task.
+    task_wakeup: Notify,
     outcome: watch::Sender<Outcome>,
     pub(crate) status: Mutex<DiskStatus>,
-    history_begins: Arc<HistoryBegins>,
+    history_start: Arc<HistoryStart>,
 }
 
 #[derive(Debug, Default)]
-struct Orders {
+struct Requests {
     /// A caller is waiting for an immediate commit.
     now: bool,
     stop: bool,
@@ -84,7 +84,7 @@ struct Orders {
     attempt: u64,
 }
 
-impl Orders {
+impl Requests {
     fn begin_attempt(&mut self) -> Attempt {
         self.now = false;
         self.attempt += 1;
@@ -105,7 +105,7 @@ pub(crate) struct Attempt {
 }
 
 /// An interim commit, attempted while a new snapshot file is being written.
-pub(crate) struct Between {
+pub(crate) struct InterimCommit {
     pub(crate) number: u64,
     /// A caller is waiting for this commit.
     is_awaited: bool,
@@ -119,70 +119,70 @@ pub(crate) struct Outcome {
 }
 
 impl Disk {
-    pub(crate) fn new(folder: &Path, history_begins: Arc<HistoryBegins>) -> Self {
+    pub(crate) fn new(folder: &Path, history_start: Arc<HistoryStart>) -> Self {
         Self {
             folder: folder.to_owned(),
-            history_begins,
-            orders: Mutex::default(),
-            news: Condvar::new(),
-            task_news: Notify::new(),
+            history_start,
+            requests: Mutex::default(),
+            wakeup: Condvar::new(),
+            task_wakeup: Notify::new(),
             outcome: watch::Sender::default(),
             status: Mutex::default(),
         }
     }
 
     pub(crate) fn history_since(&self) -> Option<SystemTime> {
-        let begins = self.history_begins.load(Ordering::Relaxed);
+        let begins = self.history_start.load(Ordering::Relaxed);
         (begins > 0).then(|| UNIX_EPOCH + Duration::from_millis(begins))
     }
 
-    /// Blocks until a commit or stop is requested, or `at_most` elapses, then starts an attempt.
-    pub(crate) fn wait(&self, at_most: Duration) -> Attempt {
-        let mut orders = self.orders.lock();
-        if !orders.now && !orders.stop {
-            self.news.wait_for(&mut orders, at_most);
+    /// Blocks until a commit or stop is requested, or `max_wait` elapses, then starts an attempt.
+    pub(crate) fn wait(&self, max_wait: Duration) -> Attempt {
+        let mut requests = self.requests.lock();
+        if !requests.now && !requests.stop {
+            self.wakeup.wait_for(&mut requests, max_wait);
         }
-        orders.begin_attempt()
+        requests.begin_attempt()
     }
 
     /// Like [`wait`](Self::wait), for a writer that runs as a task.
-    pub(crate) async fn wait_async(&self, at_most: Duration) -> Attempt {
+    pub(crate) async fn wait_async(&self, max_wait: Duration) -> Attempt {
         // A timeout means that the periodic commit is due.
-        let woken = timeout(at_most, self.task_news.notified());
+        let woken = timeout(max_wait, self.task_wakeup.notified());
         woken.await.unwrap_or_default();
-        self.orders.lock().begin_attempt()
+        self.requests.lock().begin_attempt()
     }
 
     fn wake_writer(&self) {
-        self.news.notify_one();
-        self.task_news.notify_one();
+        self.wakeup.notify_one();
+        self.task_wakeup.notify_one();
     }
 
     /// Starts an interim commit if a caller is waiting or `is_due` is set.
-    pub(crate) fn poll(&self, is_due: bool) -> Option<Between> {
-        let mut orders = self.orders.lock();
-        let is_awaited = std::mem::take(&mut orders.now);
+    pub(crate) fn poll(&self, is_due: bool) -> Option<InterimCommit> {
+        let mut requests = self.requests.lock();
+        let is_awaited = std::mem::take(&mut requests.now);
         if !is_awaited && !is_due {
             return None;
         }
-        orders.attempt += 1;
-        let number = orders.attempt;
-        Some(Between { number, is_awaited })
+        requests.attempt += 1;
+        let number = requests.attempt;
+        Some(InterimCommit { number, is_awaited })
     }
 
     /// Defers an interim commit that wasn't possible. If a caller is waiting for it, the next
     /// attempt starts immediately.
-    pub(crate) fn put_off(&self, between: &Between) {
-        self.orders.lock().now |= between.is_awaited;
+    pub(crate) fn defer_interim(&self, interim: &InterimCommit) {
+        self.requests.lock().now |= interim.is_awaited;
     }
 
     /// Requests an immediate commit and waits for its outcome.
     pub(crate) async fn commit(&self) -> Result<(), PersistError> {
         let mut outcome = self.outcome.subscribe();
         let attempt = {
-            let mut orders = self.orders.lock();
-            orders.now = true;
-            orders.attempt + 1
+            let mut requests = self.requests.lock();
+            requests.now = true;
+            requests.attempt + 1
         };
         self.wake_writer();
         let done = outcome.wait_for(|outcome| outcome.attempt >= attempt).await;
@@ -194,20 +194,20 @@ impl Disk {
     }
 
     /// Requests an immediate commit, unless the disk is failing.
-    pub(crate) fn hurry(&self) {
+    pub(crate) fn request_commit(&self) {
         if self.status.lock().error.is_none() {
-            self.orders.lock().now = true;
+            self.requests.lock().now = true;
             self.wake_writer();
         }
     }
 
     pub(crate) fn finish(&self, attempt: u64, error: Option<String>) {
         self.outcome.send_if_modified(|outcome| {
-            let is_news = attempt >= outcome.attempt;
-            if is_news {
+            let is_latest = attempt >= outcome.attempt;
+            if is_latest {
                 *outcome = Outcome { attempt, error };
             }
-            is_news
+            is_latest
         });
     }
 
@@ -229,10 +229,10 @@ impl Disk {
     /// Asks the writer to make a final commit and exit. Set `is_clean` if the connections are
     /// closed.
     pub(crate) fn stop(&self, is_clean: bool) {
-        let mut orders = self.orders.lock();
-        orders.stop = true;
-        orders.is_clean |= is_clean;
-        drop(orders);
+        let mut requests = self.requests.lock();
+        requests.stop = true;
+        requests.is_clean |= is_clean;
+        drop(requests);
         self.wake_writer();
     }
 }
@@ -246,11 +246,11 @@ mod tests {
     fn a_commit_that_was_not_possible_is_tried_again_at_once_only_for_those_who_wait() {
         for is_awaited in [false, true] {
             let disk = Disk::new(Path::new(""), Arc::default());
-            disk.orders.lock().now = is_awaited;
-            let between = disk.poll(true).unwrap();
-            assert!(!disk.orders.lock().now);
-            disk.put_off(&between);
-            assert_eq!(disk.orders.lock().now, is_awaited);
+            disk.requests.lock().now = is_awaited;
+            let interim = disk.poll(true).unwrap();
+            assert!(!disk.requests.lock().now);
+            disk.defer_interim(&interim);
+            assert_eq!(disk.requests.lock().now, is_awaited);
         }
         assert!(
             Disk::new(Path::new(""), Arc::default())

@@ -9,7 +9,7 @@ use dd_gossip::{Member, MemberState, NodeId, Time};
 /// Maximum number of events to keep.
 pub(crate) const MAX_EVENTS: usize = 256;
 /// How long a member must be down before we log a warning. A planned restart takes less time.
-const RESTART: Duration = Duration::from_secs(60);
+const DOWN_WARNING_DELAY: Duration = Duration::from_secs(60);
 
 /// A change in a member's state, as observed by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,14 +43,14 @@ impl MemberLog {
     }
 
     /// Records the current member states. The states at store startup produce no events.
-    pub(crate) fn note(&mut self, now: Time, own: &NodeId, members: &[Member]) {
+    pub(crate) fn record(&mut self, now: Time, local: &NodeId, members: &[Member]) {
         let is_start = self.states.is_empty();
-        let is_up = |member: &Member| member.node != *own && member.state == MemberState::Up;
+        let is_up = |member: &Member| member.node != *local && member.state == MemberState::Up;
         self.alone = match members.iter().any(is_up) {
             true => None,
             false => self.alone.or_else(|| Some(SystemTime::now())),
         };
-        for member in members.iter().filter(|member| member.node != *own) {
+        for member in members.iter().filter(|member| member.node != *local) {
             let (node, state) = (&member.node, member.state);
             if self.states.insert(node.clone(), state) == Some(state) {
                 continue;
@@ -85,22 +85,23 @@ impl MemberLog {
         self.down.retain(|node, _| self.states.contains_key(node));
     }
 
-    /// Returns the number of members that have been down for at least `least`.
-    pub(crate) fn down_for(&self, now: Time, least: Duration) -> usize {
+    /// Returns the number of members that have been down for at least `min_duration`.
+    pub(crate) fn down_for(&self, now: Time, min_duration: Duration) -> usize {
         let down = self.down.values();
-        down.filter(|(since, _)| now >= *since + least).count()
+        down.filter(|(since, _)| now >= *since + min_duration)
+            .count()
     }
 
     /// Returns when the next warning is due.
     pub(crate) fn next(&self) -> Option<Time> {
         let untold = self.down.values().filter(|(_, told)| !told);
-        untold.map(|(since, _)| *since + RESTART).min()
+        untold.map(|(since, _)| *since + DOWN_WARNING_DELAY).min()
     }
 
     /// Logs a warning, once, for each member that has been down for longer than a restart takes.
     pub(crate) fn warn(&mut self, now: Time) {
         for (node, (since, told)) in &mut self.down {
-            if !*told && now >= *since + RESTART {
+            if !*told && now >= *since + DOWN_WARNING_DELAY {
                 *told = true;
                 log!(warn, member = %node, "a member is down: see dd-node status or Store::problems for what to do");
             }
@@ -114,24 +115,24 @@ mod tests {
 
     #[test]
     fn a_restart_is_no_warning_and_only_the_last_events_are_kept() {
-        let (own, b): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
+        let (local, b): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
         let at = |seconds| Time::from_start(Duration::from_secs(seconds));
         let in_state = |state| [Member::new(b.clone(), "b:1".to_owned(), 1, state)];
         let mut log = MemberLog::default();
-        log.note(at(0), &own, &in_state(MemberState::Up));
+        log.record(at(0), &local, &in_state(MemberState::Up));
         assert_eq!(log.events(), []);
         assert_eq!(log.alone_since(), None);
-        log.note(at(10), &own, &in_state(MemberState::Down));
+        log.record(at(10), &local, &in_state(MemberState::Down));
         assert_eq!(log.next(), Some(at(70)));
         let alone = log.alone_since();
-        log.note(at(11), &own, &in_state(MemberState::Suspect));
+        log.record(at(11), &local, &in_state(MemberState::Suspect));
         assert!(alone.is_some() && log.alone_since() == alone);
-        log.note(at(20), &own, &in_state(MemberState::Up));
+        log.record(at(20), &local, &in_state(MemberState::Up));
         assert_eq!(log.alone_since(), None);
         assert_eq!((log.next(), log.events().len()), (None, 3));
-        log.note(at(30), &own, &in_state(MemberState::Down));
-        log.note(at(40), &own, &in_state(MemberState::Suspect));
-        log.note(at(50), &own, &in_state(MemberState::Down));
+        log.record(at(30), &local, &in_state(MemberState::Down));
+        log.record(at(40), &local, &in_state(MemberState::Suspect));
+        log.record(at(50), &local, &in_state(MemberState::Down));
         log.warn(at(89));
         assert_eq!(log.next(), Some(at(90)), "since it was down first");
         let down_for = |seconds| log.down_for(at(89), Duration::from_secs(seconds));
@@ -139,10 +140,10 @@ mod tests {
         log.warn(at(90));
         assert_eq!(log.next(), None);
         for state in [MemberState::Up, MemberState::Down].repeat(MAX_EVENTS) {
-            log.note(at(100), &own, &in_state(state));
+            log.record(at(100), &local, &in_state(state));
         }
         assert_eq!(log.events().len(), MAX_EVENTS);
-        log.note(at(100), &own, &[]);
+        log.record(at(100), &local, &[]);
         assert_eq!((log.next(), log.down.len()), (None, 0));
     }
 }

@@ -12,10 +12,10 @@ use crate::error::StoreError;
 use crate::state::{Inner, nanos};
 
 /// Interval between measurements while below the limit. A measurement takes a few microseconds.
-const PAUSE: Duration = Duration::from_millis(10);
+const MEASURE_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which the driver rechecks when out of memory. Freeing memory does not always wake
 /// it.
-const LOOK: Duration = Duration::from_secs(1);
+const OUT_OF_MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A memory limit for the process. See [`StoreConfig::max_memory`](crate::StoreConfig::max_memory).
 ///
@@ -70,7 +70,7 @@ impl MaxMemory {
     /// Returns the bytes that count towards the limit. Resident memory always matters, because the
     /// kernel kills a process based on it, however little of it is in use.
     fn counted(self) -> u64 {
-        let kept = of_process("RssAnon:").unwrap_or(0);
+        let kept = read_proc_status("RssAnon:").unwrap_or(0);
         match self.in_use {
             Some(in_use) => in_use().max(kept / 6 * 5),
             None => kept,
@@ -81,8 +81,8 @@ impl MaxMemory {
 impl PartialEq for MaxMemory {
     fn eq(&self, other: &Self) -> bool {
         let is_same = match (self.in_use, other.in_use) {
-            (Some(own), Some(other)) => ptr::fn_addr_eq(own, other),
-            (own, other) => own.is_none() && other.is_none(),
+            (Some(local), Some(other)) => ptr::fn_addr_eq(local, other),
+            (local, other) => local.is_none() && other.is_none(),
         };
         self.bytes == other.bytes && is_same
     }
@@ -92,11 +92,11 @@ impl Eq for MaxMemory {}
 
 /// Returns the resident memory of the process in bytes, including mapped files.
 pub(crate) fn resident() -> Option<u64> {
-    of_process("VmRSS:")
+    read_proc_status("VmRSS:")
 }
 
 /// Reads a field of the form `VmRSS:   1234 kB` from `/proc/self/status`, in bytes.
-fn of_process(name: &str) -> Option<u64> {
+fn read_proc_status(name: &str) -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
@@ -111,13 +111,13 @@ pub(crate) struct Memory {
     is_reader: bool,
     /// Updates skip the full check until this time, in nanoseconds since startup. It is 0 while any
     /// member is out of memory.
-    look_at: AtomicU64,
+    next_check_at: AtomicU64,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    own: Level,
+    local: Level,
     /// The highest level logged since usage was last at or below 75% of the limit.
     logged: Level,
     /// Another member that is out of memory, if any.
@@ -142,12 +142,12 @@ enum Level {
 
 impl State {
     /// Updates the level from a measurement. Returns the level if it should be logged.
-    fn note(&mut self, in_use: u64, max: u64) -> Option<Level> {
+    fn record(&mut self, in_use: u64, max: u64) -> Option<Level> {
         let percent = (u128::from(in_use) * 100).div_ceil(u128::from(max.max(1)));
-        self.own = match percent {
+        self.local = match percent {
             // Hysteresis: the state would otherwise flap with each request, and be broadcast each
             // time.
-            100 if self.own == Level::Out => Level::Out,
+            100 if self.local == Level::Out => Level::Out,
             ..=80 => Level::Enough,
             81..=100 => Level::Scarce,
             _ => Level::Out,
@@ -155,9 +155,9 @@ impl State {
         if percent <= 75 {
             self.logged = Level::Enough;
         }
-        let is_new = self.own > self.logged;
-        self.logged = self.logged.max(self.own);
-        is_new.then_some(self.own)
+        let is_new = self.local > self.logged;
+        self.logged = self.logged.max(self.local);
+        is_new.then_some(self.local)
     }
 }
 
@@ -166,7 +166,7 @@ impl Memory {
         Self {
             max,
             is_reader,
-            look_at: AtomicU64::new(0),
+            next_check_at: AtomicU64::new(0),
             state: Mutex::default(),
         }
     }
@@ -183,7 +183,7 @@ impl Memory {
     /// Returns the peak usage since startup in bytes, measured the same way as for the limit.
     pub(crate) fn peak(&self) -> Option<u64> {
         let Some(max) = self.max else {
-            return of_process("VmHWM:");
+            return read_proc_status("VmHWM:");
         };
         let mut state = self.state.lock();
         state.peak = state.peak.max(max.counted());
@@ -196,14 +196,14 @@ impl Memory {
     }
 
     /// Returns when the driver must recheck memory even if nothing else wakes it.
-    pub(crate) fn next_look(&self, now: Time) -> Option<Time> {
-        let is_out = self.state.lock().own == Level::Out;
-        is_out.then(|| now + LOOK)
+    pub(crate) fn next_check(&self, now: Time) -> Option<Time> {
+        let is_out = self.state.lock().local == Level::Out;
+        is_out.then(|| now + OUT_OF_MEMORY_POLL_INTERVAL)
     }
 
     fn measure(&self, node: &NodeId, now: Time, state: &mut State) {
         let Some(limit) = self.max else { return };
-        state.measure_at = now + PAUSE;
+        state.measure_at = now + MEASURE_INTERVAL;
         let (in_use, max) = (limit.counted(), limit.bytes);
         state.peak = state.peak.max(in_use);
         let counted = if self.is_reader {
@@ -211,7 +211,7 @@ impl Memory {
         } else {
             in_use
         };
-        match state.note(counted, max) {
+        match state.record(counted, max) {
             Some(Level::Scarce) => log!(
                 warn, %node, in_use, max,
                 "memory is running low: delete data, or raise this node's memory limit"
@@ -225,13 +225,13 @@ impl Memory {
         }
     }
 
-    fn settle(&self, state: &State) {
-        let look_at = match self.max {
-            _ if state.own == Level::Out || state.other.is_some() => 0,
+    fn schedule_check(&self, state: &State) {
+        let next_check_at = match self.max {
+            _ if state.local == Level::Out || state.other.is_some() => 0,
             Some(_) => nanos(state.measure_at),
             None => u64::MAX,
         };
-        self.look_at.store(look_at, Ordering::Relaxed);
+        self.next_check_at.store(next_check_at, Ordering::Relaxed);
     }
 }
 
@@ -239,34 +239,34 @@ impl Inner {
     /// Rejects a write that grows the store if any member is out of memory.
     pub(crate) fn check_memory(&self, now: Time) -> Result<(), StoreError> {
         let memory = &self.memory;
-        if nanos(now) < memory.look_at.load(Ordering::Relaxed) {
+        if nanos(now) < memory.next_check_at.load(Ordering::Relaxed) {
             return Ok(());
         }
         let mut state = memory.state.lock();
-        let before = state.own;
+        let before = state.local;
         // While out of memory, measure on every call, because a delete may just have freed some.
         if now >= state.measure_at || before == Level::Out {
             memory.measure(&self.node, now, &mut state);
-            memory.settle(&state);
+            memory.schedule_check(&state);
         }
-        if state.own != before {
+        if state.local != before {
             self.driver.wake();
         }
-        let own = (state.own == Level::Out).then_some(&self.node);
-        match own.or(state.other.as_ref()).cloned() {
+        let local = (state.local == Level::Out).then_some(&self.node);
+        match local.or(state.other.as_ref()).cloned() {
             Some(node) => Err(StoreError::OutOfMemory { node }),
             None => Ok(()),
         }
     }
 
     /// Publishes whether this node is out of memory, and records which other members are.
-    pub(crate) fn tell_memory(&self, now: Time, replica: &mut Replica) {
+    pub(crate) fn publish_memory_state(&self, now: Time, replica: &mut Replica) {
         let memory = &self.memory;
         let mut state = memory.state.lock();
         if now >= state.measure_at {
             memory.measure(&self.node, now, &mut state);
         }
-        if let Err(error) = replica.tell_out_of_memory(now, state.own == Level::Out) {
+        if let Err(error) = replica.tell_out_of_memory(now, state.local == Level::Out) {
             log!(debug, %error, "failed to publish this node's memory state");
         }
         let is_out = |node: &NodeId| replica.out_of_memory().any(|out| out == node);
@@ -278,7 +278,7 @@ impl Inner {
         }
         let mut out = replica.out_of_memory().filter(|_| !memory.is_reader);
         state.other = out.find(|node| **node != self.node).cloned();
-        memory.settle(&state);
+        memory.schedule_check(&state);
     }
 }
 
@@ -290,8 +290,8 @@ mod tests {
     fn each_level_is_logged_once_until_there_was_enough_memory() {
         let mut state = State::default();
         let mut note = |in_use| {
-            let told = state.note(in_use, 1000);
-            (state.own, told)
+            let to_log = state.record(in_use, 1000);
+            (state.local, to_log)
         };
         let (scarce, out) = (Level::Scarce, Level::Out);
         assert_eq!(note(800), (Level::Enough, None));
@@ -304,6 +304,6 @@ mod tests {
         assert_eq!(note(1001), (out, None));
         assert_eq!(note(750), (Level::Enough, None));
         assert_eq!(note(900), (scarce, Some(scarce)));
-        assert_eq!(state.note(u64::MAX, u64::MAX), None);
+        assert_eq!(state.record(u64::MAX, u64::MAX), None);
     }
 }

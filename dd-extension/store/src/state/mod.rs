@@ -21,11 +21,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::cluster::certificate::Certificate;
-use crate::state::backpressure::Backlog;
+use crate::state::backpressure::WriteBackpressure;
 use crate::state::barriers::Barriers;
 use crate::state::diagnostics::{Contribution, Diagnostics};
 use crate::state::disk::Disk;
-use crate::state::leases::Hands;
+use crate::state::leases::BudgetLeases;
 use crate::state::member_log::MemberLog;
 use crate::state::memory::{MaxMemory, Memory};
 use crate::state::subscribers::Subscribers;
@@ -37,21 +37,21 @@ pub(crate) const MAX_CONFLICTS: usize = 1024;
 pub(crate) const MAX_REFUSALS: usize = 16;
 
 /// A wakeup that is at least this late counts as a process stall.
-const STANDSTILL: Duration = Duration::from_secs(3);
+const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 
 /// How long a reader initially waits for the replica lock before checking for a stale view again.
 /// The wait doubles on each attempt.
-const PATIENCE: Duration = Duration::from_micros(200);
-const MAX_PATIENCE: Duration = Duration::from_millis(50);
+const INITIAL_LOCK_TIMEOUT: Duration = Duration::from_micros(200);
+const MAX_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// A command for the driver. The driver also stops when all senders are dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum DriverCommand {
     Run,
     /// Stop, with a caller waiting for the shutdown to finish.
     Stop,
     /// Stop because the [`DistributedData`](crate::DistributedData) was dropped.
-    End,
+    Dropped,
 }
 
 /// The state that a store's handles, driver, disk writer and subscriptions share.
@@ -66,15 +66,15 @@ pub(crate) struct Inner {
     pub(crate) replica_id: Mutex<ReplicaId>,
     /// Write-locked during long operations on the replica. Async tasks take a read permit before
     /// they take the replica lock, which would otherwise block a runtime thread.
-    pub(crate) pause: Arc<tokio::sync::RwLock<()>>,
+    pub(crate) write_permits: Arc<tokio::sync::RwLock<()>>,
     pub(crate) lifecycle: LifecycleFlags,
     pub(crate) driver: DriverWaker,
     /// Wakes tasks that are waiting for other nodes: barriers, and claims of budget units.
     pub(crate) progress: Notify,
     pub(crate) barriers: Barriers,
     pub(crate) subscribers: Subscribers,
-    pub(crate) hands: Hands,
-    pub(crate) backlog: Backlog,
+    pub(crate) leases: BudgetLeases,
+    pub(crate) backpressure: WriteBackpressure,
     pub(crate) membership: MembershipState,
     pub(crate) diagnostics: Diagnostics,
     /// Persistence state, if the node has a data directory.
@@ -139,7 +139,7 @@ impl Inner {
             replica_id: Mutex::new(replica.replica_id()),
             stale_views: replica.stale_views().clone(),
             replica: RwLock::new(replica),
-            pause: Arc::default(),
+            write_permits: Arc::default(),
             lifecycle: LifecycleFlags {
                 ready: watch::Sender::new(ready),
                 used: AtomicBool::new(false),
@@ -152,8 +152,8 @@ impl Inner {
             progress: Notify::new(),
             barriers: Barriers::new(deadline),
             subscribers: Subscribers::default(),
-            hands: Hands::default(),
-            backlog: Backlog::default(),
+            leases: BudgetLeases::default(),
+            backpressure: WriteBackpressure::default(),
             membership: MembershipState {
                 expected_nodes,
                 certificate,
@@ -200,8 +200,8 @@ impl Inner {
 
     /// Records a stall if the driver woke much too late, which happens when the process or machine
     /// is suspended or starved of CPU.
-    pub(crate) fn note_late(&self, late: Duration) {
-        if late >= STANDSTILL {
+    pub(crate) fn record_stall(&self, late: Duration) {
+        if late >= STALL_THRESHOLD {
             log!(
                 warn, node = %self.node, seconds = late.as_secs(),
                 "this process stalled: its machine was suspended, migrated or overloaded"
@@ -224,7 +224,7 @@ impl Inner {
         self.lifecycle.used.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn note_use(&self) {
+    pub(crate) fn record_use(&self) {
         // Load first, so that threads don't contend on a cache line that every call writes.
         if !self.is_used() {
             self.lifecycle.used.store(true, Ordering::Relaxed);
@@ -236,45 +236,45 @@ impl Inner {
     }
 
     pub(crate) fn instant(&self, time: Time) -> Instant {
-        let far = Duration::from_secs(60 * 60);
-        self.started + time.since_start().min(self.started.elapsed() + far)
+        let max_sleep = Duration::from_secs(60 * 60);
+        self.started + time.since_start().min(self.started.elapsed() + max_sleep)
     }
 
     /// Returns an O(1) snapshot of the value of `shape` at `key`.
     pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
-        let of_replica = |replica: &Replica| {
-            let over = replica.is_over(key, wall());
-            let value = replica.value(key, shape).filter(|_| !over);
+        let from_replica = |replica: &Replica| {
+            let is_expired = replica.is_over(key, wall());
+            let value = replica.value(key, shape).filter(|_| !is_expired);
             value.map(NodeRef::to_node)
         };
-        let of_view = |view: &View| view.value(key, shape, wall()).map(NodeRef::to_node);
-        self.look(of_replica, of_view)
+        let from_view = |view: &View| view.value(key, shape, wall()).map(NodeRef::to_node);
+        self.read_or_stale(from_replica, from_view)
     }
 
     /// Reads from the replica, or from its stale view while a long operation holds the lock.
-    pub(crate) fn look<R>(
+    pub(crate) fn read_or_stale<R>(
         &self,
-        of_replica: impl FnOnce(&Replica) -> R,
-        of_view: impl FnOnce(&View) -> R,
+        from_replica: impl FnOnce(&Replica) -> R,
+        from_view: impl FnOnce(&View) -> R,
     ) -> R {
-        let mut patience = PATIENCE;
+        let mut lock_timeout = INITIAL_LOCK_TIMEOUT;
         loop {
             if let Some(replica) = self.replica.try_read() {
-                return of_replica(&replica);
+                return from_replica(&replica);
             }
             if let Some(view) = self.stale_views.view() {
-                return of_view(&view);
+                return from_view(&view);
             }
-            if let Some(replica) = self.replica.try_read_for(patience) {
-                return of_replica(&replica);
+            if let Some(replica) = self.replica.try_read_for(lock_timeout) {
+                return from_replica(&replica);
             }
             // Each timeout loses our place in the lock's queue, so wait longer next time.
-            patience = (patience * 2).min(MAX_PATIENCE);
+            lock_timeout = (lock_timeout * 2).min(MAX_LOCK_TIMEOUT);
         }
     }
 
     pub(crate) fn keys(&self, prefix: &[u8], after: Option<&[u8]>, limit: usize) -> Vec<Name> {
-        self.look(
+        self.read_or_stale(
             |replica| replica.keys(prefix, after, limit),
             |view| view.keys(prefix, after, limit),
         )

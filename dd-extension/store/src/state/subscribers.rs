@@ -12,7 +12,7 @@ use crdt_core::Name;
 use dd_gossip::Changed;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::key::{Keys, behind_node};
+use crate::key::{Keys, strip_node_name};
 
 /// Maximum number of undelivered keys per prefix subscription. Beyond this, the subscription
 /// rescans the whole prefix.
@@ -21,50 +21,53 @@ pub const MAX_DUE: usize = 65_536;
 /// All subscribers of a store. Each stays registered until its subscription is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Subscribers {
-    by_key: Mutex<Marks>,
-    by_prefix: Mutex<Marks>,
+    by_key: Mutex<Watchers>,
+    by_prefix: Mutex<Watchers>,
     /// Subscribers to owned keys, indexed by prefix and then by the part after the node name.
-    by_rest: Mutex<BTreeMap<Name, Marks>>,
+    by_rest: Mutex<BTreeMap<Name, Watchers>>,
     count: AtomicUsize,
 }
 
-type Marks = BTreeMap<Name, Vec<Arc<Mark>>>;
+type Watchers = BTreeMap<Name, Vec<Arc<DirtyKeys>>>;
 
 /// Returns the marks registered for any prefix of `key`. Visits few other entries, however large
 /// the map is.
-fn marks_of_prefixes<'a>(by_prefix: &'a Marks, key: &'a [u8]) -> impl Iterator<Item = &'a Mark> {
+fn watchers_of_prefixes<'a>(
+    by_prefix: &'a Watchers,
+    key: &'a [u8],
+) -> impl Iterator<Item = &'a DirtyKeys> {
     let mut rest = Some(key);
     let next = move || loop {
         let up_to = (Bound::Unbounded, Bound::Included(rest?));
-        let (found, marks) = by_prefix.range::<[u8], _>(up_to).next_back()?;
+        let (found, watchers) = by_prefix.range::<[u8], _>(up_to).next_back()?;
         let same = key.iter().zip(found.iter()).take_while(|(a, b)| a == b);
         let same = same.count();
         if same == found.len() {
             rest = same.checked_sub(1).map(|shorter| &key[..shorter]);
-            return Some(marks);
+            return Some(watchers);
         }
         // Any prefix of `key` longer than `same` would sort after `found`, so there is none left.
         rest = Some(&key[..same]);
     };
-    std::iter::from_fn(next).flatten().map(|mark| &**mark)
+    std::iter::from_fn(next).flatten().map(|dirty| &**dirty)
 }
 
 /// One subscriber's dirty keys.
 #[derive(Debug, Default)]
-pub(crate) struct Mark {
-    pub(crate) due: Mutex<Due>,
+pub(crate) struct DirtyKeys {
+    pub(crate) due: Mutex<DirtyState>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Due {
+pub(crate) struct DirtyState {
     pub(crate) keys: BTreeMap<Name, u64>,
     pub(crate) all: bool,
     /// Whether the subscriber has been notified since it last checked.
-    pub(crate) news: bool,
+    pub(crate) notified: bool,
     pub(crate) waker: Option<Waker>,
 }
 
-impl Mark {
+impl DirtyKeys {
     pub(crate) fn set(&self, key: &Name, changes: u64) {
         let mut due = self.due.lock();
         if due.keys.len() >= MAX_DUE && !due.keys.contains_key(key) {
@@ -74,20 +77,20 @@ impl Mark {
         if !due.all {
             *due.keys.entry(key.clone()).or_default() += changes;
         }
-        Self::tell(due);
+        Self::notify(due);
     }
 
     pub(crate) fn set_all(&self) {
         let mut due = self.due.lock();
         due.all = true;
         due.keys.clear();
-        Self::tell(due);
+        Self::notify(due);
     }
 
     /// Returns and clears the dirty keys.
     pub(crate) fn take(&self) -> Changed {
         let mut due = self.due.lock();
-        due.news = false;
+        due.notified = false;
         let keys = std::mem::take(&mut due.keys);
         match std::mem::take(&mut due.all) {
             true => Changed::All,
@@ -95,8 +98,8 @@ impl Mark {
         }
     }
 
-    pub(crate) fn tell(mut due: MutexGuard<'_, Due>) {
-        due.news = true;
+    pub(crate) fn notify(mut due: MutexGuard<'_, DirtyState>) {
+        due.notified = true;
         let waker = due.waker.take();
         drop(due);
         if let Some(waker) = waker {
@@ -105,9 +108,9 @@ impl Mark {
     }
 
     /// Returns `Ready` if there has been a notification since the last check.
-    pub(crate) fn poll_news(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_notified(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut due = self.due.lock();
-        if std::mem::take(&mut due.news) {
+        if std::mem::take(&mut due.notified) {
             return Poll::Ready(());
         }
         due.waker = Some(cx.waker().clone());
@@ -119,99 +122,101 @@ impl Subscribers {
     /// Marks the changed keys as dirty for all matching subscribers.
     pub(crate) fn changed(&self, changed: &Changed) {
         let Changed::Keys(keys) = changed else {
-            self.each(Mark::set_all);
+            self.each(DirtyKeys::set_all);
             return;
         };
         let by_key = self.by_key.lock();
         if !by_key.is_empty() {
             for (key, changes) in keys {
-                let marks = by_key.get(key).into_iter().flatten();
-                marks.for_each(|mark| mark.set(key, *changes));
+                let watchers = by_key.get(key).into_iter().flatten();
+                watchers.for_each(|dirty| dirty.set(key, *changes));
             }
         }
         drop(by_key);
         let by_prefix = self.by_prefix.lock();
         if !by_prefix.is_empty() {
             for (key, changes) in keys {
-                marks_of_prefixes(&by_prefix, key).for_each(|mark| mark.set(key, *changes));
+                watchers_of_prefixes(&by_prefix, key).for_each(|dirty| dirty.set(key, *changes));
             }
         }
         drop(by_prefix);
-        for (prefix, marks) in &*self.by_rest.lock() {
+        for (prefix, watchers) in &*self.by_rest.lock() {
             for (key, changes) in keys {
-                let rest = key.strip_prefix(prefix.as_bytes()).and_then(behind_node);
-                let marks = rest.and_then(|rest| marks.get(rest));
-                let marks = marks.into_iter().flatten();
-                marks.for_each(|mark| mark.set(key, *changes));
+                let rest = key
+                    .strip_prefix(prefix.as_bytes())
+                    .and_then(strip_node_name);
+                let watchers = rest.and_then(|rest| watchers.get(rest));
+                let watchers = watchers.into_iter().flatten();
+                watchers.for_each(|dirty| dirty.set(key, *changes));
             }
         }
     }
 
-    pub(crate) fn add_to_key(&self, key: Name) -> Arc<Mark> {
-        let mark = Arc::new(Mark::default());
-        self.mark_key(key, Arc::clone(&mark));
-        mark
+    pub(crate) fn add_to_key(&self, key: Name) -> Arc<DirtyKeys> {
+        let dirty = Arc::new(DirtyKeys::default());
+        self.register_key(key, Arc::clone(&dirty));
+        dirty
     }
 
-    /// Registers `mark` for `key`. One mark can be registered for several keys.
-    pub(crate) fn mark_key(&self, key: Name, mark: Arc<Mark>) {
-        self.add(&mut self.by_key.lock(), key, mark);
+    /// Registers `dirty` for `key`. One mark can be registered for several keys.
+    pub(crate) fn register_key(&self, key: Name, dirty: Arc<DirtyKeys>) {
+        self.add(&mut self.by_key.lock(), key, dirty);
     }
 
-    fn add(&self, to: &mut Marks, name: Name, mark: Arc<Mark>) {
-        to.entry(name).or_default().push(mark);
+    fn add(&self, to: &mut Watchers, name: Name, dirty: Arc<DirtyKeys>) {
+        to.entry(name).or_default().push(dirty);
         self.count.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn remove_from_key(&self, key: &[u8], mark: &Arc<Mark>) {
-        self.remove(&mut self.by_key.lock(), key, mark);
+    pub(crate) fn remove_from_key(&self, key: &[u8], dirty: &Arc<DirtyKeys>) {
+        self.remove(&mut self.by_key.lock(), key, dirty);
     }
 
-    fn remove(&self, all: &mut Marks, name: &[u8], mark: &Arc<Mark>) {
-        if let Some(marks) = all.get_mut(name) {
-            marks.retain(|other| !Arc::ptr_eq(other, mark));
-            if marks.is_empty() {
+    fn remove(&self, all: &mut Watchers, name: &[u8], dirty: &Arc<DirtyKeys>) {
+        if let Some(watchers) = all.get_mut(name) {
+            watchers.retain(|other| !Arc::ptr_eq(other, dirty));
+            if watchers.is_empty() {
                 all.remove(name);
             }
         }
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn add_to_prefix(&self, prefix: Name) -> Arc<Mark> {
-        let mark = Arc::new(Mark::default());
-        self.mark_prefix(prefix, Arc::clone(&mark));
-        mark
+    pub(crate) fn add_to_prefix(&self, prefix: Name) -> Arc<DirtyKeys> {
+        let dirty = Arc::new(DirtyKeys::default());
+        self.register_prefix(prefix, Arc::clone(&dirty));
+        dirty
     }
 
-    /// Registers `mark` for `prefix`. One mark can be registered for several prefixes.
-    pub(crate) fn mark_prefix(&self, prefix: Name, mark: Arc<Mark>) {
-        self.add(&mut self.by_prefix.lock(), prefix, mark);
+    /// Registers `dirty` for `prefix`. One mark can be registered for several prefixes.
+    pub(crate) fn register_prefix(&self, prefix: Name, dirty: Arc<DirtyKeys>) {
+        self.add(&mut self.by_prefix.lock(), prefix, dirty);
     }
 
-    pub(crate) fn remove_from_prefix(&self, prefix: &[u8], mark: &Arc<Mark>) {
-        self.remove(&mut self.by_prefix.lock(), prefix, mark);
+    pub(crate) fn remove_from_prefix(&self, prefix: &[u8], dirty: &Arc<DirtyKeys>) {
+        self.remove(&mut self.by_prefix.lock(), prefix, dirty);
     }
 
-    pub(crate) fn add_to_family<T>(&self, keys: &Keys<T>) -> Arc<Mark> {
+    pub(crate) fn subscribe_to_keys<T>(&self, keys: &Keys<T>) -> Arc<DirtyKeys> {
         let prefix = Name::from(keys.prefix());
         if keys.suffix().is_empty() {
             return self.add_to_prefix(prefix);
         }
-        let (mark, mut by_rest) = (Arc::new(Mark::default()), self.by_rest.lock());
-        let marks = by_rest.entry(prefix).or_default();
-        self.add(marks, keys.suffix().into(), Arc::clone(&mark));
-        mark
+        let (dirty, mut by_rest) = (Arc::new(DirtyKeys::default()), self.by_rest.lock());
+        let watchers = by_rest.entry(prefix).or_default();
+        self.add(watchers, keys.suffix().into(), Arc::clone(&dirty));
+        dirty
     }
 
-    pub(crate) fn remove_from_family<T>(&self, keys: &Keys<T>, mark: &Arc<Mark>) {
+    pub(crate) fn unsubscribe_from_keys<T>(&self, keys: &Keys<T>, dirty: &Arc<DirtyKeys>) {
         let prefix = keys.prefix().as_bytes();
         if keys.suffix().is_empty() {
-            return self.remove_from_prefix(prefix, mark);
+            return self.remove_from_prefix(prefix, dirty);
         }
         let mut by_rest = self.by_rest.lock();
-        if let Some(marks) = by_rest.get_mut(prefix) {
-            self.remove(marks, keys.suffix().as_bytes(), mark);
-            if marks.is_empty() {
+        if let Some(watchers) = by_rest.get_mut(prefix) {
+            self.remove(watchers, keys.suffix().as_bytes(), dirty);
+            if watchers.is_empty() {
                 by_rest.remove(prefix);
             }
         }
@@ -219,7 +224,7 @@ impl Subscribers {
 
     /// Wakes all subscribers so that they notice that the store has stopped.
     pub(crate) fn close(&self) {
-        self.each(|mark| Mark::tell(mark.due.lock()));
+        self.each(|dirty| DirtyKeys::notify(dirty.due.lock()));
     }
 
     /// Returns true if there are no subscribers.
@@ -235,21 +240,25 @@ impl Subscribers {
     /// Returns the number of subscriptions with unprocessed changes. O(subscriptions).
     pub(crate) fn behind(&self) -> usize {
         let behind = Cell::new(0);
-        self.each(|mark| {
-            let due = mark.due.lock();
+        self.each(|dirty| {
+            let due = dirty.due.lock();
             let is_behind = due.all || !due.keys.is_empty();
             behind.set(behind.get() + usize::from(is_behind));
         });
         behind.get()
     }
 
-    pub(crate) fn each(&self, tell: impl Fn(&Mark)) {
-        for marks in [&self.by_key, &self.by_prefix] {
-            marks.lock().values().flatten().for_each(|mark| tell(mark));
+    pub(crate) fn each(&self, tell: impl Fn(&DirtyKeys)) {
+        for watchers in [&self.by_key, &self.by_prefix] {
+            watchers
+                .lock()
+                .values()
+                .flatten()
+                .for_each(|dirty| tell(dirty));
         }
         let by_rest = self.by_rest.lock();
-        let marks = by_rest.values().flat_map(Marks::values).flatten();
-        marks.for_each(|mark| tell(mark));
+        let watchers = by_rest.values().flat_map(Watchers::values).flatten();
+        watchers.for_each(|dirty| tell(dirty));
     }
 }
 
@@ -264,13 +273,13 @@ mod tests {
     fn a_change_is_told_to_all_prefixes_of_its_key_and_no_others() {
         let subscribers = Subscribers::default();
         let prefixes = ["", "a", "ab", "ab/c", "ab/d", "abc", "ab/cc", "b"];
-        let marks = prefixes.map(|prefix| subscribers.add_to_prefix(Name::from(prefix)));
+        let watchers = prefixes.map(|prefix| subscribers.add_to_prefix(Name::from(prefix)));
         for key in [
             "", "a", "ab/", "ab/c", "ab/ccc", "ab/x", "aa", "abd", "b", "c",
         ] {
             subscribers.changed(&Changed::Keys([(Name::from(key), 1)].into()));
-            for (prefix, mark) in prefixes.iter().zip(&marks) {
-                let told = std::mem::take(&mut mark.due.lock().keys);
+            for (prefix, dirty) in prefixes.iter().zip(&watchers) {
+                let told = std::mem::take(&mut dirty.due.lock().keys);
                 assert_eq!(
                     told.len(),
                     usize::from(key.starts_with(prefix)),
@@ -285,7 +294,9 @@ mod tests {
         let subscribers = Subscribers::default();
         let owned: OwnedKeys<OrSet<String>> = Keys::owned("present/");
         let rooms = ["lobby", "bar", "bar/back"].map(|room| owned.of_all(room));
-        let marks = rooms.each_ref().map(|room| subscribers.add_to_family(room));
+        let watchers = rooms
+            .each_ref()
+            .map(|room| subscribers.subscribe_to_keys(room));
         for (key, told) in [
             ("present/a/lobby", [1, 0, 0]),
             ("present/b/bar", [0, 1, 0]),
@@ -294,13 +305,13 @@ mod tests {
             ("absent/a/lobby", [0; 3]),
         ] {
             subscribers.changed(&Changed::Keys([(Name::from(key), 1)].into()));
-            let due = marks
+            let due = watchers
                 .each_ref()
-                .map(|mark| std::mem::take(&mut mark.due.lock().keys).len());
+                .map(|dirty| std::mem::take(&mut dirty.due.lock().keys).len());
             assert_eq!(due, told, "{key}");
         }
-        for (room, mark) in rooms.iter().zip(&marks) {
-            subscribers.remove_from_family(room, mark);
+        for (room, dirty) in rooms.iter().zip(&watchers) {
+            subscribers.unsubscribe_from_keys(room, dirty);
         }
         assert!(subscribers.is_empty() && subscribers.by_rest.lock().is_empty());
     }
@@ -320,7 +331,7 @@ mod tests {
         assert!(!subscribers.is_empty());
         let changed = Changed::Keys([(name(), 1)].into());
         subscribers.changed(&changed);
-        let due = |mark: &Mark| mark.due.lock().keys.len();
+        let due = |dirty: &DirtyKeys| dirty.due.lock().keys.len();
         assert_eq!([&*one, &*other, &*all].map(due), [0, 1, 0]);
         assert_eq!(subscribers.behind(), 1);
         subscribers.remove_from_key(b"key", &other);

@@ -35,7 +35,7 @@ impl Serialize for CertificateState {
 impl Serialize for Repair {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let repair = json!({
-            "at_ms": since_1970(self.at),
+            "at_ms": since_epoch(self.at),
             "damage": format!("{:?}", self.damage).to_lowercase(),
             "unshared": self.unshared,
         });
@@ -50,7 +50,7 @@ impl Serialize for Problem {
             "kind": self.kind,
             "severity": self.severity(),
             "node": self.node.as_ref().map(NodeId::as_str),
-            "since_ms": self.since.map(since_1970),
+            "since_ms": self.since.map(since_epoch),
             "text": self.text,
             "remedy": self.remedy,
             "command": self.command,
@@ -75,19 +75,19 @@ fn as_json(status: &StoreStatus) -> Value {
     });
     let diverged = status.diverged.iter();
     let diverged = diverged
-        .map(|(node, since)| json!({ "node": node.as_str(), "since_ms": since_1970(*since) }));
+        .map(|(node, since)| json!({ "node": node.as_str(), "since_ms": since_epoch(*since) }));
     let events = status.member_events.iter().rev().map(|event| {
         json!({
             "node": event.node.as_str(),
             "state": event.state.to_string(),
-            "at_ms": since_1970(event.at),
+            "at_ms": since_epoch(event.at),
         })
     });
     let prefixes = status.prefixes.iter();
     let prefixes = prefixes.map(|(prefix, keys)| json!({ "prefix": prefix, "keys": keys }));
     let refusals = status.refusals.iter().zip(&status.refused_at).rev();
     let refusals = refusals.map(
-        |((whom, reason), at)| json!({ "whom": whom, "reason": reason, "at_ms": since_1970(*at) }),
+        |((whom, reason), at)| json!({ "whom": whom, "reason": reason, "at_ms": since_epoch(*at) }),
     );
     let awaited = status.records_awaited.by_peer.iter();
     let awaited: BTreeMap<_, _> = awaited.map(|(node, n)| (node.as_str(), n)).collect();
@@ -112,9 +112,9 @@ fn as_json(status: &StoreStatus) -> Value {
         "member_events": events.collect::<Value>(),
         "regions": regions(status),
         "expected_nodes": status.expected_nodes,
-        "alone_since_ms": status.alone_since.map(since_1970),
+        "alone_since_ms": status.alone_since.map(since_epoch),
         "standstill": status.standstill.map(|(ended, lasted)| {
-            json!({ "ended_ms": since_1970(ended), "lasted_ms": millis(&lasted) })
+            json!({ "ended_ms": since_epoch(ended), "lasted_ms": millis(&lasted) })
         }),
         "keys": replica.keys,
         "prefixes": prefixes.collect::<Value>(),
@@ -165,7 +165,7 @@ fn as_json(status: &StoreStatus) -> Value {
             "waited_ms": millis(&status.barriers.waited),
         },
         "repairs": status.repairs,
-        "certificate_until_ms": status.valid_until.map(since_1970),
+        "certificate_until_ms": status.valid_until.map(since_epoch),
         "certificate": status.certificate,
         "disk": status.disk.as_ref().map(|disk| json!({
             "behind": disk.behind,
@@ -173,8 +173,8 @@ fn as_json(status: &StoreStatus) -> Value {
             "free_bytes": disk.free,
             "needed_bytes": disk.needed(),
             "error": disk.error,
-            "written_ms": disk.written.map(since_1970),
-            "deleted_ms": disk.deleted.map(since_1970),
+            "written_ms": disk.written.map(since_epoch),
+            "deleted_ms": disk.deleted.map(since_epoch),
         })),
         "sealed": replica.origins.1,
         "scrubs": counts.scrubs,
@@ -208,7 +208,7 @@ fn members(status: &StoreStatus) -> Value {
             "version": profile.map(|profile| &*profile.version),
             "memory_bytes": profile.and_then(|profile| profile.memory),
             "redis_clients": profile.and_then(|profile| profile.redis_clients),
-            "history_since_ms": profile.and_then(|profile| profile.history_since).map(since_1970),
+            "history_since_ms": profile.and_then(|profile| profile.history_since).map(since_epoch),
             "disk_fails": profile.map(|profile| profile.disk_fails),
         })
     });
@@ -248,7 +248,7 @@ fn millis(time: &Duration) -> f64 {
     time.as_secs_f64() * 1000.0
 }
 
-fn since_1970(time: SystemTime) -> u64 {
+fn since_epoch(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }

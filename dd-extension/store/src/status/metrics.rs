@@ -40,7 +40,7 @@ const STATES: [MemberState; 5] = [
 #[derive(Clone, Debug)]
 pub struct StoreMetrics {
     stores: Vec<Store>,
-    are_told_apart: bool,
+    has_store_label: bool,
 }
 
 impl StoreMetrics {
@@ -48,7 +48,7 @@ impl StoreMetrics {
     pub fn new(store: Store) -> Self {
         Self {
             stores: vec![store],
-            are_told_apart: false,
+            has_store_label: false,
         }
     }
 
@@ -68,7 +68,7 @@ impl StoreMetrics {
     pub fn of_all(stores: impl IntoIterator<Item = Store>) -> Self {
         Self {
             stores: stores.into_iter().collect(),
-            are_told_apart: true,
+            has_store_label: true,
         }
     }
 }
@@ -82,7 +82,7 @@ impl Collector for StoreMetrics {
                 continue;
             };
             let name = format!("{}/{}", status.cluster, status.replica.node);
-            families.of = self.are_told_apart.then_some(name);
+            families.of = self.has_store_label.then_some(name);
             families.store(&status);
             families.memory(&status);
             families.members(&status);
@@ -423,7 +423,7 @@ impl Families {
         self.gauge(
             "dd_disk_written_timestamp_seconds",
             "When everything was on disk last",
-            disk().filter_map(|disk| Some(([], since_1970(disk.written?)))),
+            disk().filter_map(|disk| Some(([], since_epoch(disk.written?)))),
         );
     }
 
@@ -459,12 +459,12 @@ impl Families {
         self.gauge(
             "dd_last_reset_timestamp_seconds",
             "When this replica was found damaged and began anew; 0 for never",
-            [([], last.map_or(0.0, |reset| since_1970(reset.at)))],
+            [([], last.map_or(0.0, |reset| since_epoch(reset.at)))],
         );
         self.gauge(
             "dd_certificate_expiry_timestamp_seconds",
             "When the certificate of this node ends",
-            status.valid_until.map(|until| ([], since_1970(until))),
+            status.valid_until.map(|until| ([], since_epoch(until))),
         );
         let ends_soon = |state| state != CertificateState::Valid;
         self.gauge(
@@ -515,7 +515,7 @@ fn named(region: &RegionStatus) -> Labels<'_, 1> {
     [("region", region.region.as_str())]
 }
 
-fn since_1970(time: SystemTime) -> f64 {
+fn since_epoch(time: SystemTime) -> f64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     since.as_secs_f64()
 }

@@ -34,7 +34,7 @@ use crate::wall_clock::wall;
 
 /// Replication lag at which a region counts as late. A shorter lag may only mean that the member we
 /// queried there has just started.
-const LATE: Duration = Duration::from_secs(60);
+const REGION_LAG_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// Maximum number of key prefixes in the status.
 const MAX_PREFIXES: usize = 32;
@@ -252,7 +252,7 @@ impl StoreStatus {
             .map(|valid| (valid.until, valid.state(now)));
         drop(certificate);
         let (valid_until, certificate) = ends.unzip();
-        let view = store.look(Replica::freeze, View::clone);
+        let view = store.read_or_stale(Replica::freeze, View::clone);
         let prefixes = view.values(wall()).prefixes(MAX_PREFIXES).into_iter();
         let prefixes = prefixes.map(|(prefix, keys)| (key_text(&prefix).into_owned(), keys));
         let log = store.membership.log.lock();
@@ -361,7 +361,7 @@ impl StoreStatus {
     }
 }
 
-/// Returns whether `region` has connected members but has lagged for at least `LATE`.
+/// Returns whether `region` has connected members but has lagged for at least `REGION_LAG_THRESHOLD`.
 pub(crate) fn is_late(region: &RegionStatus) -> bool {
-    region.up > 0 && region.lag.is_some_and(|lag| lag >= LATE)
+    region.up > 0 && region.lag.is_some_and(|lag| lag >= REGION_LAG_THRESHOLD)
 }

@@ -13,19 +13,20 @@ use crate::{Agreement, CertificateState, StoreStatus};
 
 /// How long a refusal is listed after it was reported. A persistent refusal is reported only once,
 /// so it stays listed while the member is disconnected.
-const REFUSED: Duration = Duration::from_secs(10 * 60);
+const REFUSAL_RETENTION: Duration = Duration::from_secs(10 * 60);
 /// How long deleted files are listed. A cleanup job may run again the next day.
-const DELETED: Duration = Duration::from_secs(24 * 60 * 60);
+const DELETION_RETENTION: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long a process stall is listed.
-const STOOD_STILL: Duration = Duration::from_secs(10 * 60);
+const STALL_RETENTION: Duration = Duration::from_secs(10 * 60);
 /// How long to ignore clock skew after a stall, because peers' timestamps were read late.
-const READ_LATE: Duration = Duration::from_secs(30);
+const SKEW_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// Minimum clock skew to report, in milliseconds.
-const SKEW: u64 = 1000;
+const SKEW_THRESHOLD_MS: u64 = 1000;
 /// Maximum number of names listed in one message.
-const NAMED: usize = 5;
+const MAX_LISTED_NAMES: usize = 5;
 
-const MERGED: &str = "Both sides go on, and merge everything when the network is whole again";
+const PARTITION_HEALS: &str =
+    "Both sides go on, and merge everything when the network is whole again";
 
 /// How urgent a problem is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -210,11 +211,11 @@ impl StoreStatus {
             now: SystemTime::now(),
             found: Vec::new(),
         };
-        diagnosis.data();
-        diagnosis.members();
-        diagnosis.clocks();
-        diagnosis.resources();
-        diagnosis.progress();
+        diagnosis.check_data();
+        diagnosis.check_members();
+        diagnosis.check_clocks();
+        diagnosis.check_resources();
+        diagnosis.check_progress();
         // The sort is stable, so problems of the same kind stay ordered by node.
         diagnosis.found.sort_by_key(|problem| problem.kind);
         diagnosis.found
@@ -228,7 +229,12 @@ struct Diagnosis<'s> {
 }
 
 impl<'s> Diagnosis<'s> {
-    fn find(&mut self, kind: ProblemKind, text: String, remedy: impl Into<String>) -> &mut Problem {
+    fn report(
+        &mut self,
+        kind: ProblemKind,
+        text: String,
+        remedy: impl Into<String>,
+    ) -> &mut Problem {
         let problem = Problem {
             kind,
             node: None,
@@ -242,17 +248,17 @@ impl<'s> Diagnosis<'s> {
         &mut self.found[last]
     }
 
-    fn own(&self) -> &'s NodeId {
+    fn local(&self) -> &'s NodeId {
         &self.status.replica.node
     }
 
-    fn data(&mut self) {
+    fn check_data(&mut self) {
         let status = self.status;
         for (node, since) in &status.diverged {
             let text = format!("{node} had the same events as this node, and another state");
             let remedy = "The memory of one of the two is damaged. With three nodes or more it is reset by itself. With two, stop \
                           the wrong one, and start it with an empty folder";
-            let problem = self.find(ProblemKind::Diverged, text, remedy);
+            let problem = self.report(ProblemKind::Diverged, text, remedy);
             (problem.node, problem.since) = (Some(node.clone()), Some(*since));
         }
         for repair in &status.repairs {
@@ -264,38 +270,38 @@ impl<'s> Diagnosis<'s> {
                 }
                 lost => format!("{lost} of its own writes may be lost. The log says more"),
             };
-            self.find(ProblemKind::Reset, text, remedy).since = Some(repair.at);
+            self.report(ProblemKind::Reset, text, remedy).since = Some(repair.at);
         }
         for file in status.disk.iter().flat_map(|disk| &disk.set_aside) {
             let text = format!("{} may hold writes that the store lacks", file.display());
             let remedy = "This node set the file aside after a reset or damage. Delete it to give \
                           those writes up, or merge them back in";
-            let problem = self.find(ProblemKind::SetAside, text, remedy);
+            let problem = self.report(ProblemKind::SetAside, text, remedy);
             problem.node = Some(status.replica.node.clone());
             problem.command = Some("dd-node merge-aside".to_owned());
         }
         for key in &status.conflicts {
             let text = format!("the key {key:?} has values of several types");
             let remedy = "Programs disagree about it: correct one of them, and delete the key";
-            self.find(ProblemKind::TypeConflict, text, remedy);
+            self.report(ProblemKind::TypeConflict, text, remedy);
         }
     }
 
-    fn members(&mut self) {
+    fn check_members(&mut self) {
         let status = self.status;
         if status.is_reader && status.source().is_none() {
             let text = "no node feeds this reader".to_owned();
             let remedy = "It shows the state that it had. See that one of its seeds runs, and that this machine reaches it";
-            self.find(ProblemKind::NoSource, text, remedy).since = status.alone_since;
+            self.report(ProblemKind::NoSource, text, remedy).since = status.alone_since;
         }
         let others = status.members.iter();
         let others: Vec<&Member> = others
-            .filter(|member| member.node != *self.own() && member.state.is_member())
+            .filter(|member| member.node != *self.local() && member.state.is_member())
             // A read replica lists its candidate sources as down until one accepts.
             .filter(|member| !status.is_reader || member.state == MemberState::Up)
             .collect();
-        let refused = self.refusals();
-        let silent = self.silent(&others);
+        let refused = self.check_refusals();
+        let silent = self.check_partitions(&others);
         let up = others.iter().filter(|member| member.state.is_alive());
         let (up, all) = (up.count() + 1, others.len() + 1);
         let majority = all / 2 + 1;
@@ -308,7 +314,7 @@ impl<'s> Diagnosis<'s> {
             let remedy = format!(
                 "One more failure stops majorities. Start the others, or, if there are to be {all}, restart each with --nodes {all}"
             );
-            self.find(ProblemKind::NodesMissing, text, remedy);
+            self.report(ProblemKind::NodesMissing, text, remedy);
         }
         let answering = others
             .iter()
@@ -322,7 +328,7 @@ impl<'s> Diagnosis<'s> {
             let remedy = format!(
                 "Restart each node with --nodes {all}, or run `dd-node leave` on the extra ones"
             );
-            self.find(ProblemKind::TooManyNodes, text, remedy);
+            self.report(ProblemKind::TooManyNodes, text, remedy);
         }
         for member in others {
             let node = &member.node;
@@ -347,34 +353,34 @@ impl<'s> Diagnosis<'s> {
                     let remedy = format!(
                         "Start it, or fix its network: nothing is lost{then}. Only if it is gone for good, remove it"
                     );
-                    let problem = self.find(kind, format!("{node} is down"), remedy);
+                    let problem = self.report(kind, format!("{node} is down"), remedy);
                     problem.command = Some(format!("dd-node remove {node}"));
                     problem
                 }
                 ProblemKind::Suspect => {
                     let text = format!("{node} did not answer just now");
-                    self.find(kind, text, "Wait some seconds")
+                    self.report(kind, text, "Wait some seconds")
                 }
                 _ => {
                     let text = format!("{node} is up, and this node does not reach it");
                     let remedy =
                         "Fix the network between the two: UDP has to pass in both directions";
-                    self.find(kind, text, remedy)
+                    self.report(kind, text, remedy)
                 }
             };
             (problem.node, problem.since) = (Some(node.clone()), since);
         }
         for region in status.regions.iter().filter(|region| is_late(region)) {
-            let lag = in_words(region.lag.unwrap_or_default());
+            let lag = format_duration(region.lag.unwrap_or_default());
             let text = format!("writes of this node need {lag} to reach {}", region.region);
             let remedy = "Look at the network in between, and at the load there";
-            self.find(ProblemKind::RegionLate, text, remedy);
+            self.report(ProblemKind::RegionLate, text, remedy);
         }
     }
 
     /// Reports and returns members that became unreachable together. A network partition is more
     /// likely than several simultaneous node failures, so removing them would be a mistake.
-    fn silent(&mut self, others: &[&'s Member]) -> BTreeSet<&'s NodeId> {
+    fn check_partitions(&mut self, others: &[&'s Member]) -> BTreeSet<&'s NodeId> {
         let with = |state| others.iter().filter(move |member| member.state == state);
         let (up, down) = (
             with(MemberState::Up).count(),
@@ -382,12 +388,12 @@ impl<'s> Diagnosis<'s> {
         );
         let is_silent = |member: &&&Member| member.state != MemberState::Up;
         let silent: Vec<&NodeId> = others.iter().filter(is_silent).map(|m| &m.node).collect();
-        let own = self.status.member(self.own());
-        let own = own.and_then(|own| own.region.as_ref());
+        let local = self.status.member(self.local());
+        let local = local.and_then(|local| local.region.as_ref());
         if down > 1 && down == others.len() {
             let text = "no other node answers: this one may be cut off".to_owned();
-            let remedy = format!("Fix its network, and remove no node. {MERGED}");
-            self.find(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            let remedy = format!("Fix its network, and remove no node. {PARTITION_HEALS}");
+            self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
             return silent.into_iter().collect();
         }
         let mut regions: BTreeMap<&Region, Vec<&Member>> = BTreeMap::new();
@@ -395,7 +401,7 @@ impl<'s> Diagnosis<'s> {
             if let Some(region) = member
                 .region
                 .as_ref()
-                .filter(|region| own.is_some_and(|own| own != *region))
+                .filter(|region| local.is_some_and(|local| local != *region))
             {
                 regions.entry(region).or_default().push(member);
             }
@@ -407,8 +413,8 @@ impl<'s> Diagnosis<'s> {
         for (region, there) in regions {
             let there: Vec<&NodeId> = there.into_iter().map(|member| &member.node).collect();
             let text = format!("no member of {region} answers: that region may be cut off");
-            let remedy = format!("Fix the network, and remove no node. {MERGED}");
-            self.find(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
+            let remedy = format!("Fix the network, and remove no node. {PARTITION_HEALS}");
+            self.report(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
             found.extend(there);
         }
         // A node that has just started doesn't know the regions of members that are down.
@@ -425,12 +431,12 @@ impl<'s> Diagnosis<'s> {
             let remedy = if are_replaced {
                 format!(
                     "As many nodes are up as there should be. If these were replaced under new names, remove them, and for the next \
-                     time let nodes leave whose names don't come back. Otherwise fix the network, and remove no node. {MERGED}"
+                     time let nodes leave whose names don't come back. Otherwise fix the network, and remove no node. {PARTITION_HEALS}"
                 )
             } else {
-                format!("The network may be cut: fix it, and remove no node. {MERGED}")
+                format!("The network may be cut: fix it, and remove no node. {PARTITION_HEALS}")
             };
-            self.find(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
+            self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
             found.extend(silent);
         }
         found
@@ -448,7 +454,7 @@ impl<'s> Diagnosis<'s> {
     ///
     /// A failed connection attempt is ignored once the member at that address is connected. An
     /// unanswered attempt is ignored too, because the member is already reported as down.
-    fn refusals(&mut self) -> BTreeSet<&'s NodeId> {
+    fn check_refusals(&mut self) -> BTreeSet<&'s NodeId> {
         let status = self.status;
         let is_connected = |node: &NodeId| {
             let mut peers = status.replica.peers.iter();
@@ -458,27 +464,30 @@ impl<'s> Diagnosis<'s> {
         // For each reason: its latest occurrence and all affected peers.
         let mut reasons: BTreeMap<&str, (SystemTime, BTreeSet<&str>)> = BTreeMap::new();
         let mut refused = BTreeSet::new();
-        for ((whom, reason), at) in status.refusals.iter().zip(&status.refused_at) {
-            let is_recent = self.now.duration_since(*at).unwrap_or_default() < REFUSED;
-            let member = status.members.iter().find(|member| is_at(member, whom));
-            let is_over = match member {
+        for ((peer_label, reason), at) in status.refusals.iter().zip(&status.refused_at) {
+            let is_recent = self.now.duration_since(*at).unwrap_or_default() < REFUSAL_RETENTION;
+            let member = status
+                .members
+                .iter()
+                .find(|member| identifies(member, peer_label));
+            let is_resolved = match member {
                 _ if reason.starts_with(NOBODY_ANSWERED) => {
-                    member.is_some() || whom.starts_with("seed ") && has_met
+                    member.is_some() || peer_label.starts_with("seed ") && has_met
                 }
                 // A bare node name means that a connected peer misbehaved, so reconnecting doesn't
                 // clear it.
-                Some(member) if member.node.as_str() != whom => is_connected(&member.node),
+                Some(member) if member.node.as_str() != peer_label => is_connected(&member.node),
                 _ => false,
             };
             let away =
                 member.filter(|member| !is_connected(&member.node) && member.state.is_member());
-            if is_over || !is_recent && away.is_none() {
+            if is_resolved || !is_recent && away.is_none() {
                 continue;
             }
             refused.extend(away.map(|member| &member.node));
             let (last, all) = reasons.entry(reason).or_insert((*at, BTreeSet::new()));
             *last = (*last).max(*at);
-            all.insert(whom);
+            all.insert(peer_label);
         }
         for (reason, (last, all)) in reasons {
             let all: Vec<&str> = all.into_iter().collect();
@@ -489,7 +498,7 @@ impl<'s> Diagnosis<'s> {
                 "was refused"
             };
             let text = format!("{} {how}", listed(&all));
-            let problem = self.find(ProblemKind::Refused, text, reason);
+            let problem = self.report(ProblemKind::Refused, text, reason);
             problem.since = Some(last);
         }
         refused
@@ -497,16 +506,16 @@ impl<'s> Diagnosis<'s> {
 
     /// Reports clocks that differ from the median. With only two clocks, we can't tell which is
     /// wrong.
-    fn clocks(&mut self) {
+    fn check_clocks(&mut self) {
         const REMEDY: &str = "Set it, and let NTP keep it right";
         if let Some((ended, lasted)) = self.status.standstill {
             let ago = self.now.duration_since(ended).unwrap_or_default();
-            if ago < STOOD_STILL {
-                let text = format!("this process stood still for {}", in_words(lasted));
+            if ago < STALL_RETENTION {
+                let text = format!("this process stood still for {}", format_duration(lasted));
                 let remedy = "Its machine was suspended, moved or overloaded. Others take a node for down after some seconds of that";
-                self.find(ProblemKind::StoodStill, text, remedy).since = Some(ended);
+                self.report(ProblemKind::StoodStill, text, remedy).since = Some(ended);
             }
-            if ago < READ_LATE {
+            if ago < SKEW_GRACE_PERIOD {
                 return;
             }
         }
@@ -515,14 +524,14 @@ impl<'s> Diagnosis<'s> {
             let member = self.status.member(&peer.node)?;
             Some((peer.skew?, &peer.node)).filter(|_| member.state.is_member())
         });
-        let mut skews: Vec<(i64, &NodeId)> = skews.chain([(0, self.own())]).collect();
+        let mut skews: Vec<(i64, &NodeId)> = skews.chain([(0, self.local())]).collect();
         skews.sort();
-        let apart = |by: u64| in_words(Duration::from_millis(by));
+        let apart = |by: u64| format_duration(Duration::from_millis(by));
         if let [(slow, one), (fast, other)] = &skews[..] {
             let by = fast.abs_diff(*slow);
-            if by >= SKEW {
+            if by >= SKEW_THRESHOLD_MS {
                 let text = format!("the clocks of {one} and {other} are {} apart", apart(by));
-                self.find(
+                self.report(
                     ProblemKind::ClockWrong,
                     text,
                     "Set the wrong one, and let NTP keep both right",
@@ -533,33 +542,33 @@ impl<'s> Diagnosis<'s> {
         let median = skews[(skews.len() - 1) / 2].0;
         for (skew, node) in skews {
             let by = skew.abs_diff(median);
-            if by >= SKEW {
+            if by >= SKEW_THRESHOLD_MS {
                 let way = if skew > median { "ahead" } else { "behind" };
                 let text = format!("the clock of {node} is {} {way}", apart(by));
-                self.find(ProblemKind::ClockWrong, text, REMEDY).node = Some(node.clone());
+                self.report(ProblemKind::ClockWrong, text, REMEDY).node = Some(node.clone());
             }
         }
     }
 
-    fn resources(&mut self) {
-        let (status, own) = (self.status, self.own());
+    fn check_resources(&mut self) {
+        let (status, local) = (self.status, self.local());
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
                 "Delete data on any node, or start {node} with more: --max-memory. Until then no node takes writes that make the store grow"
             );
-            let problem = self.find(ProblemKind::OutOfMemory, text, remedy);
+            let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
             problem.since = status.out_of_memory_since.get(node).copied();
         }
         if let (Some(in_use), Some(limit)) = (status.memory_in_use, status.memory_limit)
             && in_use > limit / 5 * 4
-            && !status.out_of_memory.contains(own)
+            && !status.out_of_memory.contains(local)
         {
             let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
-            let text = format!("{own} uses {in_use} of the {limit} MB of memory that it may");
+            let text = format!("{local} uses {in_use} of the {limit} MB of memory that it may");
             let remedy = "Delete data, or give it more: when none is left, no node takes writes that make the store grow";
-            self.find(ProblemKind::MemoryLow, text, remedy).node = Some(own.clone());
+            self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());
         }
         if let Some(disk) = &status.disk {
             let low = disk.free.filter(|free| *free < disk.needed());
@@ -568,34 +577,35 @@ impl<'s> Diagnosis<'s> {
                 let why = low.map(|(free, needed)| {
                     format!(": {free} of the {needed} MB that it needs are free")
                 });
-                let text = format!("{own} can't write to its disk{}", why.unwrap_or_default());
-                let remedy = format!("{}. Until then it goes on in memory", capital(error));
-                let problem = self.find(ProblemKind::DiskFails, text, remedy);
-                (problem.node, problem.since) = (Some(own.clone()), disk.written);
+                let text = format!("{local} can't write to its disk{}", why.unwrap_or_default());
+                let remedy = format!("{}. Until then it goes on in memory", capitalize(error));
+                let problem = self.report(ProblemKind::DiskFails, text, remedy);
+                (problem.node, problem.since) = (Some(local.clone()), disk.written);
             } else if let Some((free, needed)) = low {
-                let text = format!("{own} has {free} MB left on its disk, and needs {needed}");
+                let text = format!("{local} has {free} MB left on its disk, and needs {needed}");
                 let remedy =
                     "Make room: now and then all data is written anew, beside the former file";
-                self.find(ProblemKind::DiskLow, text, remedy).node = Some(own.clone());
+                self.report(ProblemKind::DiskLow, text, remedy).node = Some(local.clone());
             }
-            let is_recent =
-                |at: &SystemTime| self.now.duration_since(*at).unwrap_or_default() < DELETED;
+            let is_recent = |at: &SystemTime| {
+                self.now.duration_since(*at).unwrap_or_default() < DELETION_RETENTION
+            };
             if let Some(at) = disk.deleted.filter(is_recent) {
                 let text = "another program deleted files in the folder of this node".to_owned();
                 let remedy = "They were written anew: keep that program out of there";
-                self.find(ProblemKind::FilesDeleted, text, remedy).since = Some(at);
+                self.report(ProblemKind::FilesDeleted, text, remedy).since = Some(at);
             }
         }
         for (node, profile) in &status.profiles {
             let is_up = status
                 .member(node)
                 .is_some_and(|member| member.state == MemberState::Up);
-            if node != own && profile.disk_fails && is_up {
+            if node != local && profile.disk_fails && is_up {
                 let text = format!("{node} can't write to its disk");
                 let remedy = format!(
                     "Type `dd-node status` on {node}, which says why. Until then it goes on in memory"
                 );
-                self.find(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
+                self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
             }
         }
         let ends = match status.certificate {
@@ -607,24 +617,24 @@ impl<'s> Diagnosis<'s> {
                 let left = status
                     .valid_until
                     .map(|until| until.duration_since(self.now));
-                let left = in_words(left.and_then(Result::ok).unwrap_or_default());
+                let left = format_duration(left.and_then(Result::ok).unwrap_or_default());
                 Some((ProblemKind::CertificateEndsSoon, format!("ends in {left}")))
             }
             _ => None,
         };
         if let Some((kind, how)) = ends {
             let text = format!("the certificate of this node {how}");
-            let problem = self.find(kind, text, "Put new files in place, and let it read them");
+            let problem = self.report(kind, text, "Put new files in place, and let it read them");
             problem.command = Some("dd-node renew".to_owned());
         }
     }
 
     /// Reports transient problems.
-    fn progress(&mut self) {
+    fn check_progress(&mut self) {
         let status = self.status;
         if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
-            self.find(ProblemKind::CatchingUp, text, "Wait: it goes on by itself");
+            self.report(ProblemKind::CatchingUp, text, "Wait: it goes on by itself");
         }
         if status.agreement() == Agreement::Behind {
             for peer in status.replica.peers.iter().filter(|peer| peer.up) {
@@ -638,7 +648,7 @@ impl<'s> Diagnosis<'s> {
                     };
                     let text = format!("{} lacks {lacks} {events} here", peer.node);
                     let remedy = "Some always do while others write. If it lasts, look at its load, and at the wire to it";
-                    self.find(ProblemKind::Behind, text, remedy).node = Some(peer.node.clone());
+                    self.report(ProblemKind::Behind, text, remedy).node = Some(peer.node.clone());
                 }
             }
         }
@@ -651,7 +661,7 @@ impl<'s> Diagnosis<'s> {
         if versions.len() > 1 {
             let versions: Vec<&str> = versions.into_iter().collect();
             let text = format!("the nodes run versions {}", versions.join(" and "));
-            self.find(
+            self.report(
                 ProblemKind::MixedVersions,
                 text,
                 "Go on with the upgrade, one node after the other",
@@ -660,33 +670,37 @@ impl<'s> Diagnosis<'s> {
     }
 }
 
-/// Returns whether `whom` in a refusal identifies `member`, by name or by address.
-fn is_at(member: &Member, whom: &str) -> bool {
+/// Returns whether `peer_label` in a refusal identifies `member`, by name or by address.
+fn identifies(member: &Member, peer_label: &str) -> bool {
     let name = member.node.as_str();
-    let is_named = whom == name
-        || whom
+    let is_named = peer_label == name
+        || peer_label
             .strip_prefix(name)
             .is_some_and(|rest| rest.starts_with(" at "));
-    is_named || !member.address.is_empty() && whom.rsplit(' ').next() == Some(&member.address)
+    is_named || !member.address.is_empty() && peer_label.rsplit(' ').next() == Some(&member.address)
 }
 
 fn listed(names: &[impl fmt::Display]) -> String {
-    let named: Vec<String> = names.iter().take(NAMED).map(ToString::to_string).collect();
-    match names.len().checked_sub(NAMED) {
+    let named: Vec<String> = names
+        .iter()
+        .take(MAX_LISTED_NAMES)
+        .map(ToString::to_string)
+        .collect();
+    match names.len().checked_sub(MAX_LISTED_NAMES) {
         None | Some(0) => named.join(", "),
         Some(more) => format!("{} and {more} more", named.join(", ")),
     }
 }
 
 /// Capitalizes an error message so that it can start a sentence.
-fn capital(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut letters = text.chars();
     let first = letters.next().map(|first| first.to_uppercase());
     first.into_iter().flatten().chain(letters).collect()
 }
 
 /// Formats a duration, rounded to the largest suitable unit.
-fn in_words(time: Duration) -> String {
+fn format_duration(time: Duration) -> String {
     let seconds = (time.as_millis() + 500) / 1000;
     let units = [(86_400, "days"), (3600, "h"), (60, "min")];
     let unit = units.into_iter().find(|(unit, _)| seconds >= 2 * unit);

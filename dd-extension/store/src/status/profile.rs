@@ -15,11 +15,11 @@ use crate::state::memory::resident;
 use crate::wall_clock::wall;
 
 /// Delay before the first publication, so that a node that exits right away publishes nothing.
-const FIRST: Duration = Duration::from_secs(5);
+const FIRST_PUBLISH_DELAY: Duration = Duration::from_secs(5);
 /// Interval between checks for profile changes. Each change causes a write on every node.
-const PAUSE: Duration = Duration::from_secs(60);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of version characters to show, since another program may have written the string.
-const MAX_VERSION: usize = 64;
+const MAX_VERSION_CHARS: usize = 64;
 
 /// Operational facts about a node.
 ///
@@ -64,7 +64,7 @@ impl From<Stored> for NodeProfile {
         } = stored;
         let time = |seconds| UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
         Self {
-            version: version.chars().take(MAX_VERSION).collect(),
+            version: version.chars().take(MAX_VERSION_CHARS).collect(),
             memory,
             redis_clients,
             history_since: history_since.and_then(time),
@@ -87,7 +87,7 @@ impl From<&NodeProfile> for Stored {
 
 impl NodeProfile {
     /// Returns this node's current profile.
-    fn own(store: &Inner) -> Self {
+    fn local(store: &Inner) -> Self {
         let disk = store.disk.as_ref();
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -100,26 +100,28 @@ impl NodeProfile {
 
     /// Returns the known profiles of all nodes.
     pub(crate) fn all(store: &Inner, replica: &Replica) -> BTreeMap<NodeId, Self> {
-        let told = replica.profiles::<Stored>();
-        let mut all: BTreeMap<NodeId, Self> =
-            told.map(|(node, told)| (node, told.into())).collect();
-        all.insert(store.node.clone(), Self::own(store));
+        let published = replica.profiles::<Stored>();
+        let mut all: BTreeMap<NodeId, Self> = published
+            .map(|(node, published)| (node, published.into()))
+            .collect();
+        all.insert(store.node.clone(), Self::local(store));
         all
     }
 
-    /// Returns true if this profile is too close to the published one, `told`, to be worth
+    /// Returns true if this profile is too close to the published one, `published`, to be worth
     /// publishing.
-    fn is_near(&self, told: &Self) -> bool {
-        let has_same_history = self.history_since.map(seconds) == told.history_since.map(seconds);
-        let near = |own: Option<u64>, told: Option<u64>| match (own, told) {
-            (Some(own), Some(told)) => own.abs_diff(told) <= told / 4,
-            (own, told) => own == told,
+    fn is_similar_to(&self, published: &Self) -> bool {
+        let has_same_history =
+            self.history_since.map(seconds) == published.history_since.map(seconds);
+        let near = |local: Option<u64>, published: Option<u64>| match (local, published) {
+            (Some(local), Some(published)) => local.abs_diff(published) <= published / 4,
+            (local, published) => local == published,
         };
-        self.version == told.version
-            && self.disk_fails == told.disk_fails
+        self.version == published.version
+            && self.disk_fails == published.disk_fails
             && has_same_history
-            && near(self.memory, told.memory)
-            && near(self.redis_clients, told.redis_clients)
+            && near(self.memory, published.memory)
+            && near(self.redis_clients, published.redis_clients)
     }
 }
 
@@ -148,30 +150,30 @@ impl Store {
         if self.ready().await.is_err() {
             return;
         }
-        sleep(FIRST).await;
+        sleep(FIRST_PUBLISH_DELAY).await;
         while !self.inner.is_stopped() {
             let permit = self.by_bytes().write_permit().await;
-            if let Err(error) = self.tell_profile_now() {
+            if let Err(error) = self.publish_profile_now() {
                 log!(debug, %error, "failed to publish this node's profile");
             }
             drop(permit);
-            sleep(PAUSE).await;
+            sleep(PUBLISH_INTERVAL).await;
         }
     }
 
-    fn tell_profile_now(&self) -> Result<(), StoreError> {
+    fn publish_profile_now(&self) -> Result<(), StoreError> {
         self.check()?;
-        let (now, own) = (self.inner.now(), NodeProfile::own(&self.inner));
+        let (now, local) = (self.inner.now(), NodeProfile::local(&self.inner));
         let mut replica = self.inner.replica.write();
         // Read replicas cannot write.
         if replica.is_alone() || replica.is_reader() {
             return Ok(());
         }
-        let told = replica
+        let published = replica
             .profiles::<Stored>()
             .find(|(node, _)| *node == self.inner.node);
-        if !told.is_some_and(|(_, told)| own.is_near(&told.into())) {
-            replica.set_profile(now, wall(), &Stored::from(&own))?;
+        if !published.is_some_and(|(_, published)| local.is_similar_to(&published.into())) {
+            replica.set_profile(now, wall(), &Stored::from(&local))?;
         }
         replica.forget_profiles::<Stored>(now)?;
         self.inner.wake_after(&replica);
@@ -185,7 +187,7 @@ mod tests {
 
     #[test]
     fn only_a_change_that_people_care_for_is_told() {
-        let told = NodeProfile {
+        let published = NodeProfile {
             version: "0.1.0".to_owned(),
             memory: Some(100_000_000),
             redis_clients: Some(0),
@@ -193,25 +195,25 @@ mod tests {
             disk_fails: false,
         };
         let with = |change: fn(&mut NodeProfile)| {
-            let mut own = told.clone();
-            change(&mut own);
-            own.is_near(&told)
+            let mut local = published.clone();
+            change(&mut local);
+            local.is_similar_to(&published)
         };
-        assert!(with(|own| own.memory = Some(125_000_000)));
-        assert!(!with(|own| own.memory = Some(125_000_001)));
-        assert!(!with(|own| own.memory = Some(74_999_999)));
-        assert!(!with(|own| own.redis_clients = Some(1)));
-        assert!(!with(|own| own.redis_clients = None));
-        assert!(!with(|own| own.version = "0.1.1".to_owned()));
-        assert!(!with(|own| own.disk_fails = true));
+        assert!(with(|local| local.memory = Some(125_000_000)));
+        assert!(!with(|local| local.memory = Some(125_000_001)));
+        assert!(!with(|local| local.memory = Some(74_999_999)));
+        assert!(!with(|local| local.redis_clients = Some(1)));
+        assert!(!with(|local| local.redis_clients = None));
+        assert!(!with(|local| local.version = "0.1.1".to_owned()));
+        assert!(!with(|local| local.disk_fails = true));
         let hour = Duration::from_secs(3600);
-        assert!(!with(|own| own.history_since = Some(UNIX_EPOCH)));
-        let own = NodeProfile {
+        assert!(!with(|local| local.history_since = Some(UNIX_EPOCH)));
+        let local = NodeProfile {
             history_since: Some(UNIX_EPOCH + hour + Duration::from_millis(7)),
-            ..told.clone()
+            ..published.clone()
         };
-        let stored = NodeProfile::from(Stored::from(&own));
-        assert!(own.is_near(&stored), "a time is told in seconds");
+        let stored = NodeProfile::from(Stored::from(&local));
+        assert!(local.is_similar_to(&stored), "a time is told in seconds");
     }
 
     #[test]
@@ -224,7 +226,7 @@ mod tests {
             disk_fails: false,
         };
         let profile = NodeProfile::from(long);
-        assert_eq!(profile.version, "é".repeat(MAX_VERSION));
+        assert_eq!(profile.version, "é".repeat(MAX_VERSION_CHARS));
         assert_eq!(profile.history_since, None);
     }
 }

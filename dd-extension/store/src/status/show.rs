@@ -25,12 +25,12 @@ use serde_json::{Map, Value, json};
 use crate::{Store, StoreError};
 
 /// The largest integer that a browser handles exactly (`Number.MAX_SAFE_INTEGER`).
-const EXACT: i128 = (1 << 53) - 1;
+const MAX_SAFE_INTEGER: i128 = (1 << 53) - 1;
 /// Size in bytes of the timestamp that precedes a last-writer-wins payload.
-const STAMP: usize = 8;
+const TIMESTAMP_BYTES: usize = 8;
 
 /// The output limit for [`Store::in_words`].
-const LOOK: Limit = Limit {
+const TEXT_LIMIT: Limit = Limit {
     items: 2000,
     text: 4096,
 };
@@ -67,7 +67,7 @@ pub struct Size {
 /// If `for_people` is set, readable bytes become strings, and Redis values appear as a Redis client
 /// would read them.
 pub fn show(shape: &Shape, node: NodeRef<'_>, limit: Limit, for_people: bool) -> Shown {
-    let mut show = Show {
+    let mut show = Renderer {
         limit,
         for_people,
         items: 0,
@@ -127,17 +127,17 @@ pub fn in_words(value: &Value) -> String {
 
 /// Formats a value tree the way [`Store::in_words`] does.
 pub fn tree_in_words(shape: &Shape, tree: &Node) -> String {
-    in_words(&show(shape, tree.as_ref(), LOOK, true).value)
+    in_words(&show(shape, tree.as_ref(), TEXT_LIMIT, true).value)
 }
 
-struct Show {
+struct Renderer {
     limit: Limit,
     for_people: bool,
     items: usize,
     is_whole: bool,
 }
 
-impl Show {
+impl Renderer {
     /// Counts one more item, and returns true if it is within the limit.
     fn admit(&mut self) -> bool {
         let is = self.items < self.limit.items;
@@ -259,7 +259,7 @@ impl Show {
     fn newest(&mut self, node: NodeRef<'_>) -> Value {
         let writes = node.entries().filter_map(|entry| match entry.value {
             ValueRef::Bytes(bytes) => {
-                let (stamp, payload) = bytes.split_first_chunk::<STAMP>()?;
+                let (stamp, payload) = bytes.split_first_chunk::<TIMESTAMP_BYTES>()?;
                 Some((*stamp, entry.dot, payload))
             }
             _ => None,
@@ -391,7 +391,7 @@ fn number<N: TryInto<i128> + ToString + Copy>(n: N) -> Value {
     let exact = n
         .try_into()
         .ok()
-        .filter(|n: &i128| (-EXACT..=EXACT).contains(n));
+        .filter(|n: &i128| (-MAX_SAFE_INTEGER..=MAX_SAFE_INTEGER).contains(n));
     match exact.and_then(|n| i64::try_from(n).ok()) {
         Some(n) => n.into(),
         None => n.to_string().into(),

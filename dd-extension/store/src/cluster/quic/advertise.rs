@@ -10,10 +10,10 @@ use tokio::time::timeout;
 use crate::error::JoinError;
 
 /// Total timeout for resolving the seeds' host names.
-const LOOKUP: Duration = Duration::from_secs(2);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Documentation addresses (RFC 5737 and 3849), used to find the default route. Nothing is sent to
 /// them.
-const OUTSIDE: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
+const ROUTE_PROBE_ADDRESSES: [&str; 2] = ["192.0.2.1:9", "[2001:db8::1]:9"];
 
 /// Validates an address that will be advertised to other nodes.
 pub(crate) fn check(address: &str) -> Result<(), AddressError> {
@@ -53,8 +53,8 @@ pub(crate) async fn find(transport: &QuicTransport, seeds: &[String]) -> Result<
         }
         None
     };
-    let mut found: Option<IpAddr> = timeout(LOOKUP, seeds).await.ok().flatten();
-    for outside in OUTSIDE {
+    let mut found: Option<IpAddr> = timeout(LOOKUP_TIMEOUT, seeds).await.ok().flatten();
+    for outside in ROUTE_PROBE_ADDRESSES {
         if found.is_none() {
             found = transport.source_towards(outside).await;
         }

@@ -21,22 +21,22 @@ use tokio::time::{Instant, timeout};
 use crate::cluster::Cluster;
 use crate::cluster::certificate::Validity;
 use crate::cluster::incarnation;
-use crate::cluster::network::Parts;
+use crate::cluster::network::NetworkParts;
 use crate::cluster::quic::config::ClusterConfig;
-use crate::data_dir::DataFolder;
+use crate::data_dir::DataDir;
 use crate::error::{JoinError, RenewError};
 use crate::host;
 
 /// How long [`Cluster::bootstrap`] waits for an existing cluster to respond at the seeds.
-const LISTEN: Duration = Duration::from_secs(2);
+const BOOTSTRAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The failure reason reported for a seed that points to this node.
 const OWN_ADDRESS: &str = "it is this node's own address";
 /// Timeout for resolving the host name of a seed that has not responded.
-const LOOKUP: Duration = Duration::from_millis(200);
+const LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node of a single-node cluster waits for an existing cluster to respond.
-const ALONE: Duration = Duration::from_secs(1);
+const SINGLE_NODE_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which [`Cluster::join_or_bootstrap`] reports what it is waiting for.
-const SAY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The configuration and identity needed to rejoin after a stop.
 pub(crate) struct Rejoin {
@@ -71,14 +71,18 @@ enum Members {
 
 impl Rejoin {
     /// Rebinds the same address as the same node, resuming with the member list `before`.
-    pub(crate) fn again(&self, node: &NodeId, before: &[Member]) -> Result<Parts, JoinError> {
+    pub(crate) fn again(
+        &self,
+        node: &NodeId,
+        before: &[Member],
+    ) -> Result<NetworkParts, JoinError> {
         // Hold the lock so that the identity cannot be renewed while we replace the transport.
         let identity = self.identity.lock();
         let transport = QuicTransport::bind(identity.clone(), self.quic.clone())?;
         *self.renewal.lock() = transport.renewal();
         drop(identity);
-        let begins = Begins::Again(before);
-        self.members.over(Box::new(transport), node, begins)
+        let start_mode = StartMode::Again(before);
+        self.members.over(Box::new(transport), node, start_mode)
     }
 
     /// Returns the expected cluster size, if configured.
@@ -131,21 +135,21 @@ impl Cluster {
         let cluster = Self::begin(config, false).await?;
         let mut joined = cluster.shared().joined.subscribe();
         // Update the status channel early, but only log if the wait drags on.
-        let (mut wait, mut said) = (ALONE, Instant::now());
+        let (mut wait, mut said) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
         while !is_joined(&mut joined, wait).await {
-            if nodes == 1 && is_among(cluster.local_addr(), &seeds).await {
+            if nodes == 1 && is_own_seed(cluster.local_addr(), &seeds).await {
                 // Ignore the result: the `begun` check below covers this case too.
                 let _ = cluster.shared().found().await;
                 continue;
             }
             if nodes > 1 {
-                wait = SAY;
+                wait = PROGRESS_INTERVAL;
             }
             let (met, reasons) = (cluster.others().len() + 1, cluster.reasons(&seeds).await);
             if let Some(told) = &told {
                 told.send_replace(waiting(met, nodes, &reasons));
             }
-            if said.elapsed() >= SAY {
+            if said.elapsed() >= PROGRESS_INTERVAL {
                 said = Instant::now();
                 log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for an existing member, or for a majority of the nodes to bootstrap the cluster");
             }
@@ -260,7 +264,11 @@ impl Cluster {
         if cluster.resumes() {
             return Ok(cluster);
         }
-        let met = is_joined(&mut cluster.shared().joined.subscribe(), LISTEN).await;
+        let met = is_joined(
+            &mut cluster.shared().joined.subscribe(),
+            BOOTSTRAP_PROBE_TIMEOUT,
+        )
+        .await;
         // A member may have responded just after the timeout.
         if met || !matches!(cluster.shared().found().await, Ok(true)) {
             let nodes = cluster.others();
@@ -302,9 +310,9 @@ impl Cluster {
             advertise::check(address).map_err(JoinError::Advertised)?;
         }
         let node = identity.node().clone();
-        let folder = data.map(|path| DataFolder::open(&path)).transpose()?;
+        let folder = data.map(|path| DataDir::open(&path)).transpose()?;
         let former = match &folder {
-            Some(folder) if reads => folder.keep_for_reader()?,
+            Some(folder) if reads => folder.mark_as_read_replica()?,
             Some(folder) => folder.members()?,
             None => Vec::new(),
         };
@@ -349,13 +357,13 @@ impl Cluster {
         };
         let id = identity.cluster().clone();
         let own = identity.clone();
-        let begins = match &former {
-            Some(former) => Begins::Again(former),
-            None if founds => Begins::Cluster,
-            None => Begins::Looking,
+        let start_mode = match &former {
+            Some(former) => StartMode::Again(former),
+            None if founds => StartMode::Cluster,
+            None => StartMode::Looking,
         };
         let founds = founds && former.is_none();
-        let parts = members.over(Box::new(transport), &node, begins)?;
+        let parts = members.over(Box::new(transport), &node, start_mode)?;
         let listed = matches!(members, Members::Listed(_));
         let rejoin = Rejoin {
             quic,
@@ -371,8 +379,8 @@ impl Cluster {
             Some(rejoin),
             parts.membership.as_ref(),
         );
-        cluster.certify(&own);
-        cluster.keep_in(folder, former.is_some());
+        cluster.track_certificate(&own);
+        cluster.set_data_dir(folder, former.is_some());
         cluster.drive(parts);
         Ok(if founds {
             cluster.begun_here()
@@ -400,13 +408,13 @@ impl Cluster {
         // Hold the lock so that a store that starts concurrently uses the new identity.
         let mut present = rejoin.identity.lock();
         rejoin.renewal.lock().renew(&identity)?;
-        self.certify(&identity);
+        self.track_certificate(&identity);
         *present = identity;
         Ok(())
     }
 
     /// Starts tracking the expiry of the certificate in `identity`.
-    fn certify(&self, identity: &Identity) {
+    fn track_certificate(&self, identity: &Identity) {
         let (ends_soon, until) = (identity.renew_from(), identity.valid_until());
         let validity = Validity::new(self.node().clone(), ends_soon, until);
         *self.shared().certificate.lock() = Some(validity);
@@ -424,7 +432,7 @@ impl Cluster {
                 continue;
             }
             let own = match self.local_addr() {
-                Some(local) => timeout(LOOKUP, QuicTransport::is_own(local, seed)).await,
+                Some(local) => timeout(LOOKUP_TIMEOUT, QuicTransport::is_own(local, seed)).await,
                 None => Ok(false),
             };
             if own == Ok(true) {
@@ -450,7 +458,7 @@ fn waiting(met: usize, nodes: usize, reasons: &[(String, String)]) -> String {
 }
 
 /// How the membership protocol starts.
-enum Begins<'m> {
+enum StartMode<'m> {
     /// Look for an existing cluster.
     Looking,
     /// Bootstrap a new cluster.
@@ -465,10 +473,10 @@ impl Members {
         &self,
         mut transport: Box<dyn Transport>,
         own: &NodeId,
-        begins: Begins<'_>,
-    ) -> Result<Parts, JoinError> {
+        start_mode: StartMode<'_>,
+    ) -> Result<NetworkParts, JoinError> {
         match self {
-            Self::Listed(peers) => Parts::listed(own, peers, transport),
+            Self::Listed(peers) => NetworkParts::listed(own, peers, transport),
             Self::Read {
                 seeds,
                 advertise,
@@ -482,7 +490,7 @@ impl Members {
                 let address = advertise.clone();
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
                 let reader = ReaderMembership::new(own.clone(), address, random);
-                Ok(Parts {
+                Ok(NetworkParts {
                     transport,
                     membership: Box::new(reader.in_region(region.clone())),
                     dialled,
@@ -506,7 +514,7 @@ impl Members {
                 let address = advertise.clone();
                 // Record our own address as already dialled, so that we never dial it.
                 let dialled = [(own.clone(), address.clone())].into_iter().collect();
-                let founds = matches!(begins, Begins::Cluster);
+                let founds = matches!(start_mode, StartMode::Cluster);
                 let own = own.clone();
                 let mut swim = Swim::new(own, address, generation, founds, *timing, random);
                 swim = swim.in_region(region.clone());
@@ -516,7 +524,7 @@ impl Members {
                 if !together {
                     swim = swim.only_joining();
                 }
-                if let Begins::Again(members) = begins {
+                if let StartMode::Again(members) = start_mode {
                     let members = if holds!("members-are-persisted") {
                         members
                     } else {
@@ -525,7 +533,7 @@ impl Members {
                     swim = swim.resume(members);
                 }
                 let membership = Box::new(swim);
-                Ok(Parts {
+                Ok(NetworkParts {
                     transport,
                     membership,
                     dialled,
@@ -548,10 +556,10 @@ async fn is_joined(joined: &mut watch::Receiver<bool>, limit: Duration) -> bool 
 }
 
 /// Returns true if one of `seeds` points to this node.
-async fn is_among(local: Option<SocketAddr>, seeds: &[String]) -> bool {
+async fn is_own_seed(local: Option<SocketAddr>, seeds: &[String]) -> bool {
     let Some(local) = local else { return false };
     for seed in seeds {
-        if timeout(LOOKUP, QuicTransport::is_own(local, seed)).await == Ok(true) {
+        if timeout(LOOKUP_TIMEOUT, QuicTransport::is_own(local, seed)).await == Ok(true) {
             return true;
         }
     }

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use dd_gossip::{ClusterId, Member, NodeId, SwimTiming, Transport};
 
-use super::{Begins, Members, SAY, is_joined};
+use super::{Members, PROGRESS_INTERVAL, StartMode, is_joined};
 use crate::cluster::Cluster;
-use crate::data_dir::DataFolder;
+use crate::data_dir::DataDir;
 use crate::error::JoinError;
 
 impl Cluster {
@@ -25,7 +25,7 @@ impl Cluster {
         seeds: Vec<String>,
         data: &Path,
     ) -> Result<Self, JoinError> {
-        let folder = DataFolder::open(data)?;
+        let folder = DataDir::open(data)?;
         let saved = folder.members()?;
         let is_self = |member: &Member| member.node == node && member.state.is_member();
         let resumes = saved.iter().any(is_self);
@@ -37,16 +37,16 @@ impl Cluster {
             together: true,
             region: None,
         };
-        let begins = match resumes {
-            true => Begins::Again(&saved),
-            false => Begins::Looking,
+        let start_mode = match resumes {
+            true => StartMode::Again(&saved),
+            false => StartMode::Looking,
         };
-        let parts = members.over(transport, &node, begins)?;
+        let parts = members.over(transport, &node, start_mode)?;
         let cluster = Self::over(id, node, None, false, None, parts.membership.as_ref());
-        cluster.keep_in(Some(folder), resumes);
+        cluster.set_data_dir(Some(folder), resumes);
         cluster.drive(parts);
         let mut joined = cluster.shared().joined.subscribe();
-        while !is_joined(&mut joined, SAY).await {}
+        while !is_joined(&mut joined, PROGRESS_INTERVAL).await {}
         if cluster.shared().begun.load(Ordering::Relaxed) {
             return Ok(cluster.begun_here());
         }

@@ -7,7 +7,7 @@ use dd_transport_quic::{BindError, QuicTransport};
 
 use crate::ClusterConfig;
 use crate::cluster::quic::advertise;
-use crate::data_dir::{DataFolder, read_members};
+use crate::data_dir::{DataDir, read_members};
 use crate::error::{FolderError, JoinError};
 
 impl ClusterConfig {
@@ -49,7 +49,7 @@ impl ClusterConfig {
             advertise::check(address).map_err(JoinError::Advertised)?;
         }
         if let Some(path) = &self.data {
-            let _folder = DataFolder::open(path)?;
+            let _folder = DataDir::open(path)?;
             match read_members(path) {
                 // The node may be started as a read replica.
                 Ok(_) | Err(FolderError::OfReader { .. }) => {}
