@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_change_places_and_come_and_go() {
+    fn fields_can_be_reordered_added_and_removed() {
         let (name, town) = ("Ann".to_owned(), "Leeds".to_owned());
         let mut user = Causal::<LwwRegister<Json<Before>>>::new(ReplicaId::new(1, 1));
         let before = Json(Before { name, town });
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn every_number_is_read_as_it_was_written() {
+    fn numbers_round_trip() {
         // A less precise parser would return a neighbouring float for these.
         for number in [
             0.1 + 0.2,

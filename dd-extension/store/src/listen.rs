@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_that_is_taken_is_said_with_what_to_do() {
+    async fn address_in_use_error_suggests_a_fix() {
         let first = listen("127.0.0.1:0".parse().unwrap()).unwrap();
         let error = listen(first.local_addr().unwrap()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::AddrInUse);
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn clients_of_both_kinds_are_heard() {
+    async fn accepts_ipv4_and_ipv6_clients() {
         let only_v6 = |address: &str| {
             let socket = TcpSocket::new_v6().unwrap();
             // Simulate a system that defaults to IPv6-only sockets.

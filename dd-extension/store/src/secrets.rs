@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_is_accepted_as_long_as_its_secret() {
+    fn client_stays_accepted_until_its_secret_is_removed() {
         let of = |secrets: &[&str]| secrets.iter().map(|one| one.as_bytes().to_vec()).collect();
         let secrets = Secrets::new(of(&["old"]));
         assert!(secrets.accept(b"new").is_none() && secrets.accept(b"").is_none());

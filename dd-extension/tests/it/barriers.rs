@@ -26,7 +26,7 @@ async fn three(network: &MemoryNetwork) -> [Node; 3] {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s26_a_majority_read_sees_a_majority_write_on_any_node() {
+async fn majority_read_sees_majority_write_on_any_node() {
     let network = MemoryNetwork::new();
     let nodes = three(&network).await;
     for n in 0..30 {
@@ -57,7 +57,7 @@ async fn one_barrier_confirms_all_writes_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn s28_a_barrier_that_is_not_reached_says_who_answered() {
+async fn barrier_timeout_lists_the_nodes_that_answered() {
     let network = MemoryNetwork::new();
     let [a, _b, _c] = three(&network).await;
     network.cut(&id("a"), &id("c"));
@@ -91,7 +91,7 @@ async fn s28_a_barrier_that_is_not_reached_says_who_answered() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn more_nodes_than_there_are_is_an_error_at_once() {
+async fn quorum_larger_than_the_cluster_fails_immediately() {
     let node = Node::alone().await;
     let two = Consistency::Nodes(NonZeroUsize::new(2).unwrap());
     let expected = Err(BarrierError::TooFewNodes {
@@ -107,7 +107,7 @@ async fn more_nodes_than_there_are_is_an_error_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_carries_what_was_written_to_another_node() {
+async fn token_gives_read_your_writes_on_another_node() {
     let network = MemoryNetwork::new();
     let [a, b, _c] = three(&network).await;
     network.cut(&id("a"), &id("b"));
@@ -133,7 +133,7 @@ async fn a_token_carries_what_was_written_to_another_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_stops_ends_the_wait() {
+async fn stopping_the_store_fails_pending_barriers() {
     let network = MemoryNetwork::new();
     let [a, _b, _c] = three(&network).await;
     for other in ["b", "c"] {
@@ -151,7 +151,7 @@ async fn a_store_that_stops_ends_the_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_start_of_a_cluster_may_count_at_once() {
+async fn bootstrapping_node_counts_towards_quorums_immediately() {
     let network = MemoryNetwork::new();
     let all = ["a", "b", "c"];
     let mut nodes = Vec::new();
@@ -165,7 +165,7 @@ async fn the_first_start_of_a_cluster_may_count_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_update_runs_at_once_and_is_waited_for_when_asked() {
+async fn update_at_applies_immediately_and_confirms_when_awaited() {
     let network = MemoryNetwork::new();
     let [a, b, c] = mesh(&network, ["a", "b", "c"]).await;
     for node in [&a, &b, &c] {

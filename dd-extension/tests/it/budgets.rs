@@ -61,7 +61,7 @@ async fn all_tickets_are_sold_and_none_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_cut_off_sells_what_it_has_in_hand() {
+async fn partitioned_node_spends_its_lease() {
     let network = MemoryNetwork::new();
     let (_nodes, tickets) = three(&network).await;
     soon(tickets[0].count("gala", async || 100)).await.unwrap();
@@ -87,7 +87,7 @@ async fn a_node_that_is_cut_off_sells_what_it_has_in_hand() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_cut_off_says_so_at_once() {
+async fn spend_fails_fast_on_a_partitioned_node() {
     let network = MemoryNetwork::new();
     let (nodes, _) = three(&network).await;
     let calls = nodes[2].store.budgets(&CALLS).unwrap();
@@ -109,7 +109,7 @@ async fn a_node_that_is_cut_off_says_so_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stops_gives_back_what_it_has_in_hand() {
+async fn stopping_node_returns_its_lease() {
     let network = MemoryNetwork::new();
     let (nodes, tickets) = three(&network).await;
     soon(tickets[0].count("gala", async || 100)).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_node_that_stops_gives_back_what_it_has_in_hand() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_with_units_in_hand_does_not_wait_for_nodes_that_are_cut_off() {
+async fn stop_with_a_lease_does_not_wait_for_partitioned_nodes() {
     let network = MemoryNetwork::new();
     let (nodes, tickets) = three(&network).await;
     soon(tickets[0].count("gala", async || 100)).await.unwrap();
@@ -141,7 +141,7 @@ async fn a_stop_with_units_in_hand_does_not_wait_for_nodes_that_are_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_that_runs_low_is_filled_before_callers_have_to_wait() {
+async fn low_lease_is_refilled_before_callers_have_to_wait() {
     let network = MemoryNetwork::new();
     let (_nodes, tickets) = three(&network).await;
     let count = tickets[0].count("gala", async || 1_000_000);
@@ -202,7 +202,7 @@ async fn a_stock_is_counted_when_a_removed_node_has_returned_and_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn calls_come_back_with_the_next_window() {
+async fn rate_limit_refills_in_the_next_window() {
     let network = MemoryNetwork::new();
     let (nodes, _) = three(&network).await;
     let calls = nodes

@@ -13,7 +13,7 @@ const HITS: Key<PnCounter> = Key::new("hits");
 const CART: Key<OrSet<String>> = Key::new("cart");
 
 #[tokio::test(start_paused = true)]
-async fn an_error_of_the_closure_writes_nothing() {
+async fn failed_closure_writes_nothing() {
     #[derive(Debug, PartialEq)]
     struct OutOfStock {
         left: i128,
@@ -47,7 +47,7 @@ async fn an_error_of_the_closure_writes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_panic_in_a_closure_changes_and_poisons_nothing() {
+async fn closure_panic_rolls_back_and_leaves_the_store_usable() {
     let node = Node::alone().await;
     let store = &node.store;
     store.update(&CART, |cart| cart.insert("apple")).unwrap();

@@ -53,7 +53,7 @@ async fn ready_waits_for_a_peer_and_is_cancel_safe() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_elsewhere_sees_an_update_whole() {
+async fn remote_subscriber_sees_an_update_atomically() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(b.store.ready()).await.unwrap();
@@ -74,7 +74,7 @@ async fn a_subscriber_elsewhere_sees_an_update_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn three_nodes_write_at_once_and_agree() {
+async fn three_nodes_converge_after_concurrent_writes() {
     let network = MemoryNetwork::new();
     let nodes = mesh(&network, ["a", "b", "c"]).await;
     for node in &nodes {
@@ -171,7 +171,7 @@ async fn deletes_stay_deleted_and_leave_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_lost_everything_comes_back() {
+async fn node_that_lost_its_data_recovers_from_peers() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
@@ -191,7 +191,7 @@ async fn a_node_that_lost_everything_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_hands_over_what_was_written_just_before_it() {
+async fn stop_flushes_recent_writes_to_peers() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(a.store.ready()).await.unwrap();
@@ -242,7 +242,7 @@ fn a_stop_does_not_wait_for_a_peer_that_was_killed_while_another_has_everything(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_value_goes_through_a_narrow_network() {
+async fn large_value_replicates_under_backpressure() {
     // With a one-frame queue, the sender repeatedly hits backpressure and has to resume.
     let network = MemoryNetwork::with_queue(1, 1);
     let [a, b] = mesh(&network, ["a", "b"]).await;

@@ -46,7 +46,7 @@ pub(crate) fn free() -> SocketAddr {
 }
 
 #[tokio::test]
-async fn a_cluster_that_stops_and_starts_again_has_everything() {
+async fn full_cluster_restart_keeps_all_data() {
     let (folder, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
     let at = folder.path();
     let (a, b) = tokio::join!(start("a", all[0], &all, at), start("b", all[1], &all, at));
@@ -82,7 +82,7 @@ async fn a_cluster_that_stops_and_starts_again_has_everything() {
 }
 
 #[tokio::test]
-async fn a_write_that_was_persisted_survives_a_process_that_ends_without_a_word() {
+async fn persisted_write_survives_a_crash() {
     let (folder, all) = (tempfile::tempdir().unwrap(), [free()]);
     let node = start("a", all[0], &all, folder.path()).await;
     for n in 1..=3 {
@@ -110,7 +110,7 @@ async fn a_write_that_was_persisted_survives_a_process_that_ends_without_a_word(
 }
 
 #[tokio::test]
-async fn a_folder_is_one_processs_and_one_nodes() {
+async fn data_directory_belongs_to_one_process_and_one_node() {
     let (folder, all) = (tempfile::tempdir().unwrap(), [free()]);
     let node = start("a", all[0], &all, folder.path()).await;
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
@@ -145,7 +145,7 @@ async fn a_folder_is_one_processs_and_one_nodes() {
 }
 
 #[tokio::test]
-async fn a_node_alone_does_not_begin_with_nothing_because_its_file_is_damaged() {
+async fn single_node_with_a_damaged_file_refuses_to_start_empty() {
     let (folder, at) = (tempfile::tempdir().unwrap(), free());
     let node = start("a", at, &[at], folder.path()).await;
     node.store.update(&HITS, |hits| hits.add(1)).unwrap();
@@ -172,7 +172,7 @@ async fn a_node_alone_does_not_begin_with_nothing_because_its_file_is_damaged() 
 /// Simulates a cleanup job deleting files, and an operator truncating a file or moving the
 /// directory.
 #[tokio::test]
-async fn files_that_are_deleted_while_the_node_runs_are_written_anew() {
+async fn files_deleted_while_the_node_runs_are_rewritten() {
     use std::fs::{File, remove_dir_all, remove_file};
     let (place, at) = (tempfile::tempdir().unwrap(), free());
     let folder = place.path().join("a");
@@ -219,7 +219,7 @@ async fn files_that_are_deleted_while_the_node_runs_are_written_anew() {
 
 /// Simulates all nodes losing power immediately after a write is confirmed.
 #[tokio::test]
-async fn what_disks_confirmed_survives_the_end_of_all_processes() {
+async fn durably_confirmed_writes_survive_a_crash_of_all_nodes() {
     let (folder, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
     let at = folder.path();
     let mut settings = StoreConfig::local();
@@ -260,7 +260,7 @@ async fn what_disks_confirmed_survives_the_end_of_all_processes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_a_folder_nothing_is_persisted_and_that_is_said() {
+async fn persistence_without_a_data_directory_is_an_error() {
     let node = Node::alone().await;
     let error = node.store.persisted().await.unwrap_err();
     assert!(error.to_string().contains("ClusterConfig::data"), "{error}");
@@ -268,7 +268,7 @@ async fn without_a_folder_nothing_is_persisted_and_that_is_said() {
 }
 
 #[tokio::test]
-async fn over_a_transport_of_ones_own_a_folder_works_too() {
+async fn data_directory_works_with_a_custom_transport() {
     let folder = tempfile::tempdir().unwrap();
     for n in 1..=3 {
         let transport = MemoryNetwork::new().transport(id("a"));
@@ -291,7 +291,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
+async fn verify_reports_what_a_start_would_load_and_changes_nothing() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free()]);
     let folder = place.path().join("a");
     let error = verify(&folder).unwrap_err();
@@ -361,7 +361,7 @@ async fn a_look_at_the_folder_tells_what_a_start_finds_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_backup_becomes_the_folder_of_a_node_of_another_name() {
+async fn backup_restores_under_another_node_name() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free()]);
     let (backup, folder) = (place.path().join("monday"), place.path().join("b"));
     let node = start("a", all[0], &all, place.path()).await;
@@ -412,7 +412,7 @@ async fn a_backup_becomes_the_folder_of_a_node_of_another_name() {
 }
 
 #[tokio::test]
-async fn keys_of_a_backup_come_back_into_a_cluster_that_runs() {
+async fn keys_are_restored_from_a_backup_into_a_running_cluster() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
     let backup = place.path().join("monday");
     let (a, b) = tokio::join!(
@@ -463,7 +463,7 @@ async fn keys_of_a_backup_come_back_into_a_cluster_that_runs() {
 
 /// Each node restores the backup before it sees the other nodes' restores.
 #[tokio::test]
-async fn a_backup_that_several_nodes_bring_back_at_one_time_is_there_once() {
+async fn concurrent_restores_of_one_backup_do_not_duplicate_data() {
     const STOCK: Key<CountedRegister<u64>> = Key::new("stock");
     const VIEWS: Key<PnCounterMap<String>> = Key::new("views");
     const SONGS: Key<List<String>> = Key::new("songs");
@@ -533,7 +533,7 @@ async fn a_backup_that_several_nodes_bring_back_at_one_time_is_there_once() {
 
 /// Such a node would write everything it is missing, duplicating the data on the other nodes.
 #[tokio::test]
-async fn a_node_that_has_not_caught_up_brings_nothing_back() {
+async fn restore_is_refused_before_catch_up() {
     let node = Node::in_memory(&MemoryNetwork::new(), "a", &["a", "b"]).await;
     let (store, then) = (&node.store, SystemTime::now());
     for error in [
@@ -547,7 +547,7 @@ async fn a_node_that_has_not_caught_up_brings_nothing_back() {
 }
 
 #[tokio::test]
-async fn a_backup_becomes_the_folder_of_a_cluster_of_another_name() {
+async fn backup_restores_under_another_cluster_name() {
     let place = tempfile::tempdir().unwrap();
     let [backup, folder] = ["monday", "b"].map(|name| place.path().join(name));
     let node = Node::alone().await;
@@ -564,7 +564,7 @@ async fn a_backup_becomes_the_folder_of_a_cluster_of_another_name() {
 /// symlink.
 #[cfg(unix)]
 #[tokio::test]
-async fn data_that_was_moved_is_found_by_a_link_to_its_folder_and_by_no_other() {
+async fn only_the_whole_data_directory_may_be_a_symlink() {
     use std::os::unix::fs::symlink;
     let (place, at) = (tempfile::tempdir().unwrap(), free());
     let (folder, moved) = (place.path().join("a"), place.path().join("moved"));
@@ -619,7 +619,7 @@ async fn data_that_was_moved_is_found_by_a_link_to_its_folder_and_by_no_other() 
 }
 
 #[tokio::test]
-async fn a_new_file_system_counts_as_an_empty_folder() {
+async fn new_file_system_counts_as_an_empty_directory() {
     let place = tempfile::tempdir().unwrap();
     let (backup, data) = (place.path().join("backup"), place.path().join("data"));
     for volume in [&backup, &data] {
@@ -634,7 +634,7 @@ async fn a_new_file_system_counts_as_an_empty_folder() {
 
 /// Must also work with a single blocking thread, which file I/O and address lookups need too.
 #[test]
-fn a_runtime_that_ends_without_a_stop_leaves_everything_on_disk_and_the_folder_free() {
+fn runtime_shutdown_flushes_and_unlocks_the_data_directory() {
     let (place, at, dd) = (tempfile::tempdir().unwrap(), free(), DistributedData::new());
     for n in 1..=3 {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
@@ -657,7 +657,7 @@ fn a_runtime_that_ends_without_a_stop_leaves_everything_on_disk_and_the_folder_f
 }
 
 #[tokio::test]
-async fn a_second_folder_is_refused() {
+async fn second_data_directory_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let transport = MemoryNetwork::new().transport(id("a"));
     let cluster = cluster_over(Box::new(transport), "a", &["a"]);

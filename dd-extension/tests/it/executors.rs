@@ -31,7 +31,7 @@ async fn pair(network: &MemoryNetwork, deadline: Duration) -> [Node; 2] {
 }
 
 #[tokio::test]
-async fn everything_to_be_awaited_works_by_any_executor() {
+async fn all_futures_work_on_any_executor() {
     let network = MemoryNetwork::new();
     let [a, b] = pair(&network, Duration::from_secs(30)).await;
     let (here, there) = (a.store.clone(), b.store.clone());
@@ -54,7 +54,7 @@ async fn everything_to_be_awaited_works_by_any_executor() {
 }
 
 #[tokio::test]
-async fn a_deadline_passes_there_too_and_a_stop_is_told() {
+async fn timeouts_and_stops_wake_futures_on_any_executor() {
     let network = MemoryNetwork::new();
     let [a, b] = pair(&network, Duration::from_millis(20)).await;
     network.cut(&id("a"), &id("b"));

@@ -13,7 +13,7 @@ const HITS: Key<PnCounter> = Key::new("hits");
 const TOKENS: Keys<LwwRegister<String>> = Keys::with_prefix("token/");
 
 #[tokio::test(start_paused = true)]
-async fn what_is_past_its_deadline_is_not_shown_and_then_gone() {
+async fn expired_key_is_hidden_and_then_deleted() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(b.store.ready()).await.unwrap();
@@ -59,7 +59,7 @@ async fn what_is_past_its_deadline_is_not_shown_and_then_gone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_family_ends_when_nobody_writes_it() {
+async fn idle_keys_under_a_prefix_expire() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(b.store.ready()).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_family_ends_when_nobody_writes_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn deadlines_follow_the_clock_of_a_test() {
+async fn deadlines_follow_the_paused_test_clock() {
     let hour = Duration::from_secs(3600);
     // Make the test clock differ from the system clock before the stores start.
     tokio::time::sleep(hour).await;
@@ -127,7 +127,7 @@ async fn deadlines_follow_the_clock_of_a_test() {
 
 /// Uses the real clock.
 #[tokio::test]
-async fn a_deadline_passes() {
+async fn key_expires_at_its_deadline() {
     let node = Node::alone().await;
     node.store.update(&HITS, |hits| hits.add(3)).unwrap();
     let soon = SystemTime::now() + Duration::from_millis(200);
@@ -143,7 +143,7 @@ async fn a_deadline_passes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_writes_a_value_with_its_end_and_begins_anew_after_it() {
+async fn transaction_sets_a_deadline_and_recreates_the_expired_key() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     soon(b.store.ready()).await.unwrap();

@@ -31,7 +31,7 @@ fn names(keys: impl IntoIterator<Item = u32>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn keys_stand_as_they_did_at_a_time_and_one_node_is_reverted() {
+async fn history_restores_keys_to_a_time_and_reverts_one_node() {
     let (place, all) = (tempfile::tempdir().unwrap(), [free(), free()]);
     let mut keeps = StoreConfig::local();
     keeps.history = Some(Duration::from_secs(3600));

@@ -134,7 +134,7 @@ impl Peer {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_bad_frame_costs_the_connection_with_a_reason() {
+async fn invalid_frames_close_the_connection_with_a_reason() {
     let (script, node) = connected().await;
     let version = FRAME_VERSION;
     let cases: [(&str, Vec<u8>, &str); 6] = [
@@ -202,7 +202,7 @@ async fn random_bytes_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_real_frame_that_is_cut_off_anywhere_is_refused() {
+async fn frame_truncated_at_any_byte_is_rejected() {
     let (script, node) = connected().await;
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
@@ -224,7 +224,7 @@ async fn a_real_frame_that_is_cut_off_anywhere_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_is_no_text_is_kept_and_passed_over() {
+async fn non_utf8_key_is_stored_but_not_listed() {
     // Other programs can write non-UTF-8 keys, which this API can't express.
     let (script, node) = connected().await;
     let mut peer = Peer::new();
@@ -246,7 +246,7 @@ async fn a_key_that_is_no_text_is_kept_and_passed_over() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_takes_no_more_gets_the_rest_later() {
+async fn sending_resumes_when_a_full_peer_becomes_writable() {
     let (script, node) = connected().await;
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
@@ -285,7 +285,7 @@ async fn refusals_are_kept_up_to_a_limit() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn that_a_peer_diverged_is_remembered() {
+async fn diverged_peer_stays_in_the_status() {
     let (script, node) = connected().await;
     let agreement = || node.store.status().unwrap().agreement();
     assert_eq!(agreement(), Agreement::Behind, "nobody was met yet");

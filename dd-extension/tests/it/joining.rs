@@ -34,7 +34,7 @@ async fn start(name: &str, listen: SocketAddr, all: &[SocketAddr]) -> Node {
 }
 
 #[tokio::test]
-async fn nodes_that_start_alike_are_one_cluster_and_come_back_to_it() {
+async fn identically_configured_nodes_form_one_cluster_and_rejoin_it() {
     let all = [free_address(), free_address(), free_address()];
     let (a, b, c) = tokio::join!(
         start("a", all[0], &all),
@@ -56,7 +56,7 @@ async fn nodes_that_start_alike_are_one_cluster_and_come_back_to_it() {
 }
 
 #[tokio::test]
-async fn a_single_node_begins_its_cluster_and_another_never_begins_one_beside_it() {
+async fn single_node_bootstraps_and_a_second_does_not_bootstrap_another_cluster() {
     let (first, other) = (free_address(), free_address());
     let late = soon(Cluster::join_or_bootstrap(config("b", other, &[first])));
     let late = tokio::spawn(late);
@@ -69,7 +69,7 @@ async fn a_single_node_begins_its_cluster_and_another_never_begins_one_beside_it
 }
 
 #[tokio::test]
-async fn nodes_that_only_join_begin_nothing_together() {
+async fn joining_nodes_do_not_bootstrap_together() {
     let all = [free_address(), free_address()];
     let join = |at: usize, name| {
         let config = config(name, all[at], &all).join_timeout(Duration::from_secs(3));
@@ -83,7 +83,7 @@ async fn nodes_that_only_join_begin_nothing_together() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_said() {
+async fn join_errors_name_the_missing_setting() {
     let listen = free_address();
     let identity = Identity::dev(&cluster_id(), &id("a"), "a secret").unwrap();
     let bare = ClusterConfig::new(listen).identity(identity);

@@ -58,7 +58,7 @@ async fn pages_have_every_key_once_and_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_begins_after_a_key_that_need_not_be_there() {
+async fn page_can_start_after_a_missing_key() {
     let node = Node::alone().await;
     let store = &node.store;
     for name in ["a/1", "b/1", "b/2", "c/1"] {
@@ -75,7 +75,7 @@ async fn a_page_begins_after_a_key_that_need_not_be_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_come_and_go() {
+async fn listing_follows_writes_and_deletes() {
     let node = Node::alone().await;
     let store = &node.store;
     for name in ["b", "d", "f"] {
@@ -97,7 +97,7 @@ async fn keys_come_and_go() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_is_there_while_anything_is_under_it() {
+async fn key_exists_while_it_has_any_value() {
     let node = Node::alone().await;
     let store = &node.store;
     let cart = Key::<OrSet<String>>::new("cart");
@@ -111,7 +111,7 @@ async fn a_key_is_there_while_anything_is_under_it() {
 }
 
 #[test]
-fn families_make_keys_and_take_them_apart() {
+fn prefixes_build_and_parse_keys() {
     let key = USERS.key("ann");
     assert_eq!(key, Key::<PnCounter>::new("user/ann"));
     assert_eq!(USERS.rest_of(&key), Some("ann"));
@@ -122,7 +122,7 @@ fn families_make_keys_and_take_them_apart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn all_keys_are_more_than_a_page() {
+async fn all_keys_spans_several_pages() {
     let node = Node::alone().await;
     let store = &node.store;
     for many in [1000, 2001] {
@@ -139,7 +139,7 @@ async fn all_keys_are_more_than_a_page() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_family_is_read_as_it_was_at_one_moment_and_deleted_at_once() {
+async fn prefix_is_read_from_one_snapshot_and_deleted_in_one_call() {
     let node = Node::alone().await;
     let store = &node.store;
     for n in 0..2500 {
@@ -162,7 +162,7 @@ async fn a_family_is_read_as_it_was_at_one_moment_and_deleted_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_value_is_waited_for() {
+async fn wait_for_returns_the_matching_value() {
     let node = Node::alone().await;
     let (store, hits) = (node.store.clone(), USERS.key("ann"));
     let waiting = tokio::spawn(async move { store.wait_for(&hits, |n| n.value() >= 3).await });
@@ -180,7 +180,7 @@ async fn a_value_is_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_value_of_a_register_is_one_call() {
+async fn value_reads_a_register() {
     let node = Node::alone().await;
     let motd = Key::<LwwRegister<String>>::new("motd");
     assert_eq!(node.store.value(&motd), Ok(None));

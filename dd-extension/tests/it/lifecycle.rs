@@ -81,7 +81,7 @@ async fn start_with_another_cluster_is_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_stop_every_call_says_so() {
+async fn every_call_fails_after_stop() {
     let node = Node::alone().await;
     let Node { dd, store, .. } = &node;
     store.update(&HITS, |hits| hits.add(1)).unwrap();
@@ -138,7 +138,7 @@ async fn start_after_stop_is_a_new_incarnation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_it_stops_it_is_neither_started_nor_startable() {
+async fn stopping_store_is_not_started_and_cannot_be_started() {
     let node = Node::alone().await;
     let mut stop = pin!(node.dd.stop());
     let cx = &mut Context::from_waker(Waker::noop());
@@ -153,7 +153,7 @@ async fn while_it_stops_it_is_neither_started_nor_startable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_is_not_waited_for_stops_all_the_same() {
+async fn cancelled_stop_still_stops_the_store() {
     let node = Node::alone().await;
     {
         let stop = pin!(node.dd.stop());
@@ -179,7 +179,7 @@ async fn dropping_the_lifecycle_stops_the_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_whose_lifecycle_was_a_temporary_lives_as_long_as_its_handles() {
+async fn store_started_from_a_temporary_lives_as_long_as_its_handles() {
     let cluster = cluster("a");
     let start = async || {
         DistributedData::new()
@@ -196,7 +196,7 @@ async fn a_store_whose_lifecycle_was_a_temporary_lives_as_long_as_its_handles() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_stopped_is_no_member_for_itself() {
+async fn stopped_node_does_not_list_itself_as_a_member() {
     let node = Node::alone().await;
     let own = || node.cluster.members()[0].state;
     let mut changes = node.cluster.member_changes();
@@ -209,7 +209,7 @@ async fn a_node_that_stopped_is_no_member_for_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_peers_hold_up_ends_at_its_limit() {
+async fn stop_blocked_by_peers_times_out() {
     let (script, transport) = scripted();
     script.never_close();
     let node = Node::start(
@@ -243,7 +243,7 @@ async fn barriers_time_out_while_a_leaving_node_waits_for_its_peers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stop_that_peers_hold_up_succeeds_when_everything_is_on_disk() {
+async fn stop_blocked_by_peers_succeeds_when_everything_is_on_disk() {
     let folder = tempfile::tempdir().unwrap();
     let (script, transport) = scripted();
     script.never_close();
@@ -271,7 +271,7 @@ fn without_a_runtime_there_is_an_error_and_no_panic() {
 }
 
 #[test]
-fn when_its_runtime_ends_everybody_is_told() {
+fn runtime_shutdown_wakes_all_waiters() {
     let (dd, first) = (DistributedData::new(), runtime());
     let store = first.block_on(dd.start(&cluster("a"), StoreConfig::default()));
     let store = store.unwrap();
@@ -292,7 +292,7 @@ fn when_its_runtime_ends_everybody_is_told() {
 }
 
 #[tokio::test]
-async fn joining_says_what_is_wrong() {
+async fn join_errors_name_their_cause() {
     let (_, transport) = scripted();
     let peers = vec![(id("b"), String::new())];
     let error = Cluster::with_transport(cluster_id(), id("a"), peers, transport).unwrap_err();
@@ -313,7 +313,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 #[tokio::test]
-async fn settings_that_make_no_sense_are_errors_that_name_them() {
+async fn invalid_settings_are_named_in_the_error() {
     type Change = fn(&mut StoreConfig);
     let wrong: [(Change, &str); 4] = [
         (
@@ -360,7 +360,7 @@ async fn settings_that_make_no_sense_are_errors_that_name_them() {
 
 /// Applications start their store in a spawned task, so these futures must be `Send`.
 #[tokio::test]
-async fn whatever_waits_can_be_spawned() {
+async fn all_futures_can_be_spawned() {
     fn spawns<T>(future: impl Future<Output = T> + Send) -> impl Future<Output = T> + Send {
         future
     }

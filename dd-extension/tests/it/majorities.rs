@@ -117,7 +117,7 @@ async fn a_restarted_member_confirms_writes_while_another_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_founder_of_five_confirms_with_two_members_down() {
+async fn bootstrapping_node_of_five_confirms_with_two_members_down() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three_voters(&network).await;
     let others = [join(&network, "d", 1).await, join(&network, "e", 1).await];
@@ -128,7 +128,7 @@ async fn the_founder_of_five_confirms_with_two_members_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fixed_list_confirms_before_anybody_votes() {
+async fn static_peer_list_confirms_before_any_node_votes() {
     let network = MemoryNetwork::new();
     let a = Node::in_memory(&network, "a", &["a", "b", "c"]).await;
     let _b = Node::in_memory(&network, "b", &["a", "b", "c"]).await;

@@ -86,7 +86,7 @@ pub(crate) fn state(node: &Node, of: &str) -> Option<MemberState> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_joins_through_one_is_a_member_everywhere_and_has_everything() {
+async fn node_joining_through_one_seed_becomes_a_member_with_all_data() {
     let network = MemoryNetwork::new();
     let all = three(&network).await;
     all[2].store.update(&HITS, |hits| hits.add(5)).unwrap();
@@ -177,7 +177,7 @@ async fn after_a_long_cut(day: Duration, removed: bool) -> (Vec<String>, Option<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_cut_off_for_ten_days_loses_no_write() {
+async fn node_partitioned_for_ten_days_loses_no_write() {
     let (words, anew) = after_a_long_cut(Duration::from_secs(60), false).await;
     assert_eq!(
         (words, anew),
@@ -195,14 +195,14 @@ async fn a_node_that_was_removed_by_mistake_loses_no_write_if_it_returns_within_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_removed_node_that_returns_too_late_says_how_much_it_lost() {
+async fn removed_node_that_returns_too_late_reports_its_lost_writes() {
     let (words, anew) = after_a_long_cut(Duration::from_secs(60), true).await;
     assert_eq!(words, ["banana", "pear"]);
     assert_eq!(anew, Some((Damage::Sealed, 2)));
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_leaves_counts_no_more_and_nothing_is_kept_for_it() {
+async fn node_that_left_holds_up_neither_quorums_nor_tombstones() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     c.store.update(&HITS, |hits| hits.add(7)).unwrap();
@@ -221,7 +221,7 @@ async fn whoever_leaves_counts_no_more_and_nothing_is_kept_for_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_of_members_are_told_however_late() {
+async fn slow_subscriber_receives_member_changes() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     let mut changes = a.cluster.member_changes();
@@ -249,7 +249,7 @@ async fn changes_of_members_are_told_however_late() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_is_there_without_a_store() {
+async fn membership_runs_without_a_store() {
     let network = MemoryNetwork::new();
     let a = swim(&network, "a", 1, None);
     let b = swim(&network, "b", 1, Some("a"));
@@ -274,7 +274,7 @@ async fn a_cluster_is_there_without_a_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_down_and_lacks_something_is_waited_for_and_who_is_gone_is_not() {
+async fn agreement_considers_down_members_but_not_removed_ones() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     let agreement = || a.store.status().unwrap().agreement();
@@ -302,7 +302,7 @@ async fn who_is_down_and_lacks_something_is_waited_for_and_who_is_gone_is_not() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaving_ends_when_the_store_does() {
+async fn leave_returns_when_the_store_stops() {
     let network = MemoryNetwork::new();
     let [_a, _b, c] = three(&network).await;
     let both = async { tokio::join!(c.cluster.leave(), c.dd.stop()) };
@@ -313,7 +313,7 @@ async fn leaving_ends_when_the_store_does() {
 
 /// A node is disconnected once it has left, even if it has unsent data.
 #[tokio::test]
-async fn others_have_everything_before_a_node_has_left() {
+async fn peers_have_all_data_before_leave_returns() {
     const TEXT: Key<LwwRegister<String>> = Key::new("text");
     let long = "x".repeat(16 * 1024 * 1024);
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
@@ -354,7 +354,7 @@ fn at_address(name: &str, listen: SocketAddr) -> ClusterConfig {
 }
 
 #[tokio::test]
-async fn nodes_over_quic_are_told_one_address_and_meet_all() {
+async fn quic_nodes_discover_each_other_from_one_seed() {
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
     let address = a.local_addr().unwrap().to_string();
     // All nodes can share one seed list, even if some seeds are dead.
@@ -393,7 +393,7 @@ async fn nodes_over_quic_are_told_one_address_and_meet_all() {
 }
 
 #[tokio::test]
-async fn who_joins_never_begins_a_cluster_of_its_own() {
+async fn join_never_bootstraps_a_cluster() {
     let error = Cluster::join(quic("a")).await.unwrap_err();
     assert!(matches!(error, JoinError::NoSeeds), "{error}");
     let config = quic("a").seed("127.0.0.1:9");
@@ -435,7 +435,7 @@ async fn who_joins_never_begins_a_cluster_of_its_own() {
 }
 
 #[tokio::test]
-async fn nodes_that_look_for_a_cluster_are_none_when_they_meet() {
+async fn joining_nodes_that_meet_do_not_form_a_cluster() {
     // Pick the addresses in advance, as in a real deployment.
     let [at_a, at_b] = [(); 2].map(|()| dd_testkit::free_address().unwrap());
     let limit = Duration::from_secs(2);
@@ -467,7 +467,7 @@ async fn nodes_that_look_for_a_cluster_are_none_when_they_meet() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_started_again_counts_those_who_were_members() {
+async fn restarted_store_counts_the_previous_members() {
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
     let seed = a.local_addr().unwrap().to_string();
     let b = Cluster::join(quic("b").seed(seed)).await.unwrap();
@@ -497,7 +497,7 @@ async fn a_store_that_is_started_again_counts_those_who_were_members() {
 }
 
 #[tokio::test]
-async fn a_second_cluster_is_not_begun_where_one_answers() {
+async fn bootstrap_fails_if_a_cluster_is_running() {
     let a = Cluster::bootstrap(quic("a")).await.unwrap();
     let seed = a.local_addr().unwrap().to_string();
     let error = Cluster::bootstrap(quic("b").seed(&seed)).await.unwrap_err();
@@ -514,7 +514,7 @@ async fn a_second_cluster_is_not_begun_where_one_answers() {
 }
 
 #[tokio::test]
-async fn others_are_told_an_address_that_they_can_dial() {
+async fn advertised_address_is_dialable() {
     let identity = Identity::dev(&cluster_id(), &id("a"), "a secret").unwrap();
     let everywhere =
         ClusterConfig::new(([0, 0, 0, 0], 0).into()).identity(identity.allow_dev_beyond_loopback());

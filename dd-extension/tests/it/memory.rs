@@ -32,7 +32,7 @@ fn insert(node: &Node, key: &Key<OrSet<String>>) -> Result<(), StoreError> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_a_node_has_no_memory_left_all_refuse_updates_and_take_the_rest() {
+async fn all_nodes_reject_only_growing_writes_while_one_is_out_of_memory() {
     static USED: AtomicU64 = AtomicU64::new(1000);
     let [a, b] = pair(|| USED.load(Relaxed) * GIB).await;
     insert(&a, &CART).unwrap();
@@ -79,7 +79,7 @@ async fn while_a_node_has_no_memory_left_all_refuse_updates_and_take_the_rest() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_gone_holds_up_nobody() {
+async fn departed_node_that_was_out_of_memory_blocks_no_writes() {
     static USED: AtomicU64 = AtomicU64::new(1001);
     let [a, b] = pair(|| USED.load(Relaxed) * GIB).await;
     until(|| insert(&b, &CART).is_err()).await;

@@ -72,10 +72,10 @@ pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
         .expect("nothing happened within the limit")
 }
 
-/// Polls until `is_so` returns true. Meant for the paused clock, which each poll advances.
-pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
+/// Polls until `condition` returns true. Meant for the paused clock, which each poll advances.
+pub(crate) async fn until(mut condition: impl FnMut() -> bool) {
     soon(async {
-        while !is_so() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     })
@@ -83,9 +83,9 @@ pub(crate) async fn until(mut is_so: impl FnMut() -> bool) {
 }
 
 /// Like `until`, but yields instead of sleeping. Meant for real sockets.
-pub(crate) async fn until_real(mut is_so: impl FnMut() -> bool) {
+pub(crate) async fn until_real(mut condition: impl FnMut() -> bool) {
     soon(async {
-        while !is_so() {
+        while !condition() {
             tokio::task::yield_now().await;
         }
     })

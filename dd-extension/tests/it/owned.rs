@@ -24,7 +24,7 @@ fn enter(node: &Node, who: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_owned_goes_when_it_fails_and_nothing_else_does() {
+async fn node_failure_deletes_only_its_owned_keys() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     for (node, who) in [(&a, "ann"), (&b, "bob"), (&c, "cid")] {
@@ -83,7 +83,7 @@ async fn what_a_node_owned_goes_when_it_fails_and_nothing_else_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_process_owned_goes_at_once_when_it_stops() {
+async fn stop_deletes_owned_keys_immediately() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     enter(&b, "bob");
@@ -100,7 +100,7 @@ async fn what_a_process_owned_goes_at_once_when_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_room_is_read_watched_and_cleared_on_all_nodes() {
+async fn owned_keys_with_one_suffix_are_read_watched_and_deleted_across_nodes() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     let enter = |node: &Node, room: &str, who: &str| {
@@ -150,7 +150,7 @@ async fn a_room_is_read_watched_and_cleared_on_all_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_owned_goes_when_it_leaves() {
+async fn leave_deletes_owned_keys() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     enter(&c, "cid");
@@ -161,7 +161,7 @@ async fn what_a_node_owned_goes_when_it_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_was_only_cut_off_has_its_keys_again() {
+async fn owned_keys_return_after_a_partition_heals() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     for (node, who) in [(&a, "ann"), (&b, "bob"), (&c, "cid")] {
@@ -190,7 +190,7 @@ async fn a_node_that_was_only_cut_off_has_its_keys_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_begins_without_what_a_former_one_of_its_node_owned() {
+async fn restarted_node_starts_without_its_previous_owned_keys() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     enter(&c, "cid");
@@ -222,7 +222,7 @@ async fn only_the_owner_writes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn families_have_limits_and_the_stores_own_keys_are_nobodys() {
+async fn owned_prefixes_are_limited_and_internal_keys_cannot_be_owned() {
     let node = Node::alone().await;
     let empty: OwnedKeys<PnCounter> = Keys::owned("");
     let refused = node.store.own(&empty, "x").unwrap_err();

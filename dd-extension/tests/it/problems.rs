@@ -82,7 +82,7 @@ async fn a_member_that_fails_is_a_problem_until_it_is_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_to_be_removed_while_the_network_may_be_cut() {
+async fn removal_is_not_advised_during_a_likely_partition() {
     let (eu, us) = (Some("eu"), Some("us"));
     // A region becomes unreachable, one member at a time.
     let region = beside(&[
@@ -132,7 +132,7 @@ async fn nobody_is_to_be_removed_while_the_network_may_be_cut() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_down_is_not_called_refused() {
+async fn down_node_is_not_reported_as_refused() {
     let mut status = beside(&[("b", Down, None), ("c", Up, None)]).await;
     let silent = "nobody answered: is its process running?";
     refuse(&mut status, "b at b:7400", silent, MINUTE);
@@ -146,7 +146,7 @@ async fn a_node_that_is_down_is_not_called_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_the_reason_while_its_member_is_away_and_over_when_it_is_connected() {
+async fn refusal_is_reported_until_its_member_connects() {
     let reason = "its certificate is of another authority";
     let refused = async |state| {
         let mut status = beside(&[("b", state, None), ("c", Up, None)]).await;
@@ -175,7 +175,7 @@ async fn a_refusal_is_the_reason_while_its_member_is_away_and_over_when_it_is_co
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_wrong_clock_is_named_if_there_are_three() {
+async fn wrong_clock_is_identified_among_three_nodes() {
     let with = async |skews: &[(&str, Option<i64>)]| {
         let others: Vec<_> = skews.iter().map(|(name, _)| (*name, Up, None)).collect();
         let mut status = beside(&others).await;
@@ -197,7 +197,7 @@ async fn the_wrong_clock_is_named_if_there_are_three() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_node_runs_out_of_is_named() {
+async fn exhausted_resources_are_reported() {
     let mut status = beside(&[("b", Up, None)]).await;
     (status.memory_in_use, status.memory_limit) = (Some(810), Some(1000));
     assert_eq!(kinds(&status), [ProblemKind::MemoryLow]);
@@ -217,7 +217,7 @@ async fn what_a_node_runs_out_of_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_one_more_failure_stops_says_so() {
+async fn cluster_one_failure_from_losing_its_majority_is_reported() {
     let mut two = beside(&[("b", Up, None)]).await;
     assert_eq!(kinds(&two), []);
     two.expected_nodes = Some(2);
@@ -258,7 +258,7 @@ async fn a_cluster_that_one_more_failure_stops_says_so() {
 
 /// After a stall, messages from peers are processed late, which looks like clock skew.
 #[tokio::test(start_paused = true)]
-async fn a_process_that_stood_still_is_not_called_a_wrong_clock() {
+async fn stall_is_not_reported_as_clock_skew() {
     let mut status = beside(&[("b", Up, None), ("c", Up, None)]).await;
     for peer in &mut status.replica.peers {
         peer.skew = Some(-14_000);
@@ -278,7 +278,7 @@ async fn a_process_that_stood_still_is_not_called_a_wrong_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_process_notices_that_it_stood_still() {
+async fn process_detects_its_own_stall() {
     let nodes = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     until(|| agree(&[&nodes[0], &nodes[1]]) && nodes[0].store.is_ready()).await;
     let standstill = || nodes[0].store.status().unwrap().standstill;
@@ -294,7 +294,7 @@ async fn a_process_notices_that_it_stood_still() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_needs_room_for_another_copy() {
+async fn disk_is_low_without_space_for_another_copy() {
     let mut status = beside(&[("b", Up, None)]).await;
     let mut disk = DiskStatus::default();
     (disk.bytes, disk.free) = (1_000_000_000, Some(1_100_000_000));

@@ -96,7 +96,7 @@ async fn three_development_nodes_agree() {
 }
 
 #[tokio::test]
-async fn s30_a_certificate_of_another_authority_is_refused() {
+async fn certificate_from_another_authority_is_refused() {
     let (ours, theirs) = (Authority::new(&cluster_id()), Authority::new(&cluster_id()));
     let a = join(issued(&ours.unwrap(), "a"), &[]).await;
     let b = join(issued(&theirs.unwrap(), "b"), &[("a", &a)]).await;
@@ -111,7 +111,7 @@ async fn s30_a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn what_was_refused_before_the_store_started_is_told_all_the_same() {
+async fn refusals_before_the_store_started_are_reported() {
     let (ours, theirs) = (Authority::new(&cluster_id()), Authority::new(&cluster_id()));
     let a = join(issued(&ours.unwrap(), "a"), &[]).await;
     // b tries its seed before bootstrapping its own cluster, and is refused.
@@ -135,7 +135,7 @@ async fn another_secret_is_refused() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_name_than_the_one_dialled_is_refused() {
+async fn peer_with_an_unexpected_name_is_refused() {
     let authority = Authority::new(&cluster_id()).unwrap();
     let a = join(issued(&authority, "a"), &[]).await;
     // The peer list is wrong: the address given for c belongs to a.
@@ -152,7 +152,7 @@ async fn a_node_of_another_name_than_the_one_dialled_is_refused() {
 }
 
 #[tokio::test]
-async fn a_refused_stranger_keeps_nobody_else_out() {
+async fn refused_stranger_does_not_block_other_peers() {
     let authority = Authority::new(&cluster_id()).unwrap();
     let a = join(issued(&authority, "a"), &[]).await;
     let stranger = issued(&Authority::new(&cluster_id()).unwrap(), "x");
@@ -220,7 +220,7 @@ impl tracing::Subscriber for Warnings {
 }
 
 #[tokio::test]
-async fn the_end_of_a_certificate_is_seen_and_said() {
+async fn certificate_expiry_is_reported_and_logged() {
     let warnings = Warnings::default();
     let _here = tracing::subscriber::set_default(warnings.clone());
     let said = || warnings.0.lock().unwrap().clone();
@@ -251,7 +251,7 @@ async fn the_end_of_a_certificate_is_seen_and_said() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_said() {
+async fn address_in_use_is_an_error() {
     let a = join(dev("a"), &[]).await;
     let taken = a.cluster.local_addr().unwrap();
     let config = ClusterConfig::new(taken).identity(dev("b"));
@@ -290,7 +290,7 @@ async fn a_development_identity_stays_on_this_machine_unless_allowed() {
 }
 
 #[tokio::test]
-async fn a_wrong_configuration_is_said() {
+async fn invalid_configuration_is_an_error() {
     let listen = ([127, 0, 0, 1], 0).into();
     let error = Cluster::bootstrap(ClusterConfig::new(listen))
         .await

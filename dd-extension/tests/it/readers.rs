@@ -35,7 +35,7 @@ fn source(reader: &Node) -> Option<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_has_everything_and_writes_nothing() {
+async fn read_replica_has_all_data_and_rejects_writes() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     a.store.update(&HITS, |hits| hits.add(5)).unwrap();
@@ -70,7 +70,7 @@ async fn a_reader_has_everything_and_writes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_reader_whose_source_is_gone_finds_another() {
+async fn read_replica_fails_over_to_another_source() {
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
     let r = reader(&network, "r", "b").await;
@@ -92,7 +92,7 @@ async fn a_reader_whose_source_is_gone_finds_another() {
 
 /// Members never pull data from a read replica, so its copy does not count as a handover.
 #[tokio::test(start_paused = true)]
-async fn whoever_leaves_waits_for_members_whatever_a_reader_has() {
+async fn leave_waits_for_members_even_if_a_read_replica_has_the_data() {
     const BUSY: Duration = Duration::from_secs(3);
     let network = MemoryNetwork::new();
     let [a, b, c] = three(&network).await;
@@ -118,7 +118,7 @@ async fn whoever_leaves_waits_for_members_whatever_a_reader_has() {
 }
 
 #[tokio::test]
-async fn readers_run_over_quic_and_keep_a_folder_of_their_own() {
+async fn read_replicas_run_over_quic_with_their_own_data_directory() {
     let config = |name: &str| {
         let identity = Identity::dev(&cluster_id(), &id(name), "a secret").unwrap();
         ClusterConfig::new(([127, 0, 0, 1], 0).into()).identity(identity)

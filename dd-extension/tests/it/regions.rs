@@ -53,7 +53,7 @@ fn agreement(node: &Node) -> Agreement {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_of_another_region_are_not_called_behind_while_they_follow() {
+async fn remote_region_that_keeps_up_is_not_reported_as_behind() {
     let network = MemoryNetwork::new();
     let all = two_regions(&network).await;
     let status = all[0].store.status().unwrap();
@@ -63,14 +63,14 @@ async fn members_of_another_region_are_not_called_behind_while_they_follow() {
     let is_gateway = |node: &Node| node.store.status().unwrap().regions[0].source.is_some();
     until(|| is_gateway(&all[0]) != is_gateway(&all[1])).await;
 
-    let mut most = 0;
+    let mut max = 0;
     for _ in 0..200 {
         all[0].store.update(&HITS, |hits| hits.add(1)).unwrap();
         sleep(Duration::from_millis(100)).await;
         let status = all[0].store.status().unwrap();
         for peer in &status.replica.peers {
             let is_far = region(peer.node.as_str()) == "west";
-            most = most.max(if is_far { peer.unconfirmed } else { 0 });
+            max = max.max(if is_far { peer.unconfirmed } else { 0 });
             let lacking = status.lacking(peer);
             assert!(
                 lacking == Some(0) || is_far && lacking.is_none(),
@@ -82,13 +82,13 @@ async fn members_of_another_region_are_not_called_behind_while_they_follow() {
         let members = data["members"].as_array().unwrap();
         assert!(members.iter().all(|member| member["behind"] == 0));
     }
-    assert!(most > 10, "they are compared seldom: {most}");
+    assert!(max > 10, "they are compared seldom: {max}");
     let [a, b, x, y] = &all;
     assert!(agree(&[a, b, x, y]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_region_that_is_cut_off_has_a_lag_and_what_it_lacks() {
+async fn partitioned_region_reports_lag_and_missing_events() {
     let network = MemoryNetwork::new();
     let all = two_regions(&network).await;
     let pairs = [("a", "x"), ("a", "y"), ("b", "x"), ("b", "y")];

@@ -91,7 +91,7 @@ async fn scene(network: &MemoryNetwork, all: &[&str]) -> Vec<Node> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_nobody_agrees_with_is_made_anew() {
+async fn replica_that_differs_from_all_peers_is_reset() {
     let network = MemoryNetwork::new();
     let nodes = scene(&network, &["a", "b", "c"]).await;
     let (a, b, c) = (&nodes[0], &nodes[1], &nodes[2]);
@@ -136,7 +136,7 @@ async fn a_replica_that_nobody_agrees_with_is_made_anew() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_two_that_disagree_nobody_knows_who_is_right() {
+async fn neither_of_two_diverged_replicas_is_reset() {
     let network = MemoryNetwork::new();
     let nodes = scene(&network, &["a", "b"]).await;
     let (a, b) = (&nodes[0], &nodes[1]);

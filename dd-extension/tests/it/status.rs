@@ -16,7 +16,7 @@ fn names(value: &Value) -> BTreeSet<&str> {
 
 /// External tools depend on these field names.
 #[tokio::test(start_paused = true)]
-async fn a_status_is_serialized_under_names_that_stay() {
+async fn status_json_field_names_are_stable() {
     let network = MemoryNetwork::new();
     let nodes = mesh(&network, ["a", "b"]).await;
     let hits = Key::<PnCounter>::new("hits");
@@ -97,7 +97,7 @@ async fn each_node_shows_the_profiles_of_the_others() {
 
 /// Keys without a common prefix, and prefixes over the limit, are not listed.
 #[tokio::test(start_paused = true)]
-async fn keys_are_counted_by_their_beginnings() {
+async fn keys_are_counted_by_prefix() {
     let nodes = mesh(&MemoryNetwork::new(), ["a", "b"]).await;
     let store = &nodes[0].store;
     let write = |name: String| {

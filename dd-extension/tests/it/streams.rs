@@ -49,7 +49,7 @@ async fn turns_of_others(work: impl Future<Output = ()>) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_with_much_to_tell_lets_others_have_their_turn() {
+async fn busy_subscription_yields_to_other_tasks() {
     const MANY: usize = 10_000;
     let node = Node::alone().await;
     for n in 0..MANY {
@@ -88,7 +88,7 @@ async fn a_subscription_with_much_to_tell_lets_others_have_their_turn() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_subscription_is_closed_while_the_store_goes_on() {
+async fn closing_a_subscription_leaves_the_store_running() {
     let node = Node::alone().await;
     let mut closed = node.store.subscribe(&HITS).unwrap();
     let mut open = node.store.subscribe(&HITS).unwrap();
@@ -113,7 +113,7 @@ async fn one_subscription_is_closed_while_the_store_goes_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn maps_tell_whose_value_changed_with_before_and_after() {
+async fn map_changes_report_each_field_before_and_after() {
     let views: Key<PnCounterMap<String>> = Key::new("views");
     let flags: Key<LwwMap<String, u8>> = Key::new("flags");
     let store = &Node::alone().await.store;

@@ -30,7 +30,7 @@ fn difference(change: &Change<OrSet<String>>) -> (String, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_tells_its_value_then_each_change() {
+async fn key_subscription_yields_the_value_then_each_change() {
     let node = Node::alone().await;
     let store = &node.store;
     insert(store, &CART, &["apple", "pear"]);
@@ -61,7 +61,7 @@ async fn a_key_tells_its_value_then_each_change() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_first_thing_told_may_be_that_nothing_is_there() {
+async fn initial_value_of_a_missing_key_is_empty() {
     let node = Node::alone().await;
     let store = &node.store;
     let mut hits = store.subscribe(&HITS).unwrap();
@@ -73,7 +73,7 @@ async fn the_first_thing_told_may_be_that_nothing_is_there() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_family_tells_its_values_in_order_then_changes() {
+async fn prefix_subscription_yields_values_in_order_then_changes() {
     let node = Node::alone().await;
     let store = &node.store;
     for name in ["zoe", "ann", "bob"] {
@@ -107,7 +107,7 @@ async fn a_family_tells_its_values_in_order_then_changes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_large_family_is_told_whole() {
+async fn large_prefix_is_delivered_completely() {
     // Use more than one page of keys, and write to them during the initial delivery.
     let node = Node::alone().await;
     let store = &node.store;
@@ -138,7 +138,7 @@ async fn a_large_family_is_told_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_collections_tell_what_was_added_and_removed() {
+async fn other_collections_report_additions_and_removals() {
     let node = Node::alone().await;
     let store = &node.store;
     let (seen, map) = (
@@ -179,7 +179,7 @@ async fn other_collections_tell_what_was_added_and_removed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_subscriber_is_told_how_many_it_missed_and_gets_the_newest() {
+async fn slow_subscriber_gets_the_newest_value_and_a_missed_count() {
     let node = Node::alone().await;
     let store = &node.store;
     let mut hits = store.subscribe(&HITS).unwrap();
@@ -205,7 +205,7 @@ async fn a_slow_subscriber_is_told_how_many_it_missed_and_gets_the_newest() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscriber_that_waits_for_more_keys_than_are_kept_is_told_all() {
+async fn pending_key_overflow_delivers_all_keys() {
     let node = Node::alone().await;
     let store = &node.store;
     let numbers = Keys::<PnCounter>::with_prefix("n/");
@@ -265,7 +265,7 @@ async fn a_stop_ends_subscriptions() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_subscription_is_forgotten() {
+async fn dropped_subscription_is_unregistered() {
     let node = Node::alone().await;
     let store = &node.store;
     let count = || store.status().unwrap().subscriptions;
@@ -283,7 +283,7 @@ async fn a_dropped_subscription_is_forgotten() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_is_given_up_loses_nothing() {
+async fn next_is_cancel_safe() {
     let node = Node::alone().await;
     let store = &node.store;
     let mut hits = store.subscribe(&HITS).unwrap();
@@ -338,7 +338,7 @@ async fn two_types_under_one_key_are_kept_apart_and_reported() {
 
 /// Resolved type conflicts free their slots in the report for new ones.
 #[tokio::test(start_paused = true)]
-async fn of_many_keys_that_had_two_types_the_last_is_reported_still() {
+async fn type_conflict_is_reported_after_many_resolved_ones() {
     let node = Node::alone().await;
     let store = &node.store;
     let end = Key::<PnCounter>::new("end");
@@ -362,7 +362,7 @@ async fn of_many_keys_that_had_two_types_the_last_is_reported_still() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_subscription_that_is_dropped_is_counted_no_more() {
+async fn dropped_subscription_is_not_counted_in_the_status() {
     let node = Node::alone().await;
     let subscriptions = || node.store.status().unwrap().subscriptions;
     // These keys never change, so only the drop can remove the subscriptions.

@@ -52,7 +52,7 @@ async fn a_transaction_moves_an_element() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_gives_up_fails_or_panics_writes_nothing() {
+async fn aborted_failed_or_panicking_transaction_writes_nothing() {
     let node = Node::alone().await;
     let store = &node.store;
     store.update(&FROM, |set| set.insert("x")).unwrap();
@@ -116,7 +116,7 @@ async fn what_gives_up_fails_or_panics_writes_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subscribers_on_another_node_see_all_of_it() {
+async fn remote_subscribers_see_a_transaction_atomically() {
     let network = MemoryNetwork::new();
     let [a, b] = mesh(&network, ["a", "b"]).await;
     let mut to = b.store.subscribe(&TO).unwrap();
@@ -135,7 +135,7 @@ async fn subscribers_on_another_node_see_all_of_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_catches_up_through_a_third_node_sees_no_part() {
+async fn transaction_stays_atomic_when_relayed_by_a_third_node() {
     let network = MemoryNetwork::new();
     let [a, b, c] = mesh(&network, ["a", "b", "c"]).await;
     until(|| is_up(&c.store, "a") && is_up(&c.store, "b")).await;

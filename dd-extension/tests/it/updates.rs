@@ -137,7 +137,7 @@ async fn maps_in_maps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_not_there_is_empty_and_a_snapshot_stays() {
+async fn missing_key_reads_as_empty_and_snapshots_are_immutable() {
     let node = Node::alone().await;
     let store = &node.store;
     assert!(!store.get(&CART).unwrap().exists());
@@ -159,7 +159,7 @@ async fn what_is_not_there_is_empty_and_a_snapshot_stays() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_key_that_can_not_be_used_is_refused_by_every_call() {
+async fn invalid_key_is_rejected_by_every_call() {
     let node = Node::alone().await;
     let store = &node.store;
     let before = state(store);
@@ -203,7 +203,7 @@ async fn keys_have_1_to_1024_bytes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn values_beyond_a_limit_are_refused_whole() {
+async fn oversized_value_rejects_the_whole_update() {
     let mut config = StoreConfig::default();
     config.limits.payload = 100;
     // One level for the key, one for the shape, and two for the value.
@@ -250,7 +250,7 @@ async fn values_beyond_a_limit_are_refused_whole() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn limits_that_differ_keep_no_value_out() {
+async fn values_replicate_between_nodes_with_different_limits() {
     let network = MemoryNetwork::new();
     let node = async |name: &str, payload: usize, element: usize| {
         let mut config = StoreConfig::default();

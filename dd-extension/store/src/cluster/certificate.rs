@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_said_when_it_is_near_and_when_it_is_there() {
+    fn logs_before_and_at_expiry() {
         let begin = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000);
         let at = |seconds| begin + Duration::from_secs(seconds);
         let mut one = Validity::new("a".parse().unwrap(), at(60), at(90));

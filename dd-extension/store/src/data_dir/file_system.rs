@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_each_new_folder_is_synced() {
+    fn each_new_directory_entry_is_fsynced() {
         let place = tempfile::tempdir().unwrap();
         let mut synced = Vec::new();
         let mut make = |path: &str| {
@@ -220,7 +220,7 @@ mod tests {
     /// Uses `/proc`, where fsync fails with `EINVAL`.
     #[cfg(target_os = "linux")]
     #[test]
-    fn a_folder_that_cannot_be_synced_is_passed_over() {
+    fn directory_without_fsync_support_is_skipped() {
         let folder = Path::new("/proc");
         File::open(folder).unwrap().sync_all().unwrap_err();
         sync_dir(folder).unwrap();
@@ -229,7 +229,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn what_root_makes_belongs_to_the_owner_of_its_folder() {
+    fn files_created_by_root_belong_to_the_directory_owner() {
         use std::os::unix::fs::{MetadataExt, chown};
         let place = tempfile::tempdir().unwrap();
         // Only root can change the owner. For other users there is no ownership to transfer.
@@ -249,7 +249,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn an_error_names_what_stands_in_the_way() {
+    fn error_names_the_offending_path() {
         use std::os::unix::fs::{MetadataExt, symlink};
         let place = tempfile::tempdir().unwrap();
         let link = place.path().join("data");

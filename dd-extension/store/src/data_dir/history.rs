@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn each_time_has_the_file_that_counted_and_its_length() {
+    fn each_time_maps_to_the_active_file_and_its_length() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn files_go_once_a_later_one_is_old_enough() {
+    fn files_are_pruned_once_a_later_one_is_old_enough() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -583,7 +583,7 @@ mod tests {
 
     /// Simulates two boots at which the clock had not been set yet.
     #[test]
-    fn a_clock_that_was_wrong_changes_neither_the_order_nor_what_is_kept() {
+    fn wrong_clock_affects_neither_order_nor_retention() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -618,7 +618,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_that_others_replaced_before_a_commit_are_told_behind_it() {
+    fn writes_overwritten_before_a_commit_are_recorded_with_it() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -664,7 +664,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_that_was_deleted_begins_anew() {
+    fn deleted_history_is_restarted() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -679,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_a_crash_cut_off_counts_for_nothing() {
+    fn line_truncated_by_a_crash_is_ignored() {
         let place = tempfile::tempdir().unwrap();
         let read = |text: &str| {
             fs::write(place.path().join("1.times"), text).unwrap();

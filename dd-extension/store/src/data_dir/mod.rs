@@ -519,7 +519,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_read_back_and_one_process_has_the_folder() {
+    fn members_round_trip_and_the_directory_is_locked() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("data");
         let folder = DataDir::open(&path).unwrap();
@@ -551,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_appended_to_cut_and_renamed() {
+    fn files_are_appended_truncated_and_renamed() {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
@@ -586,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_cannot_be_locked_is_not_used() {
+    fn directory_that_cannot_be_locked_is_refused() {
         let error = TryLockError::Error(ErrorKind::Unsupported.into());
         let error = check_lock(Path::new("/data"), Err(error)).unwrap_err();
         assert!(matches!(error, FolderError::NoLocks { .. }), "{error}");

@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_has_a_text_that_leads_back() {
+    fn key_text_round_trips() {
         for (key, text) in [
             (&b"cart/ann"[..], "cart/ann"),
             ("caf\u{e9}\n".as_bytes(), "caf\u{e9}\n"),

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_waits_outside_of_tokio() {
+    fn backpressure_is_skipped_outside_tokio() {
         let (backpressure, driver) = (WriteBackpressure::default(), Notify::new());
         backpressure.add(MAX_BACKLOG);
         let mut context = Context::from_waker(Waker::noop());
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_wait_for_a_turn_of_the_driver_and_not_for_long() {
+    async fn clients_wait_for_a_driver_tick_or_time_out() {
         let (backpressure, driver, began) =
             (WriteBackpressure::default(), Notify::new(), Instant::now());
         backpressure.add(MAX_BACKLOG - 1);

@@ -243,7 +243,7 @@ mod tests {
 
     /// Otherwise a failing disk would be retried in a tight loop.
     #[test]
-    fn a_commit_that_was_not_possible_is_tried_again_at_once_only_for_those_who_wait() {
+    fn deferred_commit_is_retried_immediately_only_if_awaited() {
         for is_awaited in [false, true] {
             let disk = Disk::new(Path::new(""), Arc::default());
             disk.requests.lock().now = is_awaited;

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_restart_is_no_warning_and_only_the_last_events_are_kept() {
+    fn restart_logs_no_warning_and_old_events_are_dropped() {
         let (local, b): (NodeId, NodeId) = ("a".parse().unwrap(), "b".parse().unwrap());
         let at = |seconds| Time::from_start(Duration::from_secs(seconds));
         let in_state = |state| [Member::new(b.clone(), "b:1".to_owned(), 1, state)];

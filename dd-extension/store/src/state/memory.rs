@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_level_is_logged_once_until_there_was_enough_memory() {
+    fn each_level_is_logged_once_until_usage_recovers() {
         let mut state = State::default();
         let mut note = |in_use| {
             let to_log = state.record(in_use, 1000);

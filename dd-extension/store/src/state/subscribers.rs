@@ -270,7 +270,7 @@ mod tests {
     use crate::key::OwnedKeys;
 
     #[test]
-    fn a_change_is_told_to_all_prefixes_of_its_key_and_no_others() {
+    fn change_notifies_exactly_the_matching_prefixes() {
         let subscribers = Subscribers::default();
         let prefixes = ["", "a", "ab", "ab/c", "ab/d", "abc", "ab/cc", "b"];
         let watchers = prefixes.map(|prefix| subscribers.add_to_prefix(Name::from(prefix)));
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_an_owned_key_is_told_to_those_who_watch_its_room() {
+    fn owned_key_change_notifies_subscribers_of_its_suffix() {
         let subscribers = Subscribers::default();
         let owned: OwnedKeys<OrSet<String>> = Keys::owned("present/");
         let rooms = ["lobby", "bar", "bar/back"].map(|room| owned.of_all(room));
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_subscriptions_that_ended() {
+    fn ended_subscriptions_leave_no_entries() {
         let subscribers = Subscribers::default();
         let name = || Name::new(b"key");
         let [one, other] = [

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_change_that_people_care_for_is_told() {
+    fn only_significant_changes_are_published() {
         let published = NodeProfile {
             version: "0.1.0".to_owned(),
             memory: Some(100_000_000),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_version_of_another_program_is_cut() {
+    fn long_version_string_is_truncated() {
         let long = Stored::V1 {
             version: "é".repeat(1000),
             memory: None,

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_that_nobody_can_dial_are_refused() {
+    fn undialable_addresses_are_rejected() {
         for good in ["10.0.0.7:7400", "node-1:7400", "[::1]:7400"] {
             assert_eq!(check(good), Ok(()));
         }

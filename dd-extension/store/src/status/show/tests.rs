@@ -56,7 +56,7 @@ fn shown<T: Crdt>(update: impl FnOnce(&mut T::Edit<'_>)) -> Value {
 }
 
 #[test]
-fn every_type_is_shown_as_what_it_holds() {
+fn every_type_is_rendered() {
     assert_eq!(shown::<PnCounter>(|c| c.add(-3)), json!(-3));
     assert_eq!(
         shown::<GCounter>(|c| c.add(u64::MAX)),
@@ -154,7 +154,7 @@ fn every_type_is_shown_as_what_it_holds() {
 }
 
 #[test]
-fn what_is_not_known_is_counted() {
+fn unknown_types_are_shown_as_counts() {
     let value = tree::<OrSet<u64>>(|s| {
         for e in [1, 2] {
             s.insert(&e);
@@ -196,7 +196,7 @@ fn what_is_not_known_is_counted() {
 }
 
 #[test]
-fn no_more_is_shown_than_was_asked_for() {
+fn output_respects_the_limit() {
     let few = Limit { items: 3, text: 8 };
     let set = shown_within::<OrSet<u64>>(few, |s| {
         for n in 0..10 {
@@ -237,7 +237,7 @@ fn sizes_are_measured_up_to_a_limit() {
 }
 
 #[test]
-fn only_what_is_surely_readable_is_a_text() {
+fn only_unambiguous_strings_are_shown_as_text() {
     assert_eq!(as_text(b"\x05hello"), Some("hello"));
     let long = "x".repeat(300);
     let bytes = [&[0xac, 0x02][..], long.as_bytes()].concat();
@@ -255,7 +255,7 @@ fn only_what_is_surely_readable_is_a_text() {
 }
 
 #[test]
-fn bytes_are_texts_for_people_where_they_read_as_one() {
+fn readable_bytes_are_shown_as_text_for_people() {
     let tree = tree::<OrSet<Vec<u8>>>(|set| {
         set.insert(&b"red".to_vec());
         set.insert(&vec![0, 1]);
@@ -271,7 +271,7 @@ fn bytes_are_texts_for_people_where_they_read_as_one() {
 
 #[cfg(feature = "redis-types")]
 #[test]
-fn values_of_clients_of_redis_are_as_these_read_them() {
+fn redis_values_are_shown_as_clients_read_them() {
     use dd_redis_types::{RedisHash, RedisSortedSet};
     const ONE: i128 = 1_000_000_000;
     let hash = tree::<RedisHash>(|hash| {
