@@ -48,14 +48,14 @@ pub use dd_status_page as status_page;
 pub use dd_store::metrics;
 #[doc(inline)]
 pub use dd_store::{
-    ACCEPTED, BarrierError, Budgets, CHUNK, Change, Closer, Cluster, ClusterId, ConfigError,
-    Consistency, CountBudgetError, CountError, DistributedData, JoinError, Key, Keys, MAX_BARRIERS,
-    MAX_DEADLINE, MAX_DUE, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES, MAX_INTERVAL,
-    MAX_KEY, MIN_IDLE, MIN_INTERVAL, MaxMemory, Member, MemberChange, MemberChanges, MemberState,
-    NameError, NodeId, NotStarted, OpenBudgets, OwnedKeys, Region, RemoveError, Snapshot,
-    SpendError, StartError, StopError, Store, StoreConfig, StoreError, Subscription,
-    SubscriptionAll, Timing, Token, TooManyBarriers, Transaction, TryUpdateError, UpdateAt,
-    UpdateError, by_bytes, types,
+    BarrierError, Budgets, CHUNK_SIZE, Change, Closer, Cluster, ClusterId, ConfigError,
+    Consistency, CountBudgetError, CountError, DEFAULT_ACCEPTED_LIMITS, DistributedData, JoinError,
+    Key, Keys, MAX_BARRIERS, MAX_DEADLINE, MAX_FAMILIES, MAX_FAMILY, MAX_IDLE, MAX_IDLE_FAMILIES,
+    MAX_INTERVAL, MAX_KEY, MAX_PENDING_KEYS, MIN_IDLE, MIN_INTERVAL, MaxMemory, Member,
+    MemberChange, MemberChanges, MemberState, NameError, NodeId, NotStarted, OpenBudgets,
+    OwnedKeys, Region, RemoveError, Snapshot, SpendError, StartError, StopError, Store,
+    StoreConfig, StoreError, Subscription, SubscriptionAll, Timing, Token, TooManyBarriers,
+    Transaction, TryUpdateError, UpdateAt, UpdateError, by_bytes, types,
 };
 #[cfg(feature = "quic")]
 #[doc(inline)]
@@ -77,10 +77,12 @@ pub mod certificates {
 
 /// The data directory: durability, backups and restoring earlier states.
 pub mod disk {
+    #[doc(hidden)]
+    pub use dd_store::Former;
     #[doc(inline)]
     pub use dd_store::{
-        DataReport, DecodeError, DiskStatus, Durability, FileDamage, FolderError, Former,
-        MergeAsideError, MergedAside, OpenError, PersistError, RestoreError, RestoreKeysError,
+        DataReport, DecodeError, DiskStatus, Durability, FileDamage, FolderError, MergeAsideError,
+        MergedAside, OpenError, PersistError, RestoreError, RestoreKeysError, RestoreSource,
         Reverted, VerifyError, restore, restore_for_cluster, verify,
     };
 }
@@ -111,6 +113,9 @@ pub mod transport {
 #[cfg(feature = "quic")]
 #[doc(hidden)]
 pub use certificates::*;
+#[doc(hidden)]
+#[expect(deprecated, reason = "the aliases stay at their released paths")]
+pub use dd_store::{ACCEPTED, CHUNK, MAX_DUE};
 #[doc(hidden)]
 pub use dd_store::{CertificateState, RenewError};
 #[doc(hidden)]

@@ -67,7 +67,7 @@ fn replica(at: u64) -> Replica {
     let node = |at: u64| -> NodeId { format!("n{at}").parse().expect("a name") };
     let config = Config {
         peers: vec![node(0), node(1)],
-        // Same as `CHUNK` in `dd-store`. Each step produces or handles one frame.
+        // Same as `CHUNK_SIZE` in `dd-store`. Each step produces or handles one frame.
         chunk: 4 * 1024,
         ..Config::new(
             "bench".parse::<ClusterId>().expect("a name"),

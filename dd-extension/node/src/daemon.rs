@@ -161,7 +161,7 @@ async fn start(
     let servers = ports.serve(&store).await?;
     let told = store.clone();
     // The task exits when the store stops.
-    tokio::spawn(async move { told.tell_profile().await });
+    tokio::spawn(async move { told.publish_profile().await });
     if let Some(enrolment) = &enrolment {
         enrolment.attend(cluster);
         say(format!("enrolment {}", enrolment.service.local_addr())).await;

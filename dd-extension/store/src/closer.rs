@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
+#[doc(alias("cancel handle"))]
 pub struct Closer(Arc<Mutex<State>>);
 
 /// The stream's side of a [`Closer`]. Dropping it has no effect.

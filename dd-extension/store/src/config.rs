@@ -12,7 +12,7 @@ use crate::state::memory::MaxMemory;
 ///
 /// Small frames let other tasks run and let readers take the lock. Well below this size, the
 /// per-frame overhead becomes significant.
-pub const CHUNK: usize = 4 * 1024;
+pub const CHUNK_SIZE: usize = 4 * 1024;
 
 /// Size limits for values received from other nodes, even if the local
 /// [`limits`](StoreConfig::limits) are lower.
@@ -20,7 +20,7 @@ pub const CHUNK: usize = 4 * 1024;
 /// A replica that rejected a value would be missing it permanently, so differing limits must not
 /// keep values out. This allows changing the limits one node at a time. Before any node writes
 /// values that exceed these limits, all nodes must be configured with its higher limits.
-pub const ACCEPTED: Limits = Limits {
+pub const DEFAULT_ACCEPTED_LIMITS: Limits = Limits {
     element: 1024 * 1024,
     payload: 256 * 1024 * 1024,
     depth: 64,
@@ -67,7 +67,7 @@ pub struct StoreConfig {
     /// Intervals for pushes, anti-entropy and retries.
     pub timing: Timing,
     /// Size limits for values that this node writes. Larger values from other nodes are accepted up
-    /// to [`ACCEPTED`](crate::ACCEPTED).
+    /// to [`DEFAULT_ACCEPTED_LIMITS`](crate::DEFAULT_ACCEPTED_LIMITS).
     pub limits: Limits,
     /// How long [`stop`](crate::DistributedData::stop) may spend sending peers the data that they
     /// are missing. Defaults to 10 s. The maximum is 365 days.

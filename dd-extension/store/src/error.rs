@@ -251,6 +251,7 @@ pub enum JoinError {
 /// The reason why a node's data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias("data directory"))]
 pub enum FolderError {
     /// The directory is in use by another process, or by another `Cluster` in this process.
     #[error(

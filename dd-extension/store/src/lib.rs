@@ -33,6 +33,7 @@ mod data_dir;
 mod disk;
 mod driver;
 mod error;
+mod former_names;
 #[doc(hidden)]
 pub mod host;
 mod json;
@@ -49,6 +50,9 @@ mod wall_clock;
 
 #[doc(hidden)]
 pub use disk::backup::BackupFolder;
+#[doc(hidden)]
+#[expect(deprecated, reason = "the aliases stay at their released paths")]
+pub use former_names::{ACCEPTED, CHUNK, Former, MAX_DUE};
 #[doc(hidden)]
 pub use log::joined;
 #[cfg(feature = "status-page")]
@@ -68,10 +72,10 @@ pub use cluster::certificate::CertificateState;
 pub use cluster::members::{MemberChange, MemberChanges};
 #[cfg(feature = "quic")]
 pub use cluster::quic::config::ClusterConfig;
-pub use config::{ACCEPTED, CHUNK, Durability, StoreConfig};
+pub use config::{CHUNK_SIZE, DEFAULT_ACCEPTED_LIMITS, Durability, StoreConfig};
 pub use disk::merge_aside::{MergeAsideError, MergedAside};
 pub use disk::restore::{restore, restore_for_cluster};
-pub use disk::restore_keys::{Former, Reverted};
+pub use disk::restore_keys::{RestoreSource, Reverted};
 pub use disk::verify::{DataReport, verify};
 pub use error::{
     FileDamage, FolderError, JoinError, NotStarted, PersistError, RemoveError, RenewError,
@@ -84,7 +88,7 @@ pub use state::diagnostics::{BarrierCounts, Repair};
 pub use state::disk::DiskStatus;
 pub use state::member_log::MemberEvent;
 pub use state::memory::MaxMemory;
-pub use state::subscribers::MAX_DUE;
+pub use state::subscribers::MAX_PENDING_KEYS;
 #[cfg(feature = "metrics")]
 pub use status::metrics;
 pub use status::problems::{Problem, ProblemKind, Severity};

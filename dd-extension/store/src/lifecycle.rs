@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::api::Store;
 use crate::cluster::network::NetworkHandle;
 use crate::cluster::{Cluster, ClusterRef};
-use crate::config::{ACCEPTED, CHUNK, Durability, StoreConfig};
+use crate::config::{CHUNK_SIZE, DEFAULT_ACCEPTED_LIMITS, Durability, StoreConfig};
 use crate::data_dir::{DataDir, stamp};
 use crate::disk::writer::{DiskThread, DiskWriter};
 use crate::driver::Driver;
@@ -247,7 +247,7 @@ impl Running {
             bootstrap: cluster.take_bootstrap_flag() && !has_state,
             timing: config.timing,
             limits: config.limits,
-            chunk: CHUNK,
+            chunk: CHUNK_SIZE,
             ..Config::new(
                 cluster.id().clone(),
                 cluster.node().clone(),
@@ -277,7 +277,7 @@ impl Running {
             let history_start = Arc::clone(folder.history_start());
             Arc::new(Disk::new(folder.path(), history_start))
         });
-        replica.accept_values(ACCEPTED);
+        replica.accept_values(DEFAULT_ACCEPTED_LIMITS);
         if cluster.is_listed() {
             replica.assume_fixed_members();
         }

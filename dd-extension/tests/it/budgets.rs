@@ -65,15 +65,15 @@ async fn partitioned_node_spends_its_lease() {
     let network = MemoryNetwork::new();
     let (_nodes, tickets) = three(&network).await;
     soon(tickets[0].count("gala", async || 100)).await.unwrap();
-    assert_eq!(tickets[2].in_hand("gala"), Ok(0));
+    assert_eq!(tickets[2].leased("gala"), Ok(0));
     assert_eq!(sell(&tickets[2], 10).await, 10);
     network.cut(&id("a"), &id("c"));
     network.cut(&id("b"), &id("c"));
-    let in_hand = tickets[2].in_hand("gala").unwrap();
+    let leased = tickets[2].leased("gala").unwrap();
     let alone = sell(&tickets[2], 100).await;
     assert!(alone > 0);
-    assert_eq!(alone, in_hand);
-    assert_eq!(tickets[2].in_hand("gala"), Ok(0));
+    assert_eq!(alone, leased);
+    assert_eq!(tickets[2].leased("gala"), Ok(0));
     assert_eq!(
         soon(tickets[2].spend("gala", 1)).await,
         Err(SpendError::CutOff)

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use dd_extension::types::LwwRegister;
-use dd_extension::{Former, Keys, RestoreKeysError, StoreConfig};
+use dd_extension::{Keys, RestoreKeysError, RestoreSource, StoreConfig};
 use tokio::time::sleep;
 
 use crate::disk::{free, start_with};
@@ -84,12 +84,18 @@ async fn history_restores_keys_to_a_time_and_reverts_one_node() {
     drop(a);
     let a = start_with("a", all[0], &all, place.path(), keeps).await;
     soon(a.store.ready()).await.unwrap();
-    let back = a.store.restore_keys(Former::At(then), "text/").unwrap();
+    let back = a
+        .store
+        .restore_keys(RestoreSource::At(then), "text/")
+        .unwrap();
     assert_eq!(back, names([8, 9]));
     assert!((0..10).all(|n| text(&a, n).as_deref() == Some("old")));
 
     let hour_ago = SystemTime::now() - Duration::from_secs(3600);
-    let error = a.store.restore_keys(Former::At(hour_ago), "").unwrap_err();
+    let error = a
+        .store
+        .restore_keys(RestoreSource::At(hour_ago), "")
+        .unwrap_err();
     assert!(
         matches!(error, RestoreKeysError::BeforeHistory { .. }),
         "{error}"

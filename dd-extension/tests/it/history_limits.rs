@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use dd_extension::types::LwwRegister;
-use dd_extension::{Former, Keys, StoreConfig};
+use dd_extension::{Keys, RestoreSource, StoreConfig};
 use tokio::time::sleep;
 
 use crate::disk::{free, start_with};
@@ -116,7 +116,10 @@ async fn a_time_at_which_the_node_was_down_is_refused() {
             .unwrap()
     };
     for uncovered in [down, after + DAY] {
-        let restored = a.store.restore_keys(Former::At(uncovered), "").unwrap_err();
+        let restored = a
+            .store
+            .restore_keys(RestoreSource::At(uncovered), "")
+            .unwrap_err();
         let reverted = a.store.revert(&id("b"), uncovered).unwrap_err();
         for error in [restored, reverted] {
             assert!(error.to_string().contains("does not cover"), "{error}");
@@ -124,7 +127,7 @@ async fn a_time_at_which_the_node_was_down_is_refused() {
     }
     assert_eq!(text().as_deref(), Some("newest"));
     for (at, expected) in [(before, "old"), (after, "new")] {
-        a.store.restore_keys(Former::At(at), "").unwrap();
+        a.store.restore_keys(RestoreSource::At(at), "").unwrap();
         assert_eq!(text().as_deref(), Some(expected));
     }
 }
@@ -143,5 +146,9 @@ async fn a_history_without_an_uptime_file_stays_usable() {
 
     let a = start().await;
     soon(a.store.ready()).await.unwrap();
-    assert!(a.store.restore_key(Former::At(then), "text/0").unwrap());
+    assert!(
+        a.store
+            .restore_key(RestoreSource::At(then), "text/0")
+            .unwrap()
+    );
 }

@@ -73,7 +73,7 @@ async fn each_node_shows_the_profiles_of_the_others() {
     let network = MemoryNetwork::new();
     let nodes = mesh(&network, ["a", "b"]).await;
     let told = nodes[0].store.clone();
-    tokio::spawn(async move { told.tell_profile().await });
+    tokio::spawn(async move { told.publish_profile().await });
     let profile = |at: usize| {
         let status = nodes[at].store.status().unwrap();
         status.profiles.get(&id("a")).cloned()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use dd_extension::types::{GSet, LwwMap, OrMap, OrSet, OrSetEdit, PnCounter};
-use dd_extension::{Change, Key, Keys, MAX_DUE, Store};
+use dd_extension::{Change, Key, Keys, MAX_PENDING_KEYS, Store};
 
 use crate::node::{Node, soon};
 
@@ -218,7 +218,7 @@ async fn pending_key_overflow_delivers_all_keys() {
     }
 
     store.delete(&gone).unwrap();
-    let many = MAX_DUE + 1;
+    let many = MAX_PENDING_KEYS + 1;
     for half in [0..many / 2, many / 2..many] {
         for n in half {
             let key = numbers.key(format_args!("{n:05}"));

@@ -89,7 +89,7 @@ pub(crate) enum Former {
     At(SystemTime),
 }
 
-impl From<Former> for dd_store::Former {
+impl From<Former> for dd_store::RestoreSource {
     fn from(former: Former) -> Self {
         match former {
             Former::Backup(path) => path.into(),

@@ -22,7 +22,7 @@ use crate::protocol::error_reply::ErrorReply;
 use crate::pubsub::channels::Channels;
 use crate::types::name_of;
 use dd_store::by_bytes::{ByteStore, KeyChanges, wall};
-use dd_store::{MAX_DUE, Store};
+use dd_store::{MAX_PENDING_KEYS, Store};
 
 /// The common prefix of all notification channels.
 pub(crate) const CHANNELS: &[u8] = b"__key";
@@ -254,7 +254,7 @@ impl Events {
         channels: &Channels,
     ) {
         let (mut published, now) = (self.published.lock(), Instant::now());
-        if published.len() >= MAX_DUE {
+        if published.len() >= MAX_PENDING_KEYS {
             published.clear();
         }
         for name in written.iter() {
@@ -375,7 +375,7 @@ impl Notifier {
             None => Some((b'g', "del")),
             Some(at) if self.expired.get(key) == Some(&at) => None,
             Some(at) => {
-                if self.expired.len() >= MAX_DUE {
+                if self.expired.len() >= MAX_PENDING_KEYS {
                     self.expired.clear();
                 }
                 self.expired.insert(key.clone(), at);

@@ -25,6 +25,7 @@ use crate::wall_clock::wall;
 /// const CALLS: Budgets = Budgets::every(Duration::from_secs(60), 1000, "calls/");
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(alias("quota", "rate limit", "bounded counter", "escrow"))]
 pub struct Budgets {
     prefix: &'static str,
     supply: Supply,
@@ -168,9 +169,9 @@ impl OpenBudgets {
     ///
     /// Returns a [`StoreError`] if the store has stopped or this is called from inside a store
     /// closure.
-    pub fn in_hand(&self, name: &str) -> Result<u64, StoreError> {
+    pub fn leased(&self, name: &str) -> Result<u64, StoreError> {
         self.store.check()?;
-        Ok(self.store.inner.in_hand(&self.budget(name)))
+        Ok(self.store.inner.leased(&self.budget(name)))
     }
 
     /// Adds new or refunded units to a stock. Returns false if the stock has not been counted.

@@ -48,6 +48,7 @@ pub use crate::wall_clock::wall;
 
 impl Store {
     /// Returns a handle to the raw API, which uses byte-string keys.
+    #[doc(alias("raw API"))]
     pub fn by_bytes(&self) -> ByteStore {
         ByteStore(self.clone())
     }

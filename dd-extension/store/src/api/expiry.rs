@@ -36,6 +36,7 @@ impl Transaction<'_> {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias("TTL", "expire"))]
     pub fn expire_at<T>(&mut self, key: &Key<T>, at: Option<SystemTime>) -> bool {
         self.changes.expire_at(key.as_bytes(), at.map(millis))
     }
@@ -79,6 +80,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns a [`StoreError`] if the store has stopped or rejects the write.
+    #[doc(alias("TTL", "expire"))]
     pub fn expire_at<T>(&self, key: &Key<T>, at: Option<SystemTime>) -> Result<bool, StoreError> {
         self.check()?;
         let (now, deadline) = (self.inner.now(), at.map(millis));
@@ -129,6 +131,7 @@ impl Store {
     /// * 256 other prefixes already have an idle timeout
     ///   ([`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES)), or
     /// * the timeout is too short ([`UpdateError::Idle`](crate::UpdateError::Idle)).
+    #[doc(alias("idle timeout"))]
     pub fn expire_idle<T>(
         &self,
         keys: &Keys<T>,

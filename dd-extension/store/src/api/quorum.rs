@@ -266,6 +266,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns a [`BarrierError`] if the quorum is not reached. The writes are not rolled back.
+    #[doc(alias("write quorum"))]
     pub async fn confirmed(&self, consistency: Consistency) -> Result<(), BarrierError> {
         self.check()?;
         self.check_level(consistency).await?;
@@ -304,6 +305,7 @@ impl Store {
     /// # Errors
     ///
     /// Returns a [`BarrierError`] if the quorum is not reached.
+    #[doc(alias("read quorum"))]
     pub async fn refreshed(&self, consistency: Consistency) -> Result<(), BarrierError> {
         self.check()?;
         if consistency == Consistency::Local {

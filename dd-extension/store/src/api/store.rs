@@ -231,6 +231,7 @@ impl Store {
     ///   ([`UpdateError::TooManyFamilies`](crate::UpdateError)), or
     /// * the key, including the prefix and node name, exceeds 1024 bytes
     ///   ([`MAX_KEY`](crate::MAX_KEY)).
+    #[doc(alias("ephemeral keys", "presence"))]
     pub fn own<T>(
         &self,
         keys: &OwnedKeys<T>,

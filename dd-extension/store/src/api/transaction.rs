@@ -70,6 +70,7 @@ impl Store {
     ///
     /// Returns a [`StoreError`] if the store has stopped or rejects a write. Nothing is changed on
     /// error, or if the closure panics.
+    #[doc(alias("atomic batch"))]
     pub fn update_together<R>(
         &self,
         run: impl FnOnce(&mut Transaction<'_>) -> R,

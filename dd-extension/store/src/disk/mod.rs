@@ -42,6 +42,7 @@ impl Store {
     /// Returns a [`PersistError`] if the store is stopped, the node has no data directory, or the
     /// disk failed. After a disk failure, the store keeps running and persists everything as soon
     /// as it can.
+    #[doc(alias("fsync"))]
     pub async fn persisted(&self) -> Result<(), PersistError> {
         let disk = self.inner.disk.as_ref().ok_or(PersistError::NoFolder)?;
         if self.inner.is_stopped() {

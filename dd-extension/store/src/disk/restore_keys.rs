@@ -21,20 +21,20 @@ const BATCH_SIZE: usize = 100;
 /// An earlier state to restore from, identified by a path or a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Former {
+pub enum RestoreSource {
     /// A backup: any node's data directory or store file. That node may be running.
     Backup(PathBuf),
     /// This node's state at the given time. Requires [history](crate::StoreConfig::history).
     At(SystemTime),
 }
 
-impl<P: AsRef<Path>> From<P> for Former {
+impl<P: AsRef<Path>> From<P> for RestoreSource {
     fn from(backup: P) -> Self {
         Self::Backup(backup.as_ref().to_owned())
     }
 }
 
-impl Former {
+impl RestoreSource {
     fn read(&self, store: &Store) -> Result<Restored, RestoreKeysError> {
         match self {
             Self::Backup(path) => Ok(read_undamaged(path)?.1),
@@ -97,10 +97,10 @@ impl Store {
     /// read, or a write fails.
     pub fn restore_keys(
         &self,
-        former: impl Into<Former>,
+        source: impl Into<RestoreSource>,
         prefix: &str,
     ) -> Result<Vec<String>, RestoreKeysError> {
-        self.restore_prefix(&former.into(), prefix, true)
+        self.restore_prefix(&source.into(), prefix, true)
     }
 
     /// Like [`restore_keys`](Self::restore_keys), but for a single key. Returns whether it changed.
@@ -110,11 +110,11 @@ impl Store {
     /// Returns a [`RestoreKeysError`] in the same cases as `restore_keys`.
     pub fn restore_key(
         &self,
-        former: impl Into<Former>,
+        source: impl Into<RestoreSource>,
         key: &str,
     ) -> Result<bool, RestoreKeysError> {
         self.check_caught_up()?;
-        let restored = former.into().read(self)?;
+        let restored = source.into().read(self)?;
         let values = self.inner.replica.read().former_values(&restored, wall());
         let key = key_of_text(key);
         let key = Some(&*key).filter(|key| values.key(key).is_some());
@@ -133,10 +133,10 @@ impl Store {
     /// read.
     pub fn keys_to_restore(
         &self,
-        former: impl Into<Former>,
+        source: impl Into<RestoreSource>,
         prefix: &str,
     ) -> Result<Vec<String>, RestoreKeysError> {
-        self.restore_prefix(&former.into(), prefix, false)
+        self.restore_prefix(&source.into(), prefix, false)
     }
 
     /// Undoes the writes that `node` made after `since`, on all nodes.
@@ -199,12 +199,12 @@ impl Store {
 
     fn restore_prefix(
         &self,
-        former: &Former,
+        source: &RestoreSource,
         prefix: &str,
         changes: bool,
     ) -> Result<Vec<String>, RestoreKeysError> {
         self.check_caught_up()?;
-        let restored = former.read(self)?;
+        let restored = source.read(self)?;
         let prefix = &*key_of_text(prefix);
         let values = self.inner.replica.read().former_values(&restored, wall());
         let keys = values.keys(Bound::Included(prefix));
@@ -276,10 +276,10 @@ impl Store {
     fn differing_keys(&self, restored: &Restored, keys: &[&[u8]], removes: bool) -> Vec<String> {
         let wall = wall();
         let replica = self.inner.replica.read();
-        let (present, former) = (replica.values(wall), replica.former_values(restored, wall));
-        let differs = |key: &&&[u8]| match (present.key(key), former.key(key)) {
-            (Some(present), Some(former)) => !present.is_same_as(former),
-            (None, former) => former.is_some(),
+        let (present, source) = (replica.values(wall), replica.former_values(restored, wall));
+        let differs = |key: &&&[u8]| match (present.key(key), source.key(key)) {
+            (Some(present), Some(source)) => !present.is_same_as(source),
+            (None, source) => source.is_some(),
             (Some(_), None) => removes,
         };
         keys.iter().filter(differs).copied().map(text).collect()
@@ -297,10 +297,10 @@ impl Store {
             self.inner.check_memory(now)?;
         }
         let mut replica = self.inner.replica.write();
-        let former = replica.former_values(restored, wall);
+        let source = replica.former_values(restored, wall);
         let result = replica.update_keys::<_, UpdateError>(now, wall, |tx| {
-            let changes = |key: &&&[u8]| match former.key(key) {
-                Some(former) => tx.put_back(key, former),
+            let changes = |key: &&&[u8]| match source.key(key) {
+                Some(source) => tx.put_back(key, source),
                 None => removes && tx.delete(key),
             };
             Ok(keys.iter().filter(changes).copied().map(text).collect())

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until, timeout, timeout_at};
 
 use crate::cluster::network::{NetworkEvent, NetworkHandle};
-use crate::config::CHUNK;
+use crate::config::CHUNK_SIZE;
 use crate::driver::repair::Repairs;
 use crate::error::StopError;
 use crate::key::text::key_text;
@@ -362,7 +362,7 @@ impl Driver {
             let frame = replica.poll_transmit(now, &peer);
             drop(replica);
             let Some(frame) = frame else { continue };
-            bytes += if frame.len() < CHUNK {
+            bytes += if frame.len() < CHUNK_SIZE {
                 SHORT_FRAME_COST
             } else {
                 FULL_FRAME_COST

@@ -140,6 +140,7 @@ impl<T> fmt::Display for Key<T> {
 /// assert_eq!(cart.as_str(), "cart/42");
 /// assert_eq!(CARTS.rest_of(&cart), Some("42"));
 /// ```
+#[doc(alias("key prefix", "family"))]
 pub struct Keys<T> {
     prefix: Cow<'static, str>,
     /// Empty except for [`OwnedKeys::of_all`], which matches `<prefix><node><suffix>`.
@@ -300,6 +301,7 @@ impl<T> fmt::Debug for Keys<T> {
 ///     Ok(users)
 /// }
 /// ```
+#[doc(alias("ephemeral keys", "presence"))]
 pub struct OwnedKeys<T>(Keys<T>);
 
 impl<T> OwnedKeys<T> {

@@ -20,6 +20,7 @@ const SPARE_BYTES: u64 = 16 * 1024 * 1024;
 /// The status of a node's persistence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias("write-ahead log"))]
 pub struct DiskStatus {
     /// Number of events that are not on disk yet.
     pub behind: u64,

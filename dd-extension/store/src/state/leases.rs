@@ -116,7 +116,7 @@ impl Inner {
     }
 
     /// Returns the number of units leased to this node.
-    pub(crate) fn in_hand(&self, budget: &Budget) -> u64 {
+    pub(crate) fn leased(&self, budget: &Budget) -> u64 {
         let lease = self.existing_lease(budget);
         let units = |lease: SharedLease| lease.lock().units(&self.replica.read(), self.now());
         lease.map_or(0, units)
@@ -128,8 +128,8 @@ impl Inner {
         let lease = self.existing_lease(budget);
         let lease = lease.as_deref().map(Mutex::lock);
         let (now, replica) = (self.now(), self.replica.read());
-        let in_hand = lease.map_or(0, |lease| lease.units(&replica, now));
-        let left = budget.left(&replica, now)?.saturating_add(in_hand);
+        let leased = lease.map_or(0, |lease| lease.units(&replica, now));
+        let left = budget.left(&replica, now)?.saturating_add(leased);
         Some((left, budget.ends_in(&replica, now)?))
     }
 

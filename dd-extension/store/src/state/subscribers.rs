@@ -16,7 +16,7 @@ use crate::key::{Keys, strip_node_name};
 
 /// Maximum number of undelivered keys per prefix subscription. Beyond this, the subscription
 /// rescans the whole prefix.
-pub const MAX_DUE: usize = 65_536;
+pub const MAX_PENDING_KEYS: usize = 65_536;
 
 /// All subscribers of a store. Each stays registered until its subscription is dropped.
 #[derive(Debug, Default)]
@@ -70,7 +70,7 @@ pub(crate) struct DirtyState {
 impl DirtyKeys {
     pub(crate) fn set(&self, key: &Name, changes: u64) {
         let mut due = self.due.lock();
-        if due.keys.len() >= MAX_DUE && !due.keys.contains_key(key) {
+        if due.keys.len() >= MAX_PENDING_KEYS && !due.keys.contains_key(key) {
             due.all = true;
             due.keys.clear();
         }

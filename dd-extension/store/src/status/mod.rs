@@ -110,7 +110,7 @@ pub struct StoreStatus {
     /// The remote regions, if this node is in a region.
     pub regions: Vec<RegionStatus>,
     /// Version, memory, clients and history of this node and of each node that
-    /// [publishes](crate::Store::tell_profile) its profile.
+    /// [publishes](crate::Store::publish_profile) its profile.
     pub profiles: BTreeMap<NodeId, NodeProfile>,
     /// Transport statistics.
     pub transport: TransportStats,

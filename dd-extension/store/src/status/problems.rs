@@ -98,6 +98,7 @@ pub enum ProblemKind {
     /// This node hasn't finished its initial catch-up.
     CatchingUp,
     /// This process recently stalled.
+    #[doc(alias("process stall"))]
     StoodStill,
     /// A member has just stopped responding.
     Suspect,

@@ -146,7 +146,7 @@ impl Store {
     /// tokio::spawn(async move { store.tell_profile().await });
     /// # }
     /// ```
-    pub async fn tell_profile(&self) {
+    pub async fn publish_profile(&self) {
         if self.ready().await.is_err() {
             return;
         }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use dd_extension::types::{OrSet, PnCounter};
-use dd_extension::{CHUNK, Key, Keys, Store, StoreConfig};
+use dd_extension::{CHUNK_SIZE, Key, Keys, Store, StoreConfig};
 use dd_sim::merging;
 
 use super::chart::Chart;
@@ -43,7 +43,7 @@ pub(crate) struct Throughput {
     #[arg(long, default_value_t = 100_000)]
     events: usize,
     /// Payload bytes per frame between replicas. The default is the size that stores use
-    #[arg(long, default_value_t = CHUNK)]
+    #[arg(long, default_value_t = CHUNK_SIZE)]
     chunk: usize,
 }
 

@@ -153,6 +153,7 @@ impl ClusterConfig {
     /// resumes with its saved member list, so `join`, `bootstrap` and `join_or_bootstrap` return
     /// immediately, whether or not other nodes respond.
     #[must_use]
+    #[doc(alias("data directory"))]
     pub fn data(mut self, folder: impl Into<PathBuf>) -> Self {
         self.data = Some(folder.into());
         self

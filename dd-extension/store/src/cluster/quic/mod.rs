@@ -221,6 +221,7 @@ impl Cluster {
     /// # Errors
     ///
     /// Fails like [`join`](Self::join), and with [`JoinError::NoSource`] if no node feeds this one.
+    #[doc(alias("read replica"))]
     pub async fn read(mut config: ClusterConfig) -> Result<Self, JoinError> {
         if !config.peers.is_empty() {
             return Err(JoinError::ReaderWithPeers);
