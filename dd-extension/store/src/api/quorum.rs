@@ -366,7 +366,11 @@ impl Store {
     /// closure.
     pub fn token(&self) -> Result<Token, StoreError> {
         self.check()?;
-        Ok(Token(self.inner.replica.read().context().clone()))
+        // The stale view contains every write that has returned and everything that was read.
+        Ok(Token(self.inner.read_or_stale(
+            |replica| replica.context().clone(),
+            |view| view.context().clone(),
+        )))
     }
 
     /// Waits until this node has all the data that another node had when it created `token`.

@@ -24,9 +24,9 @@ use crate::wall_clock::{self, wall};
 /// runtime that started the store is running.
 ///
 /// Reads and updates are local and never wait for the network. Both wait for a running update
-/// closure, so keep closures short. During a large merge or delete, updates wait and value reads
-/// return the previous state. Calling a store from inside a closure fails with
-/// [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
+/// closure, so keep closures short. During a large merge or delete, updates and
+/// [`status`](Self::status) wait, and reads return the previous state. Calling a store from inside
+/// a closure fails with [`StoreError::InsideClosure`]. If a closure panics, nothing is changed.
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
@@ -296,7 +296,16 @@ impl Store {
     /// inside a store closure.
     pub fn shapes(&self, key: &str) -> Result<Vec<Shape>, StoreError> {
         self.check_key(key.as_bytes())?;
-        Ok(self.inner.replica.read().shapes(key.as_bytes()))
+        let key = key.as_bytes();
+        Ok(self.inner.read_or_stale(
+            |replica| replica.shapes(key),
+            |view| {
+                view.values(wall())
+                    .shapes(key)
+                    .filter_map(Shape::parse)
+                    .collect()
+            },
+        ))
     }
 
     /// Returns the untyped tree of the value of `shape` at `key`, in O(1). See
@@ -476,6 +485,10 @@ mod tests {
             (0..LARGE).for_each(|n| assert!(set.insert(&n)));
         };
         store.update(&SET, fill).unwrap();
+        let in_an_hour = store.now() + Duration::from_secs(3600);
+        store.expire_at(&SET, Some(in_an_hour)).unwrap();
+        let deadline = store.deadline(&SET).unwrap().unwrap();
+        let token_before = store.token().unwrap();
         let (answered, gone) = (AtomicUsize::new(0), AtomicBool::new(false));
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -488,7 +501,13 @@ mod tests {
                     seen = now;
                     let keys = store.keys("", None, 9).unwrap().len();
                     assert!(keys == usize::from(now > 0) || keys == 0);
+                    let shapes = store.shapes("set").unwrap();
+                    let expires_at = store.deadline(&SET).unwrap();
+                    let token = store.token().unwrap();
                     if locked && now > 0 && store.inner.replica.try_read().is_none() {
+                        assert_eq!(shapes, [Shape::of::<OrSet<u64>>()]);
+                        assert_eq!(expires_at, Some(deadline));
+                        assert_eq!(token, token_before);
                         answered.fetch_add(1, Ordering::Relaxed);
                     }
                 }
