@@ -474,8 +474,8 @@ pub enum RestoreError {
 pub enum RestoreKeysError {
     /// The node still gets what the others have, and would take the keys that it lacks for deleted. Nothing was changed.
     #[error(
-        "this node has not caught up with the others yet, and can't tell which keys differ: try again in a moment, or ask another \
-         node"
+        "this node has not caught up with the others yet, so it cannot tell which keys \
+         differ: try again in a moment, or use another node"
     )]
     NotCaughtUp,
     /// The backup can't be used. Nothing was changed.
@@ -483,8 +483,9 @@ pub enum RestoreKeysError {
     Backup(#[from] VerifyError),
     /// The node keeps none of its past.
     #[error(
-        "this node keeps no history: ask one that does, its folder has a folder `history`. For the next time, start this one \
-         with `StoreConfig::history`, or `dd-node --history 7d`"
+        "this node keeps no history: use a node that has a `history` directory in its data \
+         directory. To keep a history from now on, start this node with \
+         `StoreConfig::history`, or `dd-node --history 7d`"
     )]
     NoHistory,
     /// The past that the node keeps begins later.

@@ -24,7 +24,10 @@ mod api;
 mod closer;
 #[cfg_attr(
     not(feature = "quic"),
-    allow(dead_code, reason = "a part of it is for clusters over QUIC")
+    allow(
+        dead_code,
+        reason = "parts of this module are only used by QUIC clusters"
+    )
 )]
 mod cluster;
 mod config;

@@ -102,9 +102,17 @@ impl DistributedData {
             }
             None => {
                 let keeps = config.durability != Durability::Acknowledged;
-                ConfigError::unless(keeps, "durability", "needs a folder: `ClusterConfig::data`")?;
+                ConfigError::unless(
+                    keeps,
+                    "durability",
+                    "requires a data directory: set one with `ClusterConfig::data`",
+                )?;
                 let keeps = config.history.is_none();
-                ConfigError::unless(keeps, "history", "needs a folder: `ClusterConfig::data`")?;
+                ConfigError::unless(
+                    keeps,
+                    "history",
+                    "requires a data directory: set one with `ClusterConfig::data`",
+                )?;
                 None
             }
         };
@@ -341,7 +349,8 @@ async fn run(driver: Driver, disk: Option<DiskThread>) -> Result<(), StopError> 
         true if matches!(stopped, Err(StopError::TimedOut)) => {
             log!(
                 warn,
-                "peers did not take everything within the stop timeout; it is on disk, and is sent when this node rejoins"
+                "peers did not receive all changes within the stop timeout; the changes are \
+                 on disk, and will be sent when this node rejoins"
             );
             Ok(())
         }
@@ -402,13 +411,13 @@ async fn open(
     for notice in &opened.notices {
         match notice {
             DiskNotice::TornTail { bytes } => {
-                log!(info, node = %cluster.node(), bytes, "the last commit was cut off, and never counted");
+                log!(info, node = %cluster.node(), bytes, "dropped an incomplete last commit, which never took effect");
             }
             DiskNotice::DamagedTail { bytes } => {
                 log!(warn, node = %cluster.node(), bytes, "dropped a damaged last commit; this node votes again after catching up");
             }
             notice => {
-                log!(error, node = %cluster.node(), ?notice, "a file was set aside; peers bring its events back")
+                log!(error, node = %cluster.node(), ?notice, "a data file was set aside; its events will be recovered from peers")
             }
         }
     }

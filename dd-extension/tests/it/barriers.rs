@@ -189,7 +189,11 @@ async fn update_at_applies_immediately_and_confirms_when_awaited() {
         .unwrap();
     let error = soon(made).await.unwrap_err();
     assert!(matches!(error, BarrierError::TimedOut { .. }), "{error}");
-    assert_eq!(a.store.read(&HITS, |hits| hits.value()), Ok(3), "it stands");
+    assert_eq!(
+        a.store.read(&HITS, |hits| hits.value()),
+        Ok(3),
+        "the write is kept"
+    );
     // A rejected update fails immediately instead of returning a future.
     let long: Key<PnCounter> = Key::of("k".repeat(2_000));
     assert!(

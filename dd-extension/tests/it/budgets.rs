@@ -114,7 +114,10 @@ async fn stopping_node_returns_its_lease() {
     let (nodes, tickets) = three(&network).await;
     soon(tickets[0].count("gala", async || 100)).await.unwrap();
     assert_eq!(sell(&tickets[2], 20).await, 20);
-    assert!(tickets[2].try_spend("gala", 1).unwrap(), "nothing in hand");
+    assert!(
+        tickets[2].try_spend("gala", 1).unwrap(),
+        "the lease is empty"
+    );
     let waits = {
         let tickets = tickets[2].clone();
         tokio::spawn(async move { tickets.spend("gala", 100).await })

@@ -56,12 +56,12 @@ async fn closure_panic_rolls_back_and_leaves_the_store_usable() {
         store.update(&CART, |cart| {
             cart.remove("apple");
             cart.insert("pear");
-            panic!("in an update, as this test wants it");
+            panic!("deliberate panic in an update");
         })
     }));
     assert!(panicked.is_err());
     let panicked = catch_unwind(AssertUnwindSafe(|| {
-        store.read(&CART, |_| panic!("in a read, as this test wants it"))
+        store.read(&CART, |_| panic!("deliberate panic in a read"))
     }));
     assert!(panicked.is_err());
 
@@ -123,7 +123,7 @@ async fn a_store_call_inside_of_a_closure_is_an_error() {
         done.send(()).unwrap();
     });
     let waited = is_done.recv_timeout(Duration::from_secs(60));
-    assert_ne!(waited, Err(RecvTimeoutError::Timeout), "a call waits");
+    assert_ne!(waited, Err(RecvTimeoutError::Timeout), "a call is blocked");
     calls.join().unwrap();
 }
 

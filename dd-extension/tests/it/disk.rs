@@ -378,7 +378,10 @@ async fn backup_restores_under_another_node_name() {
     restore(&backup, &folder, &id("b")).unwrap();
     let report = verify(&folder).unwrap();
     assert_eq!((report.node, report.keys), (id("b"), 2));
-    assert!(report.members.is_empty(), "b begins anew");
+    assert!(
+        report.members.is_empty(),
+        "the restored node has no member list"
+    );
     let at = free();
     let b = start("b", at, &[at], place.path()).await;
     assert_eq!(b.store.update(&HITS, |hits| hits.add(1)), Ok(()));
@@ -446,7 +449,7 @@ async fn keys_are_restored_from_a_backup_into_a_running_cluster() {
 
     let differ = b.store.keys_to_restore(&backup, "text/").unwrap();
     assert_eq!(differ.len(), 249);
-    assert_eq!(text(&b, 3), None, "it only looked");
+    assert_eq!(text(&b, 3), None, "a dry run changes nothing");
     assert_eq!(b.store.restore_keys(&backup, "text/").unwrap(), differ);
     until_real(|| agree(&[&a, &b])).await;
     for node in [&a, &b] {

@@ -23,7 +23,7 @@ async fn expired_key_is_hidden_and_then_deleted() {
     assert_eq!(
         a.store.expire_at(&token, Some(past)),
         Ok(false),
-        "there is nothing"
+        "the key does not exist"
     );
     let set = |node: &Node, text: &str| {
         let text = text.to_owned();
@@ -47,7 +47,11 @@ async fn expired_key_is_hidden_and_then_deleted() {
     assert_eq!(b.store.expire_at(&token, Some(past)), Ok(true));
     assert_eq!(get(&b), None);
     assert!(b.store.get(&token).unwrap().view().is_empty());
-    assert_eq!(b.store.expire_at(&token, None), Ok(false), "it is over");
+    assert_eq!(
+        b.store.expire_at(&token, None),
+        Ok(false),
+        "the key has expired"
+    );
     until(|| a.store.keys("", None, 9) == Ok(vec![]) && b.store.keys("", None, 9) == Ok(vec![]))
         .await;
     until(|| agree(&[&a, &b])).await;
@@ -170,7 +174,7 @@ async fn transaction_sets_a_deadline_and_recreates_the_expired_key() {
     assert!(b.store.deadline(&token).unwrap().unwrap() >= future);
     assert_eq!(write(&b, "old", Some(past)), Ok(Some("secret".to_owned())));
     assert_eq!(get(&b), None);
-    assert_eq!(write(&b, "new", None), Ok(None), "it was over");
+    assert_eq!(write(&b, "new", None), Ok(None), "the key had expired");
     assert_eq!(b.store.deadline(&token), Ok(None));
     until(|| agree(&[&a, &b]) && get(&a).as_deref() == Some("new")).await;
 }

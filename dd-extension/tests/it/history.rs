@@ -72,7 +72,7 @@ async fn history_restores_keys_to_a_time_and_reverts_one_node() {
     assert_eq!(reverted.shared, names([8, 30]));
     let of_a = a.store.keys_to_revert(&id("a"), then).unwrap();
     assert_eq!((of_a.keys, of_a.shared), (names([9]), names([8, 30])));
-    assert_eq!(text(&a, 0), None, "it only looked");
+    assert_eq!(text(&a, 0), None, "a dry run changes nothing");
     assert_eq!(a.store.revert(&id("b"), then).unwrap(), reverted);
     until_real(|| agree(&[&a, &b])).await;
     let said = |n| text(&b, n);

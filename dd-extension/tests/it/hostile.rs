@@ -288,7 +288,11 @@ async fn refusals_are_kept_up_to_a_limit() {
 async fn diverged_peer_stays_in_the_status() {
     let (script, node) = connected().await;
     let agreement = || node.store.status().unwrap().agreement();
-    assert_eq!(agreement(), Agreement::Behind, "nobody was met yet");
+    assert_eq!(
+        agreement(),
+        Agreement::Behind,
+        "no peer has been contacted yet"
+    );
     let mut peer = Peer::new();
     peer.talk(&script, &node.store).await;
     // A digest ends with the fingerprint, followed by one byte for an unset clock.

@@ -61,7 +61,7 @@ async fn single_node_bootstraps_and_a_second_does_not_bootstrap_another_cluster(
     let late = soon(Cluster::join_or_bootstrap(config("b", other, &[first])));
     let late = tokio::spawn(late);
     tokio::time::sleep(Duration::from_millis(1_500)).await;
-    assert!(!late.is_finished(), "it begins nothing");
+    assert!(!late.is_finished(), "the node must not bootstrap a cluster");
     let a = start("a", first, &[first]).await;
     let b = late.await.unwrap().unwrap();
     assert_eq!(b.members().len(), 2);

@@ -24,7 +24,10 @@ fn by_pages(store: &Store, prefix: &str, size: usize) -> Vec<String> {
         let Some(first) = page.first() else {
             return all;
         };
-        assert!(all.last().is_none_or(|last| last < first), "a key again");
+        assert!(
+            all.last().is_none_or(|last| last < first),
+            "a key was listed twice"
+        );
         all.extend(page);
     }
 }
@@ -156,7 +159,11 @@ async fn prefix_is_read_from_one_snapshot_and_deleted_in_one_call() {
     assert!(all.iter().all(|(_, users)| users.view().value() == 1));
     assert!(all.is_sorted_by(|(one, _), (next, _)| one < next));
 
-    assert_eq!(store.delete_all(&USERS), Ok(2502), "of every type");
+    assert_eq!(
+        store.delete_all(&USERS),
+        Ok(2502),
+        "keys of every type are deleted"
+    );
     assert_eq!(store.delete_all(&USERS), Ok(0));
     assert_eq!(store.keys("", None, 9).unwrap(), ["users"]);
 }

@@ -281,7 +281,11 @@ async fn agreement_considers_down_members_but_not_removed_ones() {
     until(|| agreement() == Agreement::Equal).await;
     drop(b);
     until(|| state(&a, "b") == Some(MemberState::Down)).await;
-    assert_eq!(agreement(), Agreement::Equal, "it had everything");
+    assert_eq!(
+        agreement(),
+        Agreement::Equal,
+        "b had all events when it went down"
+    );
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     until(|| agree(&[&a, &c])).await;
     assert_eq!(agreement(), Agreement::Behind);
@@ -509,7 +513,7 @@ async fn bootstrap_fails_if_a_cluster_is_running() {
     let known = after.iter().find(|member| member.node == id("b"));
     assert!(
         known.is_none_or(|b| !b.state.is_member()),
-        "it counts nowhere: {known:?}"
+        "b must not count as a member: {known:?}"
     );
 }
 

@@ -96,7 +96,10 @@ async fn stop_deletes_owned_keys_immediately() {
     c.dd.stop().await.unwrap();
     until(|| keys(&a) == ["session/b/web"] && keys(&b) == ["session/b/web"]).await;
     let orphaned = StoreConfig::default().timing.orphaned;
-    assert!(began.elapsed() < orphaned, "nobody had to miss it");
+    assert!(
+        began.elapsed() < orphaned,
+        "the keys were deleted without waiting for the orphan timeout"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +180,7 @@ async fn owned_keys_return_after_a_partition_heals() {
     assert_eq!(
         keys(&c),
         ["load/c/cpu", "session/c/web"],
-        "both others are gone for it"
+        "c considers both other nodes gone"
     );
     network.heal(&id("a"), &id("c"));
     network.heal(&id("b"), &id("c"));

@@ -94,7 +94,7 @@ async fn removal_is_not_advised_during_a_likely_partition() {
     .await;
     assert_eq!(
         texts(&region.problems()),
-        ["no member of us answers: that region may be cut off"]
+        ["no member of us responds: that region may be partitioned"]
     );
     // A node started during the outage does not know the regions of the other members.
     let half = [
@@ -107,7 +107,7 @@ async fn removal_is_not_advised_during_a_likely_partition() {
     let mut cut = beside(&more).await;
     assert_eq!(
         texts(&cut.problems()),
-        ["3 of 6 members don't answer: x, y, z"]
+        ["3 of 6 members are not responding: x, y, z"]
     );
     let is_told_to_remove = |status: &StoreStatus| {
         let remedy = status.problems()[0].remedy.clone();
@@ -122,12 +122,12 @@ async fn removal_is_not_advised_during_a_likely_partition() {
     let alone = beside(&[("b", Down, None), ("c", Down, None)]).await;
     assert_eq!(
         texts(&alone.problems()),
-        ["no other node answers: this one may be cut off"]
+        ["no other node responds: this node may be partitioned"]
     );
     for status in [region, cut, alone] {
         let problems = status.problems();
         assert_eq!(problems[0].command, None);
-        assert!(problems[0].remedy.contains("remove no node"));
+        assert!(problems[0].remedy.contains("do not remove any node"));
     }
 }
 
@@ -142,7 +142,7 @@ async fn down_node_is_not_reported_as_refused() {
     // An unreachable seed is a problem when it is needed to find the other nodes.
     let mut alone = beside(&[]).await;
     refuse(&mut alone, "seed n4:7400", silent, MINUTE);
-    assert_eq!(texts(&alone.problems()), ["seed n4:7400 is not reached"]);
+    assert_eq!(texts(&alone.problems()), ["seed n4:7400 is unreachable"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -228,7 +228,7 @@ async fn cluster_one_failure_from_losing_its_majority_is_reported() {
     assert!(
         problems[0]
             .remedy
-            .starts_with("One more failure stops majorities")
+            .starts_with("One more failure would lose the majority")
     );
     // Four nodes can tolerate one failure.
     let mut four = beside(&[("b", Up, None), ("c", Up, None), ("d", Up, None)]).await;
@@ -241,11 +241,11 @@ async fn cluster_one_failure_from_losing_its_majority_is_reported() {
     };
     let three = remedy(&[("b", Down, None), ("c", Up, None)]).await;
     assert!(
-        three.contains("one more failure stops majorities"),
+        three.contains("one more failure would lose the majority"),
         "{three}"
     );
     let two = remedy(&[("b", Down, None)]).await;
-    assert!(two.contains("calls that ask a majority fail"), "{two}");
+    assert!(two.contains("calls that need a majority fail"), "{two}");
     let five = [
         ("b", Down, None),
         ("c", Up, None),
@@ -253,7 +253,7 @@ async fn cluster_one_failure_from_losing_its_majority_is_reported() {
         ("e", Up, None),
     ];
     let five = remedy(&five).await;
-    assert!(five.contains("nothing is lost. Only"), "{five}");
+    assert!(five.contains("nothing is lost. Remove"), "{five}");
 }
 
 /// After a stall, messages from peers are processed late, which looks like clock skew.
@@ -268,7 +268,7 @@ async fn stall_is_not_reported_as_clock_skew() {
         status.standstill = Some((SystemTime::now() - ago, Duration::from_secs(14)));
         texts(&status.problems()).join(";")
     };
-    let now = "this process stood still for 14 s";
+    let now = "this process stalled for 14 s";
     assert_eq!(stood_still(Duration::from_secs(1)), now);
     assert_eq!(
         stood_still(MINUTE),
@@ -306,7 +306,7 @@ async fn disk_is_low_without_space_for_another_copy() {
     let problems = status.problems();
     assert_eq!(
         texts(&problems),
-        ["a has 1016 MB left on its disk, and needs 1016"]
+        ["a has 1016 MB left on its disk, and needs 1016 MB"]
     );
     // A full disk is reported as a single problem.
     if let Some(disk) = &mut status.disk {
@@ -315,10 +315,10 @@ async fn disk_is_low_without_space_for_another_copy() {
     let problems = status.problems();
     assert_eq!(
         texts(&problems),
-        ["a can't write to its disk: 1016 of the 1016 MB that it needs are free"]
+        ["a can't write to its disk: 1016 MB are free, and it needs 1016 MB"]
     );
     assert_eq!(
         problems[0].remedy,
-        "The disk is full: make room. Until then it goes on in memory"
+        "The disk is full: make room. Until then, the node keeps its data in memory only"
     );
 }

@@ -78,7 +78,11 @@ async fn read_replica_fails_over_to_another_source() {
     let s = reader(&network, "s", "r").await;
     soon(s.store.ready()).await.unwrap();
     assert_eq!(source(&r).as_deref(), Some("b"));
-    assert_eq!(source(&s).as_deref(), Some("r"), "a reader feeds others");
+    assert_eq!(
+        source(&s).as_deref(),
+        Some("r"),
+        "a read replica serves other nodes"
+    );
     drop(b);
     until(|| source(&r).is_some_and(|source| source == "a" || source == "c")).await;
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();

@@ -82,7 +82,7 @@ async fn remote_region_that_keeps_up_is_not_reported_as_behind() {
         let members = data["members"].as_array().unwrap();
         assert!(members.iter().all(|member| member["behind"] == 0));
     }
-    assert!(max > 10, "they are compared seldom: {max}");
+    assert!(max > 10, "contexts are compared rarely: {max}");
     let [a, b, x, y] = &all;
     assert!(agree(&[a, b, x, y]));
 }

@@ -117,7 +117,7 @@ async fn replica_that_differs_from_all_peers_is_reset() {
         assert!(status.repairs.is_empty(), "the others agree");
         assert!(
             status.diverged.contains_key(&id("c")),
-            "and say with whom they do not"
+            "the diverged peer is reported"
         );
     }
     a.store.update(&TITLE, |title| title.set("other")).unwrap();

@@ -110,7 +110,7 @@ impl Transport for Scripted {
         self.log.lock().disconnects.push(reason.to_owned());
         let (peer, reason) = (peer.clone(), reason.to_owned());
         let gone = TransportEvent::Disconnected { peer, reason };
-        self.itself.send(gone).expect("its receiver is here");
+        self.itself.send(gone).expect("the receiver is still alive");
     }
 
     fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {

@@ -102,7 +102,10 @@ async fn closing_a_subscription_leaves_the_store_running() {
     let ends = tokio::spawn(async move {
         let ends = tokio::join!(closed.next(), all.next(), members.next());
         assert!(ends.0.is_none() && ends.1.is_none() && ends.2.is_none());
-        assert!(closed.next().await.is_none(), "and so it stays");
+        assert!(
+            closed.next().await.is_none(),
+            "a closed subscription stays closed"
+        );
     });
     tokio::task::yield_now().await;
     assert!(!ends.is_finished());

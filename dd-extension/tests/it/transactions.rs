@@ -80,7 +80,7 @@ async fn aborted_failed_or_panicking_transaction_writes_nothing() {
     let panicked = catch_unwind(AssertUnwindSafe(|| {
         store.transaction(|tx| -> Result<(), Infallible> {
             tx.delete(&FROM);
-            panic!("as this test wants it")
+            panic!("deliberate panic")
         })
     }));
     assert!(panicked.is_err());

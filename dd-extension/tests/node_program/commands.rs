@@ -383,7 +383,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     r.ask_until("members", |members| !members.contains(" a up "));
     let status = asked(&["status"]);
     assert!(
-        said(&status).starts_with("WRONG  no node feeds this reader"),
+        said(&status).starts_with("WRONG  this read replica has no source"),
         "{status:?}"
     );
 }

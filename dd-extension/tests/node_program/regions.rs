@@ -83,7 +83,7 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
     a.ask_until("members", is_down);
     let status = asked(at_a, &["status"]);
     assert!(
-        status.starts_with("WRONG  no member of us-east answers: that region may be cut off")
+        status.starts_with("WRONG  no member of us-east responds: that region may be partitioned")
             && !status.contains("dd-node remove"),
         "{status}"
     );

@@ -243,7 +243,7 @@ mod tests {
         for path in [folder.as_path(), parent_dir(&folder), &file] {
             let found = fs::metadata(path).unwrap();
             assert_eq!((found.uid(), found.gid()), (owner.uid(), owner.gid()));
-            assert_eq!(found.mode() & 0o077, 0, "others read nothing");
+            assert_eq!(found.mode() & 0o077, 0, "other users must have no access");
         }
     }
 

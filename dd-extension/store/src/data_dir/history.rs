@@ -150,7 +150,7 @@ impl History {
             |history_file: &mut (String, File)| history_file.0 == file && !times.exists();
         let is_whole = self.times.take_if(is_deleted).is_none();
         if !is_whole {
-            log!(warn, folder = %self.folder.display(), "another program deleted the history: it begins anew");
+            log!(warn, folder = %self.folder.display(), "another program deleted the history; starting a new one");
         }
         let length = fs::metadata(folder.join(file)).map(|file| file.len());
         let history_file = length.and_then(|length| self.write_time(file, &times, now, length));
@@ -228,7 +228,11 @@ impl History {
             return false;
         };
         let file = oldest.store.display().to_string();
-        log!(warn, file, "the disk is full, so the oldest history goes");
+        log!(
+            warn,
+            file,
+            "the disk is full; deleting the oldest history file"
+        );
         let removed = oldest.remove();
         let has_gone = removed.is_ok();
         self.warn(removed, &file);
@@ -256,7 +260,7 @@ impl History {
 
     fn warn(&self, result: io::Result<()>, file: &str) {
         if let Err(error) = result {
-            log!(warn, %error, file, folder = %self.folder.display(), "the history has a gap");
+            log!(warn, %error, file, folder = %self.folder.display(), "failed to update the history, which now has a gap");
         }
     }
 }
@@ -542,7 +546,7 @@ mod tests {
         assert!((millis(before)..=millis(first)).contains(&said));
         assert_eq!(find(SystemTime::now()).unwrap().length, 8);
         let Err(RestoreKeysError::BeforeHistory { begins }) = find(before) else {
-            panic!("nothing was there");
+            panic!("expected a time before the start of the history");
         };
         assert!(before < begins && begins < first);
 
@@ -569,10 +573,10 @@ mod tests {
         }
         let history = History::open(place.path(), KEEP).unwrap();
         history.prune(200, usize::MAX).unwrap();
-        assert!(kept("00000001.dd"), "it is what was there before 200");
+        assert!(kept("00000001.dd"), "holds the state before time 200");
         history.prune(201, usize::MAX).unwrap();
         assert!(!kept("00000001.dd") && !kept("00000001.times"));
-        assert!(kept("00000002.dd"), "it is what was there at 201");
+        assert!(kept("00000002.dd"), "holds the state at time 201");
         // File names are reused after the store files have been deleted.
         files.remove("00000003.dd").unwrap();
         replace(&mut files, "", "00000002.dd");
@@ -609,7 +613,7 @@ mod tests {
         let find = |at| Past::find(place.path(), UNIX_EPOCH + Duration::from_millis(at)).unwrap();
         let past = find(350);
         assert_eq!((past.length, past.files.len()), (4, 1));
-        assert_eq!(find(950).files.len(), 1, "it is the newest");
+        assert_eq!(find(950).files.len(), 1, "only the newest file is needed");
         let history = History::open(place.path(), KEEP).unwrap();
         history.prune(150, usize::MAX).unwrap();
         assert!(path("00000001.dd").exists() && path("00000002.dd").exists());

@@ -555,7 +555,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let folder = DataDir::open(place.path()).unwrap();
         let mut files = folder.files().unwrap();
-        assert!(folder.files().is_none(), "one store uses them");
+        assert!(folder.files().is_none(), "only one store may use the files");
         let error = files.append("a", b"hello").unwrap_err();
         assert_eq!(error.kind(), ErrorKind::NotFound);
         files.create("a").unwrap();

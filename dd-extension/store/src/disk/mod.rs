@@ -109,14 +109,19 @@ impl Store {
         let started = thread.spawn(copy);
         started.map_err(|error| failed(error.to_string()))?;
         let ended = outcome.await;
-        let result = ended.unwrap_or_else(|_| Err("the copy ended early".to_owned()));
+        let result =
+            ended.unwrap_or_else(|_| Err("the backup thread exited unexpectedly".to_owned()));
         result.map_err(failed)
     }
 }
 
 fn write_folder(store: &Inner, folder: &Path) -> Result<(), Box<dyn Error>> {
     let data = DataDir::open_empty(folder)?;
-    write_files(store, data.files().ok_or("another copy is made there")?)?;
+    write_files(
+        store,
+        data.files()
+            .ok_or("another backup is being written to that directory")?,
+    )?;
     data.save_members(&store.membership.members.lock().clone())?;
     Ok(())
 }

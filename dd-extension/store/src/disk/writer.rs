@@ -126,7 +126,7 @@ impl Drop for DiskThread {
     fn drop(&mut self) {
         self.disk.stop(false);
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            log!(error, "the thread that writes to disk panicked");
+            log!(error, "the disk writer thread panicked");
         }
     }
 }
@@ -178,7 +178,7 @@ impl DiskWriter {
         schedule.record(&result);
         let error = result.err().map(|error| error.to_string());
         if let (Some(error), false) = (&error, was_failing) {
-            log!(error, node = %self.store.node, error, "the store is not on disk");
+            log!(error, node = %self.store.node, error, "failed to write the store to disk");
         }
         self.disk.finish(number, error);
     }
@@ -209,7 +209,7 @@ impl DiskWriter {
         } else {
             self.folder.save_members(&members)
         };
-        let saved = saved.map_err(DiskError::of("writing the members"));
+        let saved = saved.map_err(DiskError::of("writing the member list"));
         let is_new = !self.log.has(&snapshot);
         let (store, disk) = (&self.store, &self.disk);
         // The first interim commit is due immediately, so that callers waiting for this attempt
@@ -264,12 +264,14 @@ impl DiskWriter {
     /// directory. If so, the commit rewrites them.
     fn check_files(&mut self) -> Result<(), DiskError> {
         let kept = self.folder.recreate_if_deleted().map_err(io::Error::other);
-        let is_kept = kept.map_err(DiskError::of("making the folder again"))?;
+        let is_kept = kept.map_err(DiskError::of("recreating the data directory"))?;
         if self.log.check_file()? && is_kept {
             return Ok(());
         }
         let (node, folder) = (&self.store.node, self.folder.path().display());
-        log!(error, %node, %folder, "another program deleted or changed files of this folder, and they are written anew: keep it out of there");
+        log!(error, %node, %folder, "another program deleted or modified files in the data \
+            directory, so they are being rewritten: keep that program \
+            out of the directory");
         self.disk.status.lock().deleted = Some(SystemTime::now());
         Ok(())
     }
@@ -294,4 +296,4 @@ impl Drop for ExitGuard {
 }
 
 const NOT_CAUGHT_UP: &str =
-    "the replica was reset and has not caught up; the disk keeps what it had";
+    "the replica was reset and has not caught up yet; the files on disk are left unchanged";

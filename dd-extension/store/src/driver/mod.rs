@@ -305,14 +305,14 @@ impl Driver {
             TransportEvent::Refused { whom, reason } => {
                 // The member log already reports an unreachable member once.
                 if reason.starts_with(NOBODY_ANSWERED) && !self.peers.is_empty() {
-                    log!(info, node = %self.store.node, whom, reason, "not reached");
+                    log!(info, node = %self.store.node, whom, reason, "peer is unreachable");
                 } else {
-                    log!(warn, node = %self.store.node, whom, reason, "refused");
+                    log!(warn, node = %self.store.node, whom, reason, "a connection with a peer was refused");
                 }
                 self.record_refusal(whom, reason);
             }
             other => {
-                log!(debug, ?other, "an event of a later transport")
+                log!(debug, ?other, "ignoring an unknown transport event")
             }
         }
     }
@@ -384,7 +384,7 @@ impl Driver {
             }
             // A `Disconnected` event for this peer will follow.
             Err(error) => {
-                log!(debug, %peer, %error, "a frame was not taken");
+                log!(debug, %peer, %error, "failed to send a frame");
                 false
             }
         }
@@ -427,13 +427,14 @@ impl Driver {
                         error,
                         node = %self.store.node,
                         %peer,
-                        "equal contexts with unequal state: this replica's memory or the peer's is damaged"
+                        "the peer has a different state despite having seen the same events: \
+                         the memory of one of the two nodes is corrupted"
                     );
                     let mut diverged = self.store.diagnostics.diverged.lock();
                     diverged.entry(peer).or_insert_with(SystemTime::now);
                 }
                 Some(other) => {
-                    log!(debug, ?other, "an event of a later replica")
+                    log!(debug, ?other, "ignoring an unknown replica event")
                 }
             }
         }
@@ -497,7 +498,7 @@ impl Driver {
             self.flush(Replica::has_received_all).await;
         };
         if timeout(limit, hand_over).await.is_err() {
-            log!(warn, node = %self.store.node, "leaving although others lack what was written here");
+            log!(warn, node = %self.store.node, "leaving although peers are missing some of this node's writes");
         }
         self.network.leave();
     }
@@ -546,7 +547,8 @@ impl Driver {
                 biased;
                 event = poll_fn(|cx| network.poll_event(cx)) => event,
                 () = sleep_until(silent_at), if has_another => {
-                    log!(info, node = %store.node, silent = ?lacking, "stopping without silent peers");
+                    log!(info, node = %store.node, silent = ?lacking, "no longer waiting for unresponsive peers; another member has all local \
+                        writes");
                     return;
                 }
                 () = store.driver.wakeup.notified() => continue,

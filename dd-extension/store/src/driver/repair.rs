@@ -59,18 +59,19 @@ impl Driver {
         let is_rate_limited = self.repairs.is_rate_limited(damage);
         if is_rate_limited || !self.can_catch_up() {
             let why = if is_rate_limited {
-                "it was repaired a short time ago: look for the cause, and start the process anew"
+                "it was already repaired recently; find the cause and restart the process"
             } else {
-                "no member is connected that it could catch up with"
+                "no member to catch up from is connected"
             };
-            log!(error, %node, ?damage, "this replica is damaged and goes on: {why}");
+            log!(error, %node, ?damage, "this replica is damaged and keeps running unrepaired: {why}");
             self.repairs.postponed = Some(damage);
             return;
         }
         let nonce = match host::random() {
             Ok(nonce) => nonce,
             Err(error) => {
-                log!(error, %node, %error, "this replica is damaged and goes on: no random numbers");
+                log!(error, %node, %error, "this replica is damaged and keeps running unrepaired: \
+                    failed to get random numbers");
                 return;
             }
         };
@@ -78,11 +79,17 @@ impl Driver {
         let mut replica = self.store.replica.write();
         let unshared = replica.unshared();
         if damage == Damage::Sealed {
-            log!(error, %node, unshared, "others had removed this node, and it was away for too long: it begins anew with their data. `unshared` of its own writes were on no other node; if it has a folder they are kept there in a file `aside-…`, and `dd-node merge-aside` merges them back in");
+            log!(error, %node, unshared, "this node was removed from the cluster and was away for \
+                too long, so it is resetting its replica to its peers' \
+                data. `unshared` is the number of its writes that no \
+                other node had. If it has a data directory, they are \
+                kept there in an `aside-…` file, and `dd-node \
+                merge-aside` merges them back in");
         } else if damage == Damage::Ahead {
-            log!(warn, %node, "this reader has changes that were lost with the last member that had them: it begins anew");
+            log!(warn, %node, "resetting this read replica: it has changes that the cluster lost \
+                with the last member that had them");
         } else {
-            log!(error, %node, ?damage, unshared, "this replica is damaged and made anew from its peers");
+            log!(error, %node, ?damage, unshared, "this replica is damaged: resetting it and resyncing from its peers");
         }
         *replica = replica.reset(node.incarnation(wall(), nonce as u16), nonce, now);
         *self.store.replica_id.lock() = replica.replica_id();

@@ -217,7 +217,8 @@ impl Disk {
         self.outcome.send_if_modified(|outcome| {
             let is_early = outcome.attempt != u64::MAX;
             if is_early {
-                let error = Some("writing has ended early: restart the node".to_owned());
+                let error =
+                    Some("the disk writer exited unexpectedly: restart the node".to_owned());
                 *outcome = Outcome {
                     attempt: u64::MAX,
                     error,

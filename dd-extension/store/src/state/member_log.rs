@@ -134,7 +134,11 @@ mod tests {
         log.record(at(40), &local, &in_state(MemberState::Suspect));
         log.record(at(50), &local, &in_state(MemberState::Down));
         log.warn(at(89));
-        assert_eq!(log.next(), Some(at(90)), "since it was down first");
+        assert_eq!(
+            log.next(),
+            Some(at(90)),
+            "the delay counts from when the member first went down"
+        );
         let down_for = |seconds| log.down_for(at(89), Duration::from_secs(seconds));
         assert_eq!((down_for(59), down_for(60)), (1, 0));
         log.warn(at(90));

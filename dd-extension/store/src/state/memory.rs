@@ -299,7 +299,11 @@ mod tests {
         assert_eq!(note(790), (Level::Enough, None));
         assert_eq!(note(1000), (scarce, None));
         assert_eq!(note(1001), (out, Some(out)));
-        assert_eq!(note(991), (out, None), "it does not come and go");
+        assert_eq!(
+            note(991),
+            (out, None),
+            "the level must not flap near the limit"
+        );
         assert_eq!(note(990), (scarce, None));
         assert_eq!(note(1001), (out, None));
         assert_eq!(note(750), (Level::Enough, None));

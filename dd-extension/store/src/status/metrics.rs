@@ -217,7 +217,7 @@ impl Families {
         ];
         self.gauge(
             "dd_node_info",
-            "The node, and its version",
+            "Identity and version of the node",
             [(labels, 1_u64)],
         );
         self.gauge(
@@ -227,28 +227,28 @@ impl Families {
         );
         self.gauge(
             "dd_syncing",
-            "1 while a long sync is applied only in part",
+            "1 while a long sync is only partly applied",
             [([], i64::from(replica.syncing))],
         );
         self.counter(
             "dd_syncs_started",
-            "Times that a long sync began to be applied in parts",
+            "Long syncs that were applied incrementally",
             [([], replica.syncs_started)],
         );
         self.gauge("dd_keys", "Keys in the store", [([], replica.keys as u64)]);
         self.gauge(
             "dd_values",
-            "Values under all keys, each element of a set and field of a map by itself",
+            "Values under all keys, counting each set element and map field separately",
             [([], status.values() as u64)],
         );
         self.counter(
             "dd_events_written",
-            "Events that this process made",
+            "Events created by this process",
             [([], written.map_or(0, |seqs| seqs.len()))],
         );
         self.counter(
             "dd_events_received",
-            "Events that came from peers, known ones too",
+            "Events received from peers, including duplicates",
             [([], replica.counts.events_received)],
         );
     }
@@ -261,7 +261,7 @@ impl Families {
         );
         self.gauge(
             "dd_memory_limit_bytes",
-            "Bytes of memory that the node may use",
+            "Memory limit of the node, in bytes",
             status.memory_limit.map(|bytes| ([], bytes)),
         );
     }
@@ -273,36 +273,36 @@ impl Families {
             *count.entry(member.state.to_string()).or_default() += 1;
         }
         let members = count.iter().map(|(state, n)| ([("state", &**state)], *n));
-        self.gauge("dd_members", "Nodes that are known, by state", members);
+        self.gauge("dd_members", "Known nodes, by state", members);
     }
 
     fn peers(&mut self, status: &StoreStatus) {
         let peers = || members_among(status);
         self.gauge(
             "dd_peer_connected",
-            "1 when the peer is connected and said who it is",
+            "1 when the peer is connected and has completed the handshake",
             peers().map(|peer| (of(peer), i64::from(peer.up))),
         );
         self.gauge(
             "dd_peer_behind_events",
-            "Events of this node that the peer lacks, as far as is known",
+            "Events on this node that the peer is known to be missing",
             peers().map(|peer| (of(peer), status.lacking(peer).unwrap_or(0))),
         );
         self.gauge(
             "dd_peer_ahead_events",
-            "Events of the peer that this node lacks, as far as is known",
+            "Events on the peer that this node is known to be missing",
             peers().map(|peer| (of(peer), peer.ahead)),
         );
         let skews = peers().filter_map(|peer| Some((of(peer), peer.skew? as f64 / 1000.0)));
         self.gauge(
             "dd_peer_clock_skew_seconds",
-            "How far the clock of the peer is ahead of this node's",
+            "How far the peer's clock is ahead of this node's",
             skews,
         );
         let trips = status.round_trips.iter();
         self.gauge(
             "dd_peer_round_trip_seconds",
-            "How long a packet to the peer and back takes",
+            "Round-trip time to the peer",
             trips.map(|(node, time)| ([("peer", node.as_str())], time.as_secs_f64())),
         );
     }
@@ -312,23 +312,27 @@ impl Families {
         let regions = || status.regions.iter();
         self.gauge(
             "dd_region_members_up",
-            "Members of another region that are connected",
+            "Connected members of another region",
             regions().map(|region| (named(region), region.up as u64)),
         );
         self.gauge(
             "dd_region_lag_seconds",
-            "How long a write of this node takes until a member of another region has it and says so",
+            "Time until a member of another region acknowledges a write of this node",
             regions().filter_map(|region| Some((named(region), region.lag?.as_secs_f64()))),
         );
     }
 
     fn readers(&mut self, status: &StoreStatus) {
         let fed = status.readers().count() as u64;
-        self.gauge("dd_readers", "Readers that this node feeds", [([], fed)]);
+        self.gauge(
+            "dd_readers",
+            "Read replicas that this node serves",
+            [([], fed)],
+        );
         let source = i64::from(status.source().is_some());
         self.gauge(
             "dd_reader_has_source",
-            "1 when a node feeds this reader",
+            "1 when this read replica has a source",
             status.is_reader.then_some(([], source)),
         );
     }
@@ -336,14 +340,14 @@ impl Families {
     fn tombstones(&mut self, status: &StoreStatus) {
         self.gauge(
             "dd_tombstones",
-            "Tombstones that are kept",
+            "Retained tombstones",
             [([], status.replica.records as u64)],
         );
         let awaited = &status.records_awaited.by_peer;
         let awaits = |peer| awaited.get(peer).copied().unwrap_or_default();
         self.gauge(
             "dd_peer_awaited_tombstones",
-            "Tombstones that are kept because the peer lacks them",
+            "Tombstones retained because the peer has not seen them",
             members_among(status).map(|peer| (of(peer), awaits(&peer.node))),
         );
     }
@@ -369,7 +373,7 @@ impl Families {
         let transport = &status.transport;
         self.counter(
             "dd_wire_bytes",
-            "Bytes on the network with all headers, where the transport knows them",
+            "Bytes on the network including all headers, if the transport reports them",
             [
                 ([("direction", "sent")], transport.wire_bytes_sent),
                 ([("direction", "received")], transport.wire_bytes_received),
@@ -382,7 +386,7 @@ impl Families {
         let barriers = &status.barriers;
         self.counter(
             "dd_barriers",
-            "Calls that waited for other nodes, by their result",
+            "Calls that waited for other nodes, by result",
             [
                 ([("result", "reached")], barriers.reached),
                 ([("result", "missed")], barriers.missed),
@@ -390,14 +394,14 @@ impl Families {
         );
         self.counter(
             "dd_barrier_wait_seconds",
-            "How long these calls waited, together",
+            "Total time that calls spent waiting for other nodes",
             [([], barriers.waited.as_secs_f64())],
         );
         let (all, behind) = (status.subscriptions, status.subscriptions_behind);
         self.gauge("dd_subscriptions", "Subscriptions", [([], all as u64)]);
         self.gauge(
             "dd_subscriptions_behind",
-            "Subscriptions whose service has not yet asked for the latest changes",
+            "Subscriptions with changes that the application has not consumed yet",
             [([], behind as u64)],
         );
     }
@@ -412,17 +416,17 @@ impl Families {
         );
         self.gauge(
             "dd_disk_failing",
-            "1 when nothing could be written since the last error",
+            "1 when no disk write has succeeded since the last error",
             disk().map(|disk| ([], i64::from(disk.error.is_some()))),
         );
         self.gauge(
             "dd_disk_bytes",
-            "Bytes of the file that counts",
+            "Size of the active store file, in bytes",
             disk().map(|disk| ([], disk.bytes)),
         );
         self.gauge(
             "dd_disk_written_timestamp_seconds",
-            "When everything was on disk last",
+            "Time of the last successful commit to disk",
             disk().filter_map(|disk| Some(([], since_epoch(disk.written?)))),
         );
     }
@@ -435,14 +439,14 @@ impl Families {
         });
         self.gauge(
             "dd_problems",
-            "What is wrong, as `dd-node status` says it",
+            "Current problems, as listed by `dd-node status`",
             kinds.iter().map(|(kind, severity, count)| {
                 ([("kind", &**kind), ("severity", &**severity)], *count)
             }),
         );
         self.counter(
             "dd_refusals",
-            "Connections and frames that one side did not accept",
+            "Connections and frames refused by either side",
             [([], status.refusal_count)],
         );
         self.gauge(
@@ -452,24 +456,24 @@ impl Families {
         );
         self.gauge(
             "dd_diverged_peers",
-            "Peers that held another state after the same events",
+            "Peers that had a different state after the same events",
             [([], status.diverged.len() as u64)],
         );
         let last = status.repairs.last();
         self.gauge(
             "dd_last_reset_timestamp_seconds",
-            "When this replica was found damaged and began anew; 0 for never",
+            "Time at which this replica was last reset because of damage, or 0 if never",
             [([], last.map_or(0.0, |reset| since_epoch(reset.at)))],
         );
         self.gauge(
             "dd_certificate_expiry_timestamp_seconds",
-            "When the certificate of this node ends",
+            "Expiry time of this node's certificate",
             status.valid_until.map(|until| ([], since_epoch(until))),
         );
         let ends_soon = |state| state != CertificateState::Valid;
         self.gauge(
             "dd_certificate_ends_soon",
-            "1 when a third of its time is left, or less",
+            "1 when the certificate is due for renewal",
             status
                 .certificate
                 .map(|state| ([], i64::from(ends_soon(state)))),
@@ -484,7 +488,7 @@ impl Families {
             .contributed(crate::by_bytes::Contribution::RedisClients);
         self.gauge(
             "dd_redis_clients",
-            "Clients of Redis that are connected",
+            "Connected Redis clients",
             clients.map(|clients| ([], clients)),
         );
         let ends = store
@@ -492,7 +496,7 @@ impl Families {
             .contributed(crate::by_bytes::Contribution::RedisCertificateEnds);
         self.gauge(
             "dd_redis_certificate_expiry_timestamp_seconds",
-            "When the certificate for clients of Redis ends",
+            "Expiry time of the Redis server's certificate",
             ends.filter(|ends| *ends > 0).map(|ends| ([], ends)),
         );
     }

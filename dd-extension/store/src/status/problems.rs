@@ -26,7 +26,7 @@ const SKEW_THRESHOLD_MS: u64 = 1000;
 const MAX_LISTED_NAMES: usize = 5;
 
 const PARTITION_HEALS: &str =
-    "Both sides go on, and merge everything when the network is whole again";
+    "Both sides keep working and merge their data when the partition heals";
 
 /// How urgent a problem is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
@@ -256,34 +256,43 @@ impl<'s> Diagnosis<'s> {
     fn check_data(&mut self) {
         let status = self.status;
         for (node, since) in &status.diverged {
-            let text = format!("{node} had the same events as this node, and another state");
-            let remedy = "The memory of one of the two is damaged. With three nodes or more it is reset by itself. With two, stop \
-                          the wrong one, and start it with an empty folder";
+            let text = format!(
+                "{node} has a different state than this node despite having seen the same events"
+            );
+            let remedy = "The memory of one of the two nodes is corrupted. With three or more \
+                nodes, the corrupted replica is reset automatically. With two, stop the \
+                faulty node and restart it with an empty data directory";
             let problem = self.report(ProblemKind::Diverged, text, remedy);
             (problem.node, problem.since) = (Some(node.clone()), Some(*since));
         }
         for repair in &status.repairs {
             let damage = format!("{:?}", repair.damage).to_lowercase();
-            let text = format!("this node found its replica damaged ({damage}), and made it anew");
+            let text = format!("this node detected damage in its replica ({damage}) and reset it");
             let remedy = match repair.unshared {
                 0 => {
-                    "Nothing was lost. If it comes again, test the memory of its machine".to_owned()
+                    "Nothing was lost. If this happens again, test the machine's memory".to_owned()
                 }
-                lost => format!("{lost} of its own writes may be lost. The log says more"),
+                lost => {
+                    format!("{lost} of this node's writes may be lost. See the log for details")
+                }
             };
             self.report(ProblemKind::Reset, text, remedy).since = Some(repair.at);
         }
         for file in status.disk.iter().flat_map(|disk| &disk.set_aside) {
-            let text = format!("{} may hold writes that the store lacks", file.display());
-            let remedy = "This node set the file aside after a reset or damage. Delete it to give \
-                          those writes up, or merge them back in";
+            let text = format!(
+                "{} may contain writes that are missing from the store",
+                file.display()
+            );
+            let remedy = "This node set the file aside after a reset or damage. Delete it to \
+                discard those writes, or merge them back in";
             let problem = self.report(ProblemKind::SetAside, text, remedy);
             problem.node = Some(status.replica.node.clone());
             problem.command = Some("dd-node merge-aside".to_owned());
         }
         for key in &status.conflicts {
             let text = format!("the key {key:?} has values of several types");
-            let remedy = "Programs disagree about it: correct one of them, and delete the key";
+            let remedy =
+                "Applications disagree about its type: fix one of them, then delete the key";
             self.report(ProblemKind::TypeConflict, text, remedy);
         }
     }
@@ -291,8 +300,9 @@ impl<'s> Diagnosis<'s> {
     fn check_members(&mut self) {
         let status = self.status;
         if status.is_reader && status.source().is_none() {
-            let text = "no node feeds this reader".to_owned();
-            let remedy = "It shows the state that it had. See that one of its seeds runs, and that this machine reaches it";
+            let text = "this read replica has no source".to_owned();
+            let remedy = "It keeps serving its last state. Check that one of its seeds is running \
+                and reachable from this machine";
             self.report(ProblemKind::NoSource, text, remedy).since = status.alone_since;
         }
         let others = status.members.iter();
@@ -313,7 +323,8 @@ impl<'s> Diagnosis<'s> {
         {
             let text = format!("the cluster has {all} of its {nodes} nodes");
             let remedy = format!(
-                "One more failure stops majorities. Start the others, or, if there are to be {all}, restart each with --nodes {all}"
+                "One more failure would lose the majority. Start the missing nodes or, if the \
+                 cluster should have only {all}, restart each node with --nodes {all}"
             );
             self.report(ProblemKind::NodesMissing, text, remedy);
         }
@@ -347,25 +358,26 @@ impl<'s> Diagnosis<'s> {
             let problem = match kind {
                 ProblemKind::MemberDown => {
                     let then = match up.cmp(&majority) {
-                        Ordering::Less => ", but calls that ask a majority fail",
-                        Ordering::Equal => ", but one more failure stops majorities",
+                        Ordering::Less => ", but calls that need a majority fail",
+                        Ordering::Equal => ", but one more failure would lose the majority",
                         Ordering::Greater => "",
                     };
                     let remedy = format!(
-                        "Start it, or fix its network: nothing is lost{then}. Only if it is gone for good, remove it"
+                        "Start it, or fix its network: nothing is lost{then}. Remove it only \
+                         if it is gone permanently"
                     );
                     let problem = self.report(kind, format!("{node} is down"), remedy);
                     problem.command = Some(format!("dd-node remove {node}"));
                     problem
                 }
                 ProblemKind::Suspect => {
-                    let text = format!("{node} did not answer just now");
-                    self.report(kind, text, "Wait some seconds")
+                    let text = format!("{node} has just stopped responding");
+                    self.report(kind, text, "Wait a few seconds")
                 }
                 _ => {
-                    let text = format!("{node} is up, and this node does not reach it");
-                    let remedy =
-                        "Fix the network between the two: UDP has to pass in both directions";
+                    let text = format!("{node} is up, but this node cannot reach it");
+                    let remedy = "Fix the network between the two nodes: UDP must be allowed in both \
+                         directions";
                     self.report(kind, text, remedy)
                 }
             };
@@ -373,8 +385,9 @@ impl<'s> Diagnosis<'s> {
         }
         for region in status.regions.iter().filter(|region| is_late(region)) {
             let lag = format_duration(region.lag.unwrap_or_default());
-            let text = format!("writes of this node need {lag} to reach {}", region.region);
-            let remedy = "Look at the network in between, and at the load there";
+            let text = format!("this node's writes take {lag} to reach {}", region.region);
+            let remedy =
+                "Check the network between the regions, and the load on that region's nodes";
             self.report(ProblemKind::RegionLate, text, remedy);
         }
     }
@@ -392,8 +405,9 @@ impl<'s> Diagnosis<'s> {
         let local = self.status.member(self.local());
         let local = local.and_then(|local| local.region.as_ref());
         if down > 1 && down == others.len() {
-            let text = "no other node answers: this one may be cut off".to_owned();
-            let remedy = format!("Fix its network, and remove no node. {PARTITION_HEALS}");
+            let text = "no other node responds: this node may be partitioned".to_owned();
+            let remedy =
+                format!("Fix this node's network, and do not remove any node. {PARTITION_HEALS}");
             self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
             return silent.into_iter().collect();
         }
@@ -413,8 +427,8 @@ impl<'s> Diagnosis<'s> {
         let mut found = BTreeSet::new();
         for (region, there) in regions {
             let there: Vec<&NodeId> = there.into_iter().map(|member| &member.node).collect();
-            let text = format!("no member of {region} answers: that region may be cut off");
-            let remedy = format!("Fix the network, and remove no node. {PARTITION_HEALS}");
+            let text = format!("no member of {region} responds: that region may be partitioned");
+            let remedy = format!("Fix the network, and do not remove any node. {PARTITION_HEALS}");
             self.report(ProblemKind::RegionSilent, text, remedy).since = self.since(&there);
             found.extend(there);
         }
@@ -422,7 +436,7 @@ impl<'s> Diagnosis<'s> {
         if found.is_empty() && down > 1 && silent.len() > up {
             let all = others.len() + 1;
             let text = format!(
-                "{} of {all} members don't answer: {}",
+                "{} of {all} members are not responding: {}",
                 silent.len(),
                 listed(&silent)
             );
@@ -431,11 +445,16 @@ impl<'s> Diagnosis<'s> {
             let are_replaced = (self.status.expected_nodes).is_some_and(|nodes| up + 1 >= nodes);
             let remedy = if are_replaced {
                 format!(
-                    "As many nodes are up as there should be. If these were replaced under new names, remove them, and for the next \
-                     time let nodes leave whose names don't come back. Otherwise fix the network, and remove no node. {PARTITION_HEALS}"
+                    "The expected number of nodes is up. If these members were replaced under \
+                     new names, remove them, and in future make a node leave if its name will \
+                     not be reused. Otherwise fix the network, and do not remove any node. \
+                     {PARTITION_HEALS}"
                 )
             } else {
-                format!("The network may be cut: fix it, and remove no node. {PARTITION_HEALS}")
+                format!(
+                    "The network may be partitioned: fix it, and do not remove any node. \
+                    {PARTITION_HEALS}"
+                )
             };
             self.report(ProblemKind::CutOff, text, remedy).since = self.since(&silent);
             found.extend(silent);
@@ -494,7 +513,7 @@ impl<'s> Diagnosis<'s> {
             let all: Vec<&str> = all.into_iter().collect();
             let is_silence = reason.starts_with(NOBODY_ANSWERED);
             let how = if is_silence {
-                "is not reached"
+                "is unreachable"
             } else {
                 "was refused"
             };
@@ -508,12 +527,13 @@ impl<'s> Diagnosis<'s> {
     /// Reports clocks that differ from the median. With only two clocks, we can't tell which is
     /// wrong.
     fn check_clocks(&mut self) {
-        const REMEDY: &str = "Set it, and let NTP keep it right";
+        const REMEDY: &str = "Correct the clock, and keep it synchronized with NTP";
         if let Some((ended, lasted)) = self.status.standstill {
             let ago = self.now.duration_since(ended).unwrap_or_default();
             if ago < STALL_RETENTION {
-                let text = format!("this process stood still for {}", format_duration(lasted));
-                let remedy = "Its machine was suspended, moved or overloaded. Others take a node for down after some seconds of that";
+                let text = format!("this process stalled for {}", format_duration(lasted));
+                let remedy = "Its machine was suspended, migrated or overloaded. Other nodes \
+                    consider a node down if it stalls for several seconds";
                 self.report(ProblemKind::StoodStill, text, remedy).since = Some(ended);
             }
             if ago < SKEW_GRACE_PERIOD {
@@ -535,7 +555,7 @@ impl<'s> Diagnosis<'s> {
                 self.report(
                     ProblemKind::ClockWrong,
                     text,
-                    "Set the wrong one, and let NTP keep both right",
+                    "Correct the wrong clock, and keep both synchronized with NTP",
                 );
             }
             return;
@@ -556,7 +576,8 @@ impl<'s> Diagnosis<'s> {
         for node in &status.out_of_memory {
             let text = format!("{node} has no memory left");
             let remedy = format!(
-                "Delete data on any node, or start {node} with more: --max-memory. Until then no node takes writes that make the store grow"
+                "Delete data on any node, or restart {node} with a higher --max-memory. Until \
+                 then, all nodes reject writes that grow the store"
             );
             let problem = self.report(ProblemKind::OutOfMemory, text, remedy);
             problem.node = Some(node.clone());
@@ -567,8 +588,9 @@ impl<'s> Diagnosis<'s> {
             && !status.out_of_memory.contains(local)
         {
             let (in_use, limit) = (in_use / 1_000_000, limit / 1_000_000);
-            let text = format!("{local} uses {in_use} of the {limit} MB of memory that it may");
-            let remedy = "Delete data, or give it more: when none is left, no node takes writes that make the store grow";
+            let text = format!("{local} uses {in_use} MB of its {limit} MB memory limit");
+            let remedy = "Delete data, or raise the limit. At the limit, all nodes reject writes \
+                that grow the store";
             self.report(ProblemKind::MemoryLow, text, remedy).node = Some(local.clone());
         }
         if let Some(disk) = &status.disk {
@@ -576,24 +598,28 @@ impl<'s> Diagnosis<'s> {
             let low = low.map(|free| (free / 1_000_000, disk.needed() / 1_000_000));
             if let Some(error) = &disk.error {
                 let why = low.map(|(free, needed)| {
-                    format!(": {free} of the {needed} MB that it needs are free")
+                    format!(": {free} MB are free, and it needs {needed} MB")
                 });
                 let text = format!("{local} can't write to its disk{}", why.unwrap_or_default());
-                let remedy = format!("{}. Until then it goes on in memory", capitalize(error));
+                let remedy = format!(
+                    "{}. Until then, the node keeps its data in memory only",
+                    capitalize(error)
+                );
                 let problem = self.report(ProblemKind::DiskFails, text, remedy);
                 (problem.node, problem.since) = (Some(local.clone()), disk.written);
             } else if let Some((free, needed)) = low {
-                let text = format!("{local} has {free} MB left on its disk, and needs {needed}");
-                let remedy =
-                    "Make room: now and then all data is written anew, beside the former file";
+                let text = format!("{local} has {free} MB left on its disk, and needs {needed} MB");
+                let remedy = "Free some disk space: compaction periodically writes a full copy of the \
+                     data before it deletes the previous file";
                 self.report(ProblemKind::DiskLow, text, remedy).node = Some(local.clone());
             }
             let is_recent = |at: &SystemTime| {
                 self.now.duration_since(*at).unwrap_or_default() < DELETION_RETENTION
             };
             if let Some(at) = disk.deleted.filter(is_recent) {
-                let text = "another program deleted files in the folder of this node".to_owned();
-                let remedy = "They were written anew: keep that program out of there";
+                let text = "another program deleted files in this node's data directory".to_owned();
+                let remedy =
+                    "The files were rewritten. Keep that program out of the data directory";
                 self.report(ProblemKind::FilesDeleted, text, remedy).since = Some(at);
             }
         }
@@ -604,14 +630,15 @@ impl<'s> Diagnosis<'s> {
             if node != local && profile.disk_fails && is_up {
                 let text = format!("{node} can't write to its disk");
                 let remedy = format!(
-                    "Type `dd-node status` on {node}, which says why. Until then it goes on in memory"
+                    "Run `dd-node status` on {node} to see the cause. Until that is fixed, \
+                     the node keeps its data in memory only"
                 );
                 self.report(ProblemKind::DiskFails, text, remedy).node = Some(node.clone());
             }
         }
         let ends = match status.certificate {
             Some(CertificateState::Over) => {
-                let how = "has ended, so peers refuse it".to_owned();
+                let how = "has expired, so peers refuse it".to_owned();
                 Some((ProblemKind::CertificateEnded, how))
             }
             Some(CertificateState::EndsSoon) => {
@@ -619,13 +646,20 @@ impl<'s> Diagnosis<'s> {
                     .valid_until
                     .map(|until| until.duration_since(self.now));
                 let left = format_duration(left.and_then(Result::ok).unwrap_or_default());
-                Some((ProblemKind::CertificateEndsSoon, format!("ends in {left}")))
+                Some((
+                    ProblemKind::CertificateEndsSoon,
+                    format!("expires in {left}"),
+                ))
             }
             _ => None,
         };
         if let Some((kind, how)) = ends {
             let text = format!("the certificate of this node {how}");
-            let problem = self.report(kind, text, "Put new files in place, and let it read them");
+            let problem = self.report(
+                kind,
+                text,
+                "Install the new certificate files, then reload them",
+            );
             problem.command = Some("dd-node renew".to_owned());
         }
     }
@@ -635,20 +669,20 @@ impl<'s> Diagnosis<'s> {
         let status = self.status;
         if !status.replica.caught_up {
             let text = "this node has not caught up with the others yet".to_owned();
-            self.report(ProblemKind::CatchingUp, text, "Wait: it goes on by itself");
+            self.report(ProblemKind::CatchingUp, text, "Wait: no action is needed");
         }
         if status.agreement() == Agreement::Behind {
             for peer in status.replica.peers.iter().filter(|peer| peer.up) {
                 let member = status.member(&peer.node);
                 let lacks = status.lacking(peer).unwrap_or(0);
                 if lacks > 0 && member.is_some_and(|member| member.state.is_member()) {
-                    let events = if lacks == 1 {
-                        "event that is"
-                    } else {
-                        "events that are"
-                    };
-                    let text = format!("{} lacks {lacks} {events} here", peer.node);
-                    let remedy = "Some always do while others write. If it lasts, look at its load, and at the wire to it";
+                    let events = if lacks == 1 { "event" } else { "events" };
+                    let text = format!(
+                        "{} is missing {lacks} {events} that this node has",
+                        peer.node
+                    );
+                    let remedy = "Some lag is normal while nodes are writing. If it persists, \
+                        check that node's load and the network to it";
                     self.report(ProblemKind::Behind, text, remedy).node = Some(peer.node.clone());
                 }
             }
@@ -665,7 +699,7 @@ impl<'s> Diagnosis<'s> {
             self.report(
                 ProblemKind::MixedVersions,
                 text,
-                "Go on with the upgrade, one node after the other",
+                "Continue the upgrade, one node at a time",
             );
         }
     }

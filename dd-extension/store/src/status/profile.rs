@@ -213,7 +213,10 @@ mod tests {
             ..published.clone()
         };
         let stored = NodeProfile::from(Stored::from(&local));
-        assert!(local.is_similar_to(&stored), "a time is told in seconds");
+        assert!(
+            local.is_similar_to(&stored),
+            "times are published in whole seconds"
+        );
     }
 
     #[test]
