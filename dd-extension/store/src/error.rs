@@ -472,7 +472,8 @@ pub enum RestoreError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreKeysError {
-    /// The node still gets what the others have, and would take the keys that it lacks for deleted. Nothing was changed.
+    /// The node still gets what the others have, and would take the keys that it lacks for deleted.
+    /// Nothing was changed.
     #[error(
         "this node has not caught up with the others yet, so it cannot tell which keys \
          differ: try again in a moment, or use another node"
@@ -628,8 +629,8 @@ pub enum SpendError {
     /// Not enough units are left.
     #[error("not enough units are left")]
     Spent {
-        /// For [`Budgets::every`](crate::Budgets::every), when more units become available, on the clock of
-        /// [`Store::now`](crate::Store::now).
+        /// For [`Budgets::every`](crate::Budgets::every), when more units become available, on the
+        /// clock of [`Store::now`](crate::Store::now).
         until: Option<SystemTime>,
     },
     /// This node has leased too few units and cannot reach a majority.

@@ -28,8 +28,8 @@ pub fn is_reserved(stream: &TcpStream) -> bool {
     use rustix::process::{Resource, getrlimit};
 
     let number = u64::try_from(stream.as_raw_fd()).unwrap_or_default();
-    let most = getrlimit(Resource::Nofile).current;
-    most.is_some_and(|most| number >= most - (most / 2).min(RESERVED_FILES as u64))
+    let limit = getrlimit(Resource::Nofile).current;
+    limit.is_some_and(|limit| number >= limit - (limit / 2).min(RESERVED_FILES as u64))
 }
 
 /// Always returns false, because this platform has no file descriptor limit.

@@ -34,7 +34,7 @@ fn refused(store: &Store) -> u64 {
 }
 
 /// Sends `frame`, asserts that the store disconnects, and returns the disconnect reason.
-async fn costs_the_connection(script: &Script, store: &Store, frame: Bytes) -> String {
+async fn assert_disconnects(script: &Script, store: &Store, frame: Bytes) -> String {
     let (before, count) = (state(store), refused(store));
     script.frame(frame);
     until(|| refused(store) > count).await;
@@ -155,7 +155,7 @@ async fn invalid_frames_close_the_connection_with_a_reason() {
         ("too long", vec![version; MAX_FRAME + 1], "at most 65536"),
     ];
     for (what, frame, why) in cases {
-        let reason = costs_the_connection(&script, &node.store, frame.into()).await;
+        let reason = assert_disconnects(&script, &node.store, frame.into()).await;
         assert!(reason.contains(why), "{what}: {reason}");
     }
     assert_eq!(refused(&node.store), 6);
@@ -211,7 +211,7 @@ async fn frame_truncated_at_any_byte_is_rejected() {
     });
     let frame = peer.data(&script).await;
     for cut in 0..frame.len() {
-        costs_the_connection(&script, &node.store, frame.slice(..cut)).await;
+        assert_disconnects(&script, &node.store, frame.slice(..cut)).await;
     }
     assert!(!node.store.get(&CART).unwrap().exists());
     // Even the complete frame belongs to a closed connection. A new incarnation of the peer

@@ -134,7 +134,10 @@ const FRUIT: Key<OrSet<String>> = Key::new("fruit");
 ///
 /// `day` is how long a removed member may still return. If `removed` is true, c is removed during
 /// the partition. Returns the final contents of the set and, if c was reset, the cause.
-async fn after_a_long_cut(day: Duration, removed: bool) -> (Vec<String>, Option<(Damage, u64)>) {
+async fn after_long_partition(
+    day: Duration,
+    removed: bool,
+) -> (Vec<String>, Option<(Damage, u64)>) {
     let network = MemoryNetwork::new();
     let timing = SwimTiming {
         remove_after: day,
@@ -178,7 +181,7 @@ async fn after_a_long_cut(day: Duration, removed: bool) -> (Vec<String>, Option<
 
 #[tokio::test(start_paused = true)]
 async fn node_partitioned_for_ten_days_loses_no_write() {
-    let (words, anew) = after_a_long_cut(Duration::from_secs(60), false).await;
+    let (words, anew) = after_long_partition(Duration::from_secs(60), false).await;
     assert_eq!(
         (words, anew),
         (vec!["banana".into(), "cherry".into()], None)
@@ -187,7 +190,7 @@ async fn node_partitioned_for_ten_days_loses_no_write() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_by_mistake_loses_no_write_if_it_returns_within_a_day() {
-    let (words, anew) = after_a_long_cut(SwimTiming::default().remove_after, true).await;
+    let (words, anew) = after_long_partition(SwimTiming::default().remove_after, true).await;
     assert_eq!(
         (words, anew),
         (vec!["banana".into(), "cherry".into()], None)
@@ -196,7 +199,7 @@ async fn a_node_that_was_removed_by_mistake_loses_no_write_if_it_returns_within_
 
 #[tokio::test(start_paused = true)]
 async fn removed_node_that_returns_too_late_reports_its_lost_writes() {
-    let (words, anew) = after_a_long_cut(Duration::from_secs(60), true).await;
+    let (words, anew) = after_long_partition(Duration::from_secs(60), true).await;
     assert_eq!(words, ["banana", "pear"]);
     assert_eq!(anew, Some((Damage::Sealed, 2)));
 }

@@ -34,7 +34,7 @@ async fn subscriptions_are_streams() {
 }
 
 /// Counts how often another task on the same thread is polled while `work` runs.
-async fn turns_of_others(work: impl Future<Output = ()>) -> usize {
+async fn other_task_polls(work: impl Future<Output = ()>) -> usize {
     let turns = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&turns);
     let other = tokio::spawn(async move {
@@ -62,7 +62,7 @@ async fn busy_subscription_yields_to_other_tasks() {
             counts.next().await.unwrap();
         }
     };
-    assert!(turns_of_others(all).await >= MANY / 100);
+    assert!(other_task_polls(all).await >= MANY / 100);
 
     let marker = COUNTS.key("marker");
     let mut is_initial = true;
@@ -84,7 +84,7 @@ async fn busy_subscription_yields_to_other_tasks() {
     let next = async {
         assert_eq!(counts.next().await.unwrap().0, last);
     };
-    assert!(turns_of_others(next).await >= MANY / 100);
+    assert!(other_task_polls(next).await >= MANY / 100);
 }
 
 #[tokio::test(start_paused = true)]

@@ -398,19 +398,19 @@ impl ByteStore {
         self.0.inner.replica.read().context().clone()
     }
 
-    /// Returns the keys starting with `prefix` that have events missing from `told`.
+    /// Returns the keys starting with `prefix` that have events missing from `since`.
     ///
-    /// Returns `None` if `told` is missing removals that were already garbage-collected, or a
+    /// Returns `None` if `since` is missing removals that were already garbage-collected, or a
     /// removal that has no key.
-    pub fn changed_since(&self, told: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
+    pub fn changed_since(&self, since: &Context, prefix: &Name) -> Option<BTreeSet<Name>> {
         let state = self.0.inner.replica.read().state();
-        if state.is_behind_floor(told) {
+        if state.is_behind_floor(since) {
             return None;
         }
         let (mut changed, mut all, mut looks) = (BTreeSet::new(), false, usize::MAX);
         let from = Bound::Included(std::slice::from_ref(prefix));
         state.each_lacking(
-            told,
+            since,
             ..,
             from,
             &mut looks,

@@ -107,8 +107,8 @@ impl Store {
         Ok(deadline.and_then(time))
     }
 
-    /// Expires each key in `keys` once it has not been written for `idle_timeout`. `None` removes the
-    /// timeout.
+    /// Expires each key in `keys` once it has not been written for `idle_timeout`. `None` removes
+    /// the timeout.
     ///
     /// The timeout is replicated, so it only needs to be set on one node. If several prefixes match
     /// a key, the longest applies.

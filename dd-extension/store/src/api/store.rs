@@ -30,7 +30,8 @@ use crate::wall_clock::{self, wall};
 #[derive(Clone, Debug)]
 pub struct Store {
     pub(crate) inner: Arc<Inner>,
-    /// Tells the driver to stop. The store also stops when the last clone of this sender is dropped.
+    /// Tells the driver to stop. The store also stops when the last clone of this sender is
+    /// dropped.
     pub(crate) commands: watch::Sender<DriverCommand>,
 }
 

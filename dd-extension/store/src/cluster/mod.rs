@@ -370,7 +370,8 @@ impl Cluster {
         self.0.founded.swap(false, Ordering::Relaxed)
     }
 
-    /// Takes the network handle that was created on joining, or binds a new one to the same address.
+    /// Takes the network handle that was created on joining, or binds a new one to the same
+    /// address.
     pub(crate) fn take_network(&self) -> Result<NetworkHandle, StartError> {
         if let Some(idle) = self.0.idle.lock().take() {
             idle.abort();

@@ -102,15 +102,15 @@ impl Shared {
     }
 
     pub(crate) fn found(&self) -> oneshot::Receiver<bool> {
-        let (start_mode, told) = oneshot::channel();
-        self.request(|requests| requests.found = Some(start_mode));
-        told
+        let (sender, receiver) = oneshot::channel();
+        self.request(|requests| requests.found = Some(sender));
+        receiver
     }
 
     pub(crate) fn leave(&self) -> oneshot::Receiver<()> {
-        let (left, told) = oneshot::channel();
+        let (left, receiver) = oneshot::channel();
         self.request(|requests| requests.leave = Some(left));
-        told
+        receiver
     }
 
     pub(crate) fn remove(&self, node: NodeId) {
@@ -268,7 +268,8 @@ impl NetworkHandle {
         self.shared.refusals.lock().clone()
     }
 
-    /// Returns the connected peers. A new owner of the network handle has missed their `Connected` events.
+    /// Returns the connected peers. A new owner of the network handle has missed their `Connected`
+    /// events.
     pub(crate) fn connected(&self) -> &BTreeSet<NodeId> {
         &self.connected
     }
@@ -345,11 +346,11 @@ impl NetworkHandle {
             (found, requests.leave.take(), remove)
         };
         let now = self.now();
-        if let Some(start_mode) = found {
+        if let Some(sender) = found {
             let is_first = !self.membership.has_joined();
             self.membership.found();
             // The caller may have stopped waiting.
-            let _ = start_mode.send(is_first);
+            let _ = sender.send(is_first);
         }
         for node in remove {
             self.membership.remove(now, &node);
@@ -524,7 +525,8 @@ pub(crate) type Slot = Arc<Mutex<Option<NetworkHandle>>>;
 pub(crate) async fn idle(slot: Slot) {
     std::future::poll_fn(|cx| {
         loop {
-            // An empty slot means that a store took the network handle or the cluster has shut down.
+            // An empty slot means that a store took the network handle or the cluster has shut
+            // down.
             let mut network = slot.lock();
             let Some(network) = network.as_mut() else {
                 return Poll::Ready(());

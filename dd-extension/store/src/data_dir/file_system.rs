@@ -264,7 +264,7 @@ mod tests {
         let own = fs::metadata(place.path()).unwrap().uid();
         assert!(foreign_owner_error(place.path(), own).is_none());
         let error = foreign_owner_error(place.path(), own + 1).unwrap();
-        let said = format!("chown -R {} {}", own + 1, place.path().display());
-        assert!(error.to_string().contains(&said), "{error}");
+        let advice = format!("chown -R {} {}", own + 1, place.path().display());
+        assert!(error.to_string().contains(&advice), "{error}");
     }
 }

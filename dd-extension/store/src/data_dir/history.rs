@@ -4,8 +4,9 @@
 //! with the Unix time in milliseconds and the file length after that commit. The state at a given
 //! time is therefore a prefix of one file.
 //!
-//! Before the line of a commit there is one for each key with a write that others replaced before it came to the disk:
-//! `replaced`, the number of the node that wrote, and the key in hexadecimal digits.
+//! Before the line of a commit there is one for each key with a write that others replaced before
+//! it came to the disk: `replaced`, the number of the node that wrote, and the key in hexadecimal
+//! digits.
 //!
 //! When a file moves to the history, a line `retired` records the node's total running time (see
 //! `uptime.rs`). The file is kept until the node has run for the whole retention period since, so a
@@ -503,11 +504,11 @@ mod tests {
         files.sync(file).unwrap();
     }
 
-    fn replace(files: &mut DataDirFiles, former: &str, file: &str) {
+    fn replace(files: &mut DataDirFiles, previous: &str, file: &str) {
         commit(files, "1.new");
         files.rename("1.new", file).unwrap();
-        if !former.is_empty() {
-            files.remove(former).unwrap();
+        if !previous.is_empty() {
+            files.remove(previous).unwrap();
         }
     }
 
@@ -531,19 +532,19 @@ mod tests {
         let second = now();
         commit(&mut files, "00000002.dd");
 
-        let (current, former) = (
+        let (current, previous) = (
             place.path().join("00000002.dd"),
             place.path().join("history/00000001.dd"),
         );
         let past = find(first).unwrap();
         assert_eq!(
             (past.length, past.files),
-            (8, vec![former.clone(), current.clone()])
+            (8, vec![previous.clone(), current.clone()])
         );
         let past = find(second).unwrap();
         assert_eq!((past.length, past.files), (4, vec![current.clone()]));
-        let said = folder.history_start().load(Ordering::Relaxed);
-        assert!((millis(before)..=millis(first)).contains(&said));
+        let reported = folder.history_start().load(Ordering::Relaxed);
+        assert!((millis(before)..=millis(first)).contains(&reported));
         assert_eq!(find(SystemTime::now()).unwrap().length, 8);
         let Err(RestoreKeysError::BeforeHistory { begins }) = find(before) else {
             panic!("expected a time before the start of the history");
@@ -553,7 +554,7 @@ mod tests {
         // On a full disk, the oldest file is removed, but never the active one.
         let history = History::open(place.path(), KEEP).unwrap();
         assert!(history.remove_oldest() && !history.remove_oldest());
-        assert!(!former.exists() && current.exists());
+        assert!(!previous.exists() && current.exists());
         assert!(find(first).is_err());
     }
 
@@ -593,12 +594,12 @@ mod tests {
         let mut files = folder.files().unwrap();
         files.enable_history(KEEP).unwrap();
         for n in 1..=4 {
-            let former = if n == 1 {
+            let previous = if n == 1 {
                 String::new()
             } else {
                 format!("0000000{}.dd", n - 1)
             };
-            replace(&mut files, &former, &format!("0000000{n}.dd"));
+            replace(&mut files, &previous, &format!("0000000{n}.dd"));
         }
         let path = |name: &str| place.path().join("history").join(name);
         // The clock was ahead at the start of the first file, and far behind in the third.

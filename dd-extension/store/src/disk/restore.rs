@@ -37,7 +37,8 @@ pub fn restore(
 /// production data. Nodes of the two clusters reject each other.
 ///
 /// ```no_run
-/// dd_extension::restore_for_cluster("/backup/monday", "/var/lib/shop", &"staging".parse()?, &"b".parse()?)?;
+/// dd_extension::restore_for_cluster("/backup/monday", "/var/lib/shop", &"staging".parse()?,
+/// &"b".parse()?)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///

@@ -94,15 +94,15 @@ impl MemberLog {
 
     /// Returns when the next warning is due.
     pub(crate) fn next(&self) -> Option<Time> {
-        let untold = self.down.values().filter(|(_, told)| !told);
-        untold.map(|(since, _)| *since + DOWN_WARNING_DELAY).min()
+        let unwarned = self.down.values().filter(|(_, warned)| !warned);
+        unwarned.map(|(since, _)| *since + DOWN_WARNING_DELAY).min()
     }
 
     /// Logs a warning, once, for each member that has been down for longer than a restart takes.
     pub(crate) fn warn(&mut self, now: Time) {
-        for (node, (since, told)) in &mut self.down {
-            if !*told && now >= *since + DOWN_WARNING_DELAY {
-                *told = true;
+        for (node, (since, warned)) in &mut self.down {
+            if !*warned && now >= *since + DOWN_WARNING_DELAY {
+                *warned = true;
                 log!(warn, member = %node, "a member is down: see dd-node status or Store::problems for what to do");
             }
         }

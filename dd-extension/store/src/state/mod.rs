@@ -99,7 +99,8 @@ pub(crate) struct LifecycleFlags {
 pub(crate) struct DriverWaker {
     pub(crate) wakeup: Notify,
     /// The driver's next wakeup in nanoseconds since startup, or `u64::MAX` while it is awake.
-    /// `Inner::sleep` sets it under the replica lock, and `Inner::awake` resets it without the lock.
+    /// `Inner::sleep` sets it under the replica lock, and `Inner::awake` resets it without the
+    /// lock.
     sleeps_until: AtomicU64,
 }
 

@@ -279,9 +279,9 @@ mod tests {
         ] {
             subscribers.changed(&Changed::Keys([(Name::from(key), 1)].into()));
             for (prefix, dirty) in prefixes.iter().zip(&watchers) {
-                let told = std::mem::take(&mut dirty.due.lock().keys);
+                let notified_keys = std::mem::take(&mut dirty.due.lock().keys);
                 assert_eq!(
-                    told.len(),
+                    notified_keys.len(),
                     usize::from(key.starts_with(prefix)),
                     "{prefix} {key}"
                 );
@@ -297,7 +297,7 @@ mod tests {
         let watchers = rooms
             .each_ref()
             .map(|room| subscribers.subscribe_to_keys(room));
-        for (key, told) in [
+        for (key, notified_keys) in [
             ("present/a/lobby", [1, 0, 0]),
             ("present/b/bar", [0, 1, 0]),
             ("present/b/bar/back", [0, 0, 1]),
@@ -308,7 +308,7 @@ mod tests {
             let due = watchers
                 .each_ref()
                 .map(|dirty| std::mem::take(&mut dirty.due.lock().keys).len());
-            assert_eq!(due, told, "{key}");
+            assert_eq!(due, notified_keys, "{key}");
         }
         for (room, dirty) in rooms.iter().zip(&watchers) {
             subscribers.unsubscribe_from_keys(room, dirty);

@@ -361,7 +361,8 @@ impl StoreStatus {
     }
 }
 
-/// Returns whether `region` has connected members but has lagged for at least `REGION_LAG_THRESHOLD`.
+/// Returns whether `region` has connected members but has lagged for at least
+/// `REGION_LAG_THRESHOLD`.
 pub(crate) fn is_late(region: &RegionStatus) -> bool {
     region.up > 0 && region.lag.is_some_and(|lag| lag >= REGION_LAG_THRESHOLD)
 }

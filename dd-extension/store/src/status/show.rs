@@ -80,14 +80,14 @@ pub fn show(shape: &Shape, node: NodeRef<'_>, limit: Limit, for_people: bool) ->
     }
 }
 
-/// Measures a value, visiting at most `most` tree nodes below `node`.
-pub fn measure(node: NodeRef<'_>, most: usize) -> Size {
+/// Measures a value, visiting at most `max` tree nodes below `node`.
+pub fn measure(node: NodeRef<'_>, max: usize) -> Size {
     let mut size = Size {
         entries: 0,
         bytes: 0,
         is_whole: true,
     };
-    let mut left = most;
+    let mut left = max;
     add_size(node, &mut size, &mut left);
     size
 }

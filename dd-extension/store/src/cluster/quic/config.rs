@@ -103,8 +103,8 @@ impl ClusterConfig {
     /// Sets a channel on which [`Cluster::join_or_bootstrap`](crate::Cluster::join_or_bootstrap)
     /// publishes a human-readable description of what it is waiting for.
     #[must_use]
-    pub fn tell_waiting(mut self, told: watch::Sender<String>) -> Self {
-        self.waiting = Some(told);
+    pub fn tell_waiting(mut self, progress: watch::Sender<String>) -> Self {
+        self.waiting = Some(progress);
         self
     }
 

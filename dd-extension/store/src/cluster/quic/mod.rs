@@ -128,14 +128,14 @@ impl Cluster {
     pub async fn join_or_bootstrap(mut config: ClusterConfig) -> Result<Self, JoinError> {
         config.together = true;
         let nodes = config.nodes.ok_or(JoinError::Nodes)?;
-        let (seeds, told) = (config.seeds.clone(), config.waiting.clone());
+        let (seeds, progress) = (config.seeds.clone(), config.waiting.clone());
         if nodes == 1 && seeds.is_empty() {
             return Self::begin(config, true).await;
         }
         let cluster = Self::begin(config, false).await?;
         let mut joined = cluster.shared().joined.subscribe();
         // Update the status channel early, but only log if the wait drags on.
-        let (mut wait, mut said) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
+        let (mut wait, mut last_logged) = (SINGLE_NODE_PROBE_TIMEOUT, Instant::now());
         while !is_joined(&mut joined, wait).await {
             if nodes == 1 && is_own_seed(cluster.local_addr(), &seeds).await {
                 // Ignore the result: the `begun` check below covers this case too.
@@ -146,11 +146,11 @@ impl Cluster {
                 wait = PROGRESS_INTERVAL;
             }
             let (met, reasons) = (cluster.others().len() + 1, cluster.reasons(&seeds).await);
-            if let Some(told) = &told {
-                told.send_replace(waiting(met, nodes, &reasons));
+            if let Some(progress) = &progress {
+                progress.send_replace(waiting(met, nodes, &reasons));
             }
-            if said.elapsed() >= PROGRESS_INTERVAL {
-                said = Instant::now();
+            if last_logged.elapsed() >= PROGRESS_INTERVAL {
+                last_logged = Instant::now();
                 log!(warn, node = %cluster.node(), met, nodes, ?reasons, "waiting for an existing member, or for a majority of the nodes to bootstrap the cluster");
             }
         }
@@ -312,18 +312,19 @@ impl Cluster {
         }
         let node = identity.node().clone();
         let folder = data.map(|path| DataDir::open(&path)).transpose()?;
-        let former = match &folder {
+        let saved_members = match &folder {
             Some(folder) if reads => folder.mark_as_read_replica()?,
             Some(folder) => folder.members()?,
             None => Vec::new(),
         };
         // This includes members that have left, which could not rejoin from a read replica's data.
-        if reads && !former.is_empty() {
+        if reads && !saved_members.is_empty() {
             return Err(JoinError::WasMember { node });
         }
         // A node that left or was removed joins as a new member.
         let was_member = |member: &Member| member.node == node && member.state.is_member();
-        let former = Some(former).filter(|former| former.iter().any(was_member));
+        let saved_members =
+            Some(saved_members).filter(|saved_members| saved_members.iter().any(was_member));
         let transport = QuicTransport::bind(identity.clone(), quic.clone())?;
         let local = transport.local_addr();
         let renewal = Mutex::new(transport.renewal());
@@ -358,12 +359,12 @@ impl Cluster {
         };
         let id = identity.cluster().clone();
         let own = identity.clone();
-        let start_mode = match &former {
-            Some(former) => StartMode::Again(former),
+        let start_mode = match &saved_members {
+            Some(saved_members) => StartMode::Again(saved_members),
             None if founds => StartMode::Cluster,
             None => StartMode::Looking,
         };
-        let founds = founds && former.is_none();
+        let founds = founds && saved_members.is_none();
         let parts = members.over(Box::new(transport), &node, start_mode)?;
         let listed = matches!(members, Members::Listed(_));
         let rejoin = Rejoin {
@@ -381,7 +382,7 @@ impl Cluster {
             parts.membership.as_ref(),
         );
         cluster.track_certificate(&own);
-        cluster.set_data_dir(folder, former.is_some());
+        cluster.set_data_dir(folder, saved_members.is_some());
         cluster.drive(parts);
         Ok(if founds {
             cluster.begun_here()

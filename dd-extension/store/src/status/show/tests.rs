@@ -226,7 +226,7 @@ fn sizes_are_measured_up_to_a_limit() {
             s.insert(e);
         }
     });
-    let measure = |most| measure(value.as_ref(), most);
+    let measure = |max| measure(value.as_ref(), max);
     let all = Size {
         entries: 2,
         bytes: 8,
