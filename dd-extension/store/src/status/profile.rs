@@ -143,7 +143,7 @@ impl Store {
     ///
     /// ```no_run
     /// # fn example(store: dd_extension::Store) {
-    /// tokio::spawn(async move { store.tell_profile().await });
+    /// tokio::spawn(async move { store.publish_profile().await });
     /// # }
     /// ```
     pub async fn publish_profile(&self) {
