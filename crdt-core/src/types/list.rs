@@ -17,7 +17,7 @@ use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{ChildrenIter, ChildrenRef, Cursor, NodeRef};
 use crate::types::Crdt;
 use crate::types::iter::{children, copies, iterates, shows_its_view};
-use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
+use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww_values_differ};
 
 /// An ordered list of values, such as a queue, log or playlist.
 ///
@@ -215,11 +215,11 @@ impl<'a, V: Payload> ListView<'a, V> {
         }
     }
 
-    /// Iterates, in list order, over the elements whose writes differ between `self` and `other`.
+    /// Iterates, in list order, over the elements whose values differ between `self` and `other`.
     ///
     /// Each item holds the element's register in `self` and in `other`, or `None` where it is
-    /// absent. An element that was rewritten with an equal value is included. For two snapshots of
-    /// the same list, the cost depends on the number of changes, not on the length of the list.
+    /// absent. Values are compared by their encoded bytes. For two snapshots of the same list, the
+    /// cost depends on the number of changes, not on the length of the list.
     pub fn differences(
         &self,
         other: &ListView<'a, V>,
@@ -231,7 +231,9 @@ impl<'a, V: Payload> ListView<'a, V> {
     > + use<'a, V> {
         let view = |place: NodeRef<'a>| LwwRegister::view(Some(place));
         let differences = self.places().differences(other.places());
-        differences.map(move |(_, here, there)| (here.map(view), there.map(view)))
+        differences
+            .filter(|(_, here, there)| lww_values_differ(*here, *there))
+            .map(move |(_, here, there)| (here.map(view), there.map(view)))
     }
 }
 

@@ -220,6 +220,13 @@ pub(super) fn lww_writes(node: Option<NodeRef<'_>>) -> Vec<(Timestamp, Dot, &[u8
     writes
 }
 
+/// Returns `true` if only one of two registers exists, or if their winning writes have different
+/// payloads.
+pub(super) fn lww_values_differ<'a>(one: Option<NodeRef<'a>>, other: Option<NodeRef<'a>>) -> bool {
+    let payload = |node| stamped_writes(node).max().map(|(_, _, payload)| payload);
+    one.is_some() != other.is_some() || payload(one) != payload(other)
+}
+
 /// Decodes the value of the winning write.
 pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>, PayloadError> {
     match stamped_writes(node).max() {

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crdt_core::kernel::DotStore;
-use crdt_core::{Causal, Context, Crdt, Delta, EditError, Limits, List, Timestamp};
+use crdt_core::{
+    Causal, Context, Crdt, Delta, EditError, Limits, List, LwwRegisterView, Timestamp,
+};
 use proptest::prelude::*;
 use proptest::sample::Index;
 
@@ -343,4 +345,27 @@ fn no_position_is_longer_than_the_limit_of_names() {
         "{refused:?}"
     );
     assert!(insert(|len| len, 0).is_ok() && insert(|_| 0, 0).is_ok());
+}
+
+#[test]
+fn differences_skip_elements_rewritten_with_an_equal_value() {
+    let mut list: Causal<List<u8>> = empty(1);
+    update(&mut list, |list| (1..=3).for_each(|n| list.push_back(&n)));
+    let before = copy(&list);
+    update(&mut list, |list| {
+        assert!(list.set(0, &1));
+        assert!(list.set(1, &20));
+        list.truncate(2);
+        list.push_front(&0);
+    });
+    let value = |register: LwwRegisterView<'_, u8>| register.get().expect("a `u8`");
+    let differences: Vec<_> = list
+        .view()
+        .differences(&before.view())
+        .map(|(after, before)| (after.and_then(value), before.and_then(value)))
+        .collect();
+    assert_eq!(
+        differences,
+        [(Some(0), None), (Some(20), Some(2)), (None, Some(3))]
+    );
 }

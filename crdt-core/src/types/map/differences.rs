@@ -6,7 +6,7 @@ use crate::encoding::payload::Payload;
 use crate::kernel::NodeRef;
 use crate::types::Crdt;
 use crate::types::iter::children;
-use crate::types::register::{LwwRegister, LwwRegisterView, lww_writes};
+use crate::types::register::{LwwRegister, LwwRegisterView, lww_values_differ};
 
 impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
     /// Iterates, in key order, over the keys whose writes differ between `self` and `other`.
@@ -50,8 +50,7 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
         let view = |place: NodeRef<'a>| LwwRegister::view(Some(place));
         let differences = children(self.node).differences(children(other.node));
         differences.filter_map(move |(name, here, there)| {
-            let payload = |place: Option<_>| Some(lww_writes(Some(place?)).last()?.2);
-            if here.is_some() == there.is_some() && payload(here) == payload(there) {
+            if !lww_values_differ(here, there) {
                 return None;
             }
             Some((K::decode(name)?, here.map(view), there.map(view)))
