@@ -40,8 +40,8 @@ impl DotStore {
     /// Encodes the part that starts at `next`. Returns the position of the following part, or
     /// `None` if this was the last one.
     ///
-    /// A part takes about `weight` bytes, which must be nonzero, and holds at least one key. The
-    /// last part holds the atomic groups.
+    /// A part takes about `weight` bytes, but holds at least one key. The last part holds the
+    /// atomic groups.
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
         let from = match &next.0 {
             Position::Start => None,
@@ -58,7 +58,7 @@ impl DotStore {
         let bound = from.map_or(Bound::Unbounded, |key| Bound::Excluded(key.as_bytes()));
         let (mut keys, mut bytes, mut ends) = (Vec::new(), 0, true);
         for (name, place) in self.root.as_ref().children().iter_from(bound) {
-            if bytes >= weight {
+            if bytes >= weight && !keys.is_empty() {
                 ends = false;
                 break;
             }

@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crdt_core::kernel::{DotStore, EditError, Entry, EntryRef, Transaction, Unit, Value};
+use crdt_core::codec::Writer;
+use crdt_core::kernel::{
+    DotStore, EditError, Entry, EntryRef, NextPart, StoreParts, Transaction, Unit, Value,
+};
 use crdt_core::{Causal, Dot, Limits, MAX_SEQ, Name, OrMap, OrSet, Path, PnCounter, Timestamp};
 use proptest::prelude::*;
 
-use crate::support::{copy, empty, kernel_state, property, replica, update};
+use crate::support::{copy, empty, kernel_state, property, replica, store_of, update};
 
 type Set = OrSet<Vec<u8>>;
 
@@ -347,4 +350,21 @@ fn a_value_is_visited_in_parts_of_any_size() {
         found += 1;
     });
     assert_eq!((found, end), (600, None));
+}
+
+#[test]
+fn encoding_in_parts_of_weight_zero_keeps_every_key() {
+    let mut set: Causal<crdt_core::OrSet<u8>> = empty(1);
+    update(&mut set, |set| (0..3).for_each(|n| _ = set.insert(&n)));
+    let store = store_of(&set);
+    let mut parts = StoreParts::new(store.context().clone(), store.floor().clone());
+    let mut next = Some(NextPart::default());
+    while let Some(part) = next {
+        let mut w = Writer::new();
+        next = store.encode_part(&part, 0, &mut w);
+        parts
+            .take(&w.finish(), &Limits::default())
+            .expect("a valid part");
+    }
+    assert_eq!(parts.finish(), Ok(store));
 }
