@@ -104,7 +104,8 @@ fn who_is_behind_what_was_forgotten_catches_up() {
     assert!(!a.is_behind_floor(b.context()));
 }
 
-/// The receiver has further incremented a run that the sender has reset.
+/// The receiver has further incremented a run that the sender has reset. The reset arrives with its
+/// tombstone or, once the sender has collected the tombstone, as a cut in the run itself.
 #[test]
 fn a_cut_reaches_a_run_that_was_counted_on() {
     let mut a: Causal<PnCounter> = empty(1);
@@ -115,13 +116,20 @@ fn a_cut_reaches_a_run_that_was_counted_on() {
     update(&mut b, |n| n.add(1));
     let on_the_way = b.fork(replica(3)).expect("an id of its own");
     a.merge(&on_the_way).expect("an id of its own");
-    assert_eq!(a.forget([on_the_way.context()]), 0, "it lacks the removal");
     update(&mut b, |n| n.add(10));
-    let a = store_of(&a);
-    for (to, counted) in [(&on_the_way, 1), (&b, 11)] {
-        let to = caught_up(&a, &store_of(to));
-        let run = to.root().as_ref().run(replica(2));
-        assert_eq!(run.map(|(_, run)| run.amount()), Some(counted));
+
+    let with_tombstone = store_of(&a);
+    assert_eq!(a.forget([on_the_way.context()]), 0, "it lacks the removal");
+    assert_eq!(a.forget([]), 1);
+    let without_tombstone = store_of(&a);
+    assert_eq!(without_tombstone.tombstone_count(), 0);
+
+    for from in [&with_tombstone, &without_tombstone] {
+        for (to, counted) in [(&on_the_way, 1), (&b, 11)] {
+            let to = caught_up(from, &store_of(to));
+            let run = to.root().as_ref().run(replica(2));
+            assert_eq!(run.map(|(_, run)| run.amount()), Some(counted));
+        }
     }
 }
 
