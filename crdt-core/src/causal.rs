@@ -141,7 +141,7 @@ impl<T: Crdt> Causal<T> {
         let mut guard = at.store.begin(at.replica, clock, at.limits, follow)?;
         let value = update(&mut T::edit(guard.tx().at(&[])));
         let done = guard.commit()?;
-        let delta = Delta::of_update(self.untyped.updated(clock), done);
+        let delta = Delta::from_update(self.untyped.updated(clock), done);
         Ok(Updated { value, delta })
     }
 
@@ -183,7 +183,7 @@ impl<T: Crdt> Causal<T> {
     /// Returns [`Behind`] if `context` is missing removals whose tombstones this replica has
     /// collected.
     pub fn delta_since(&self, context: &Context) -> Result<Delta<T>, Behind> {
-        self.untyped.delta_since(context).map(Delta::of)
+        self.untyped.delta_since(context).map(Delta::from_parts)
     }
 
     /// Frees memory by collecting the tombstones that all replicas have seen, and returns how many
@@ -210,7 +210,7 @@ impl<T: Crdt> Causal<T> {
     /// Returns [`UsedId`] if `replica` is this replica's id or has already written to the value.
     pub fn fork(&self, replica: ReplicaId) -> Result<Self, UsedId> {
         let Untyped { store, clock, .. } = &self.untyped;
-        if replica == self.replica() || self.untyped.knows(replica) {
+        if replica == self.replica() || self.untyped.has_seen_replica(replica) {
             return Err(UsedId(replica));
         }
         Ok(Self::with(store.clone(), replica, *clock))
@@ -234,7 +234,7 @@ impl<T: Crdt> Causal<T> {
     /// already written to the value.
     pub fn load(bytes: &[u8], replica: ReplicaId) -> Result<Self, LoadError> {
         let loaded = Self::resume(bytes, replica)?;
-        if loaded.untyped.knows(replica) {
+        if loaded.untyped.has_seen_replica(replica) {
             return Err(UsedId(replica).into());
         }
         Ok(loaded)
@@ -293,10 +293,14 @@ impl Untyped {
 
     fn merge(&mut self, other: &Self) -> Result<(), UsedId> {
         let one_id = self.replica == other.replica;
-        if one_id && [self, other].iter().any(|of| of.knows(self.replica)) {
+        if one_id
+            && [self, other]
+                .iter()
+                .any(|of| of.has_seen_replica(self.replica))
+        {
             return Err(UsedId(self.replica));
         }
-        if let Some(id) = reused_id::between(&self.store, &other.store) {
+        if let Some(id) = reused_id::find_between(&self.store, &other.store) {
             return Err(UsedId(id));
         }
         if other.store.context().is_subset(self.store.context()) {
@@ -304,14 +308,14 @@ impl Untyped {
         }
         let tombstones = other.store.tombstones();
         let seen = tombstones.map(|(_, tombstone)| newest_seen(&tombstone, self.replica));
-        self.check_own(seen.fold(other.store.context().max(self.replica), u64::max))?;
+        self.check_local_seq(seen.fold(other.store.context().max(self.replica), u64::max))?;
         self.store.join(&other.store);
         self.clock = self.clock.max(other.clock);
         Ok(())
     }
 
     /// Returns `true` if the store has seen an event from `replica`, or holds a tombstone that has.
-    fn knows(&self, replica: ReplicaId) -> bool {
+    fn has_seen_replica(&self, replica: ReplicaId) -> bool {
         let mut tombstones = self.store.tombstones();
         self.store.context().get(replica).is_some()
             || tombstones.any(|(_, tombstone)| newest_seen(&tombstone, replica) > 0)
@@ -319,7 +323,7 @@ impl Untyped {
 
     /// Fails if `newest`, an incoming sequence number for our id, is higher than any we generated.
     /// Such an event must come from another replica with the same id.
-    fn check_own(&self, newest: u64) -> Result<(), UsedId> {
+    fn check_local_seq(&self, newest: u64) -> Result<(), UsedId> {
         if newest > self.store.context().max(self.replica) {
             return Err(UsedId(self.replica));
         }
@@ -333,8 +337,8 @@ impl Untyped {
         let tombstones = parts.unit.tombstones.iter();
         let seen = tombstones.map(|(_, tombstone)| newest_seen(tombstone, own));
         let newest = dots.map(|dot| dot.seq).chain(newest).chain(seen).max();
-        self.check_own(newest.unwrap_or(0))?;
-        if let Some(id) = reused_id::by_unit(&self.store, &parts.unit) {
+        self.check_local_seq(newest.unwrap_or(0))?;
+        if let Some(id) = reused_id::find_in_unit(&self.store, &parts.unit) {
             return Err(UsedId(id).into());
         }
         if !parts.needs.is_subset(self.store.context()) {

@@ -52,7 +52,7 @@ pub(crate) struct Parts {
 }
 
 impl<T> Delta<T> {
-    pub(crate) fn of(parts: Parts) -> Self {
+    pub(crate) fn from_parts(parts: Parts) -> Self {
         Self {
             source: Source::Parts(parts),
             value: PhantomData,
@@ -60,7 +60,7 @@ impl<T> Delta<T> {
     }
 
     /// Creates the lazy delta of an update. `store` is the state right after the update.
-    pub(crate) fn of_update(store: DotStore, done: Committed<()>) -> Self {
+    pub(crate) fn from_update(store: DotStore, done: Committed<()>) -> Self {
         Self {
             source: Source::Update(store, done),
             value: PhantomData,
@@ -133,7 +133,7 @@ impl<T: Crdt> Delta<T> {
             claims
         };
         let piece = |unit: Unit| {
-            Self::of(Parts {
+            Self::from_parts(Parts {
                 brings: claims(&unit),
                 needs: needs.clone(),
                 floor: floor.clone(),
@@ -148,7 +148,7 @@ impl<T: Crdt> Delta<T> {
             // Otherwise, the value that the superseded event replaced would remain visible.
             let mut needs = needs.clone();
             needs.union(&claimed);
-            pieces.push(Self::of(Parts {
+            pieces.push(Self::from_parts(Parts {
                 unit: Unit::default(),
                 needs,
                 brings: left,
@@ -184,7 +184,7 @@ impl<T: Crdt> Delta<T> {
         if !unit.atomic_groups.is_empty() {
             return Err(DecodeError::Invalid("a transaction within one value").into());
         }
-        Ok(Self::of(Parts {
+        Ok(Self::from_parts(Parts {
             unit,
             needs,
             brings,
@@ -206,9 +206,13 @@ fn pieces(unit: &Unit) -> Vec<Unit> {
     let mut rest = paths.into_iter().peekable();
     let mut pieces = Vec::new();
     while let Some(path) = rest.next() {
-        let own = adds_at(unit, path);
+        let entries = adds_at(unit, path);
         let below = rest.peek().is_some_and(|next| next.starts_with(path));
-        if below && own.iter().all(|entry| has_tombstone(unit, path, entry.dot)) {
+        if below
+            && entries
+                .iter()
+                .all(|entry| has_tombstone(unit, path, entry.dot))
+        {
             continue;
         }
         let mut piece = Unit::default();
@@ -231,8 +235,8 @@ fn pieces(unit: &Unit) -> Vec<Unit> {
         piece
             .tombstones
             .extend_from_slice(tombstones_at(unit, path));
-        if !own.is_empty() {
-            piece.adds.push((path.clone(), own.to_vec()));
+        if !entries.is_empty() {
+            piece.adds.push((path.clone(), entries.to_vec()));
         }
         pieces.push(piece);
     }
@@ -241,8 +245,8 @@ fn pieces(unit: &Unit) -> Vec<Unit> {
 
 fn tombstones_at<'u>(unit: &'u Unit, path: &[Name]) -> &'u [(Path, Tombstone)] {
     let first = unit.tombstones.partition_point(|(at, _)| **at < *path);
-    let behind = unit.tombstones.partition_point(|(at, _)| **at <= *path);
-    &unit.tombstones[first..behind]
+    let end = unit.tombstones.partition_point(|(at, _)| **at <= *path);
+    &unit.tombstones[first..end]
 }
 
 fn adds_at<'u>(unit: &'u Unit, path: &[Name]) -> &'u [Entry] {

@@ -55,10 +55,10 @@ impl DotStore {
     pub fn forget_some_links(
         &mut self,
         from: Option<Dot>,
-        most: usize,
+        max: usize,
         stable: impl FnMut(&AtomicGroup) -> bool,
     ) -> (usize, Option<Dot>) {
-        self.forget_some_atomic_groups(from, most, stable)
+        self.forget_some_atomic_groups(from, max, stable)
     }
 }
 

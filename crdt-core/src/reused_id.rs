@@ -14,36 +14,42 @@ use crate::{Context, ReplicaId};
 
 /// Compares two stores and returns a replica id that was used twice, if there is evidence of one.
 /// Skips the subtrees that the stores share.
-pub(crate) fn between(one: &DotStore, other: &DotStore) -> Option<ReplicaId> {
+pub(crate) fn find_between(one: &DotStore, other: &DotStore) -> Option<ReplicaId> {
     let mut origins = one.context().iter().map(|(origin, _)| origin);
     if !origins.any(|origin| other.context().get(origin).is_some()) {
         return None;
     }
     // A collected tombstone could explain why an entry is missing from a store. We can only draw
     // conclusions from that store if the other side has seen all of its collected removals.
-    let judges = |store: &DotStore, other: &DotStore| !store.is_behind_floor(other.context());
-    let sides = [(one, judges(one, other)), (other, judges(other, one))];
-    let places = [one, other].map(|store| Some(store.root().as_ref()));
-    at_place(&mut Vec::new(), places, &sides)
+    let is_conclusive =
+        |store: &DotStore, other: &DotStore| !store.is_behind_floor(other.context());
+    let sides = [
+        (one, is_conclusive(one, other)),
+        (other, is_conclusive(other, one)),
+    ];
+    let nodes = [one, other].map(|store| Some(store.root().as_ref()));
+    find_at_node(&mut Vec::new(), nodes, &sides)
 }
 
-fn at_place(
+fn find_at_node(
     path: &mut Vec<Name>,
-    places: [Option<NodeRef<'_>>; 2],
+    nodes: [Option<NodeRef<'_>>; 2],
     sides: &[(&DotStore, bool); 2],
 ) -> Option<ReplicaId> {
     for (here, there) in [(0, 1), (1, 0)] {
-        let (store, judges) = sides[there];
-        let entries = places[here].into_iter().flat_map(NodeRef::entries);
+        let (store, is_conclusive) = sides[there];
+        let entries = nodes[here].into_iter().flat_map(NodeRef::entries);
         let seen = sides[here].0.context();
-        if judges && let Some(id) = among(entries, path, (store, places[there]), seen) {
+        if is_conclusive
+            && let Some(id) = find_in_entries(entries, path, (store, nodes[there]), seen)
+        {
             return Some(id);
         }
     }
-    let below = places.map(|place| place.map_or(ChildrenRef::none(), NodeRef::children));
+    let below = nodes.map(|node| node.map_or(ChildrenRef::none(), NodeRef::children));
     for (name, one, other) in below[0].differences(below[1]) {
         path.push(Name::new(name));
-        let found = at_place(path, [one, other], sides);
+        let found = find_at_node(path, [one, other], sides);
         path.pop();
         if found.is_some() {
             return found;
@@ -54,7 +60,7 @@ fn at_place(
 
 /// Checks an incoming `unit` against `store`, and returns a replica id that was used twice, if
 /// there is evidence of one.
-pub(crate) fn by_unit(store: &DotStore, unit: &Unit) -> Option<ReplicaId> {
+pub(crate) fn find_in_unit(store: &DotStore, unit: &Unit) -> Option<ReplicaId> {
     // We don't know which removals the sender had seen, so any collected tombstone could explain a
     // missing entry.
     if !store.floor().is_empty() {
@@ -65,47 +71,47 @@ pub(crate) fn by_unit(store: &DotStore, unit: &Unit) -> Option<ReplicaId> {
         // Most changes contain only new dots, in which case we can skip the lookup.
         let mut dots = entries.iter().map(|entry| entry.dot);
         let is_known = dots.any(|dot| store.context().contains(dot));
-        let place = is_known.then(|| store.root().get(path)).flatten();
+        let node = is_known.then(|| store.root().get(path)).flatten();
         let entries = entries.iter().map(EntryRef::from);
-        among(entries, path, (store, place), &nothing)
+        find_in_entries(entries, path, (store, node), &nothing)
     })
 }
 
 /// Finds the first of `entries` that contradicts `store`, and returns the reused id.
 ///
-/// `entries` are live at `path` on a replica that has seen the events in `seen`. `place` is the
+/// `entries` are live at `path` on a replica that has seen the events in `seen`. `node` is the
 /// node at that path in `store`.
-fn among<'e>(
+fn find_in_entries<'e>(
     entries: impl Iterator<Item = EntryRef<'e>>,
     path: &[Name],
-    (store, place): (&DotStore, Option<NodeRef<'_>>),
+    (store, node): (&DotStore, Option<NodeRef<'_>>),
     seen: &Context,
 ) -> Option<ReplicaId> {
-    let mut others = place.into_iter().flat_map(NodeRef::entries).peekable();
+    let mut others = node.into_iter().flat_map(NodeRef::entries).peekable();
     for entry in entries.filter(|entry| store.context().contains(entry.dot)) {
         let EntryRef { dot, value } = entry;
         // Both iterators are sorted by dot.
         let is_before = |other: &EntryRef<'_>| other.dot.replica < dot.replica;
         while others.next_if(is_before).is_some() {}
-        let is_beside = |other: &EntryRef<'_>| other.dot.replica == dot.replica;
-        let mut beside = others.clone().take_while(is_beside);
+        let has_same_origin = |other: &EntryRef<'_>| other.dot.replica == dot.replica;
+        let mut same_origin = others.clone().take_while(has_same_origin);
         let is_same = match value {
             ValueRef::Run(run) => {
-                let newest = beside.find_map(|other| other.run_of(dot.replica));
+                let newest = same_origin.find_map(|other| other.run_of(dot.replica));
                 newest.map(|(newest, other)| {
                     newest.seq > dot.seq
                         || (newest, other.start, other.total) == (dot, run.start, run.total)
                 })
             }
             value => {
-                let same = beside.find(|other| other.dot == dot);
+                let same = same_origin.find(|other| other.dot == dot);
                 same.map(|other| other.value == value)
             }
         };
         let reused = match is_same {
             Some(true) => None,
             Some(false) => Some(dot.replica),
-            None => without_reason(store, path, entry, seen),
+            None => find_unexplained_removal(store, path, entry, seen),
         };
         if reused.is_some() {
             return reused;
@@ -120,7 +126,7 @@ fn among<'e>(
 /// A tombstone that removes the entry and is not in `seen` explains it. If all such tombstones are
 /// in `seen`, the other side saw a different event with that dot, so the tombstone's id was reused.
 /// If no tombstone removes the entry, the entry's own id was reused.
-fn without_reason(
+fn find_unexplained_removal(
     store: &DotStore,
     path: &[Name],
     entry: EntryRef<'_>,

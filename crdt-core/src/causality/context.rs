@@ -20,7 +20,7 @@ use crate::{Dot, ReplicaId, holds};
 
 /// Up to this many origins are looked up individually. With more, we iterate over both contexts in
 /// lockstep.
-const FEW: usize = 8;
+const LOCKSTEP_THRESHOLD: usize = 8;
 
 /// A set of dots, typically the events that a replica has seen. Cloning is O(1).
 ///
@@ -113,9 +113,9 @@ impl Context {
         ) {
             return;
         }
-        let gone = self.origins.up_to(last);
-        let gone: Vec<ReplicaId> = gone.map(|(origin, _)| origin).collect();
-        for origin in gone {
+        let sealed_origins = self.origins.up_to(last);
+        let sealed_origins: Vec<ReplicaId> = sealed_origins.map(|(origin, _)| origin).collect();
+        for origin in sealed_origins {
             self.origins.remove(origin);
         }
     }
@@ -174,9 +174,9 @@ impl Context {
     /// `true` if the greatest of them is in `self`. At most one of two contexts prevails, no matter
     /// which side evaluates this. Neither does if their seals are equal.
     pub fn prevails_over(&self, other: &Self) -> bool {
-        let greatest = |of: &Self, beside: &Self| {
-            let lacks = |seal: &(ReplicaId, u64)| beside.seals.lacks(*seal);
-            of.seals.iter().filter(lacks).max()
+        let greatest = |ours: &Self, theirs: &Self| {
+            let lacks = |seal: &(ReplicaId, u64)| theirs.seals.lacks(*seal);
+            ours.seals.iter().filter(lacks).max()
         };
         greatest(self, other) > greatest(other, self)
     }
@@ -298,10 +298,10 @@ impl Context {
                 self.seal(last, digest);
             }
         }
-        if self.origins.join_in_step(&other.origins) {
+        if self.origins.union_if_same_origins(&other.origins) {
             return;
         }
-        if other.origins.len() > FEW {
+        if other.origins.len() > LOCKSTEP_THRESHOLD {
             // We keep many contexts and most are equal, so share the allocation if possible.
             *self = if self.is_subset(other) {
                 other.clone()
@@ -321,8 +321,8 @@ impl Context {
 
     /// Computes the union of two contexts with many origins by iterating over both in lockstep.
     fn merged(&self, other: &Self) -> Self {
-        let most = self.origins.len().max(other.origins.len());
-        let (mut ids, mut all) = (Vec::with_capacity(most), Vec::with_capacity(most));
+        let capacity = self.origins.len().max(other.origins.len());
+        let (mut ids, mut all) = (Vec::with_capacity(capacity), Vec::with_capacity(capacity));
         let theirs = other.iter().filter(|(origin, _)| !self.is_sealed(*origin));
         let (mut ours, mut theirs) = (self.iter().peekable(), theirs.peekable());
         loop {
@@ -361,24 +361,24 @@ impl Context {
     /// Returns `true` if `other` contains every event in `self`.
     pub fn is_subset(&self, other: &Self) -> bool {
         self.seals.is_subset(&other.seals)
-            && (self.origins.same(&other.origins) || self.has_no_more(other))
+            && (self.origins.same(&other.origins) || self.origins_are_subset(other))
     }
 
-    fn has_no_more(&self, other: &Self) -> bool {
-        if self.origins.len() <= FEW {
+    fn origins_are_subset(&self, other: &Self) -> bool {
+        if self.origins.len() <= LOCKSTEP_THRESHOLD {
             let has = |(origin, seqs): (_, &Seqs)| {
                 let theirs = other.get(origin);
                 theirs.is_some_and(|theirs| seqs.is_subset(theirs))
             };
             return self.iter().all(has);
         }
-        let in_step = self.origins.is_subset_in_step(&other.origins);
+        let in_step = self.origins.is_subset_if_same_origins(&other.origins);
         let has_all = |(_, seqs, theirs): (_, &Seqs, &Seqs)| seqs.is_subset(theirs);
-        in_step.unwrap_or_else(|| self.beside(other).all(has_all))
+        in_step.unwrap_or_else(|| self.zip_with(other).all(has_all))
     }
 
     /// Iterates over our origins, each with the sequence numbers seen by `self` and by `other`.
-    fn beside<'a>(
+    fn zip_with<'a>(
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (ReplicaId, &'a Seqs, &'a Seqs)> {
@@ -404,7 +404,7 @@ impl Context {
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (ReplicaId, u64, u64)> + 'a {
-        let more = self.beside(other);
+        let more = self.zip_with(other);
         let more = more.filter(|(_, seqs, theirs)| !seqs.is_subset(theirs));
         more.flat_map(|(origin, seqs, theirs)| {
             let ranges = seqs.without(theirs);
@@ -466,16 +466,16 @@ impl Context {
         out
     }
 
-    /// Returns the update for a peer that already knows the context `told`: the entries that differ
-    /// from `told`, plus all seals if the seals differ.
-    pub fn untold(&self, told: &Self) -> Self {
+    /// Returns the update for a peer that already knows the context `known`: the entries that differ
+    /// from `known`, plus all seals if the seals differ.
+    pub fn untold(&self, known: &Self) -> Self {
         let mut out = Self::new();
         for (origin, seqs) in self.iter() {
-            if told.origins.get(origin) != Some(seqs) {
+            if known.origins.get(origin) != Some(seqs) {
                 out.origins.insert(origin, seqs.clone());
             }
         }
-        if self.seals != told.seals {
+        if self.seals != known.seals {
             out.seals = self.seals.clone();
         }
         out
@@ -526,8 +526,9 @@ impl Context {
             }
             ContextEntry::Sealed(digest) => {
                 // A seal replaces the entries that it covers, so it must be its node's first entry.
-                let of_it = |id: Option<ReplicaId>| id.is_some_and(|id| id.node() == origin.node());
-                let alone = !of_it(before) && !of_it(sealed);
+                let is_same_node =
+                    |id: Option<ReplicaId>| id.is_some_and(|id| id.node() == origin.node());
+                let alone = !is_same_node(before) && !is_same_node(sealed);
                 self.seal(origin, digest);
                 alone
             }

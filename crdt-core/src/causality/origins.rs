@@ -15,7 +15,7 @@ use crate::ReplicaId;
 use crate::causality::seqs::Seqs;
 
 /// Id lists up to this length are stored by value, because sharing them is not worth an `Arc`.
-const FEW: usize = 8;
+const SHARING_THRESHOLD: usize = 8;
 
 /// Every push and every tombstone creates contexts. Inline storage keeps the context of a small
 /// cluster to a single allocation.
@@ -35,7 +35,7 @@ struct Lists {
 }
 
 enum Ids {
-    Own(List<ReplicaId>),
+    Owned(List<ReplicaId>),
     Shared(Arc<List<ReplicaId>>),
 }
 
@@ -45,7 +45,7 @@ impl Deref for Ids {
     #[inline]
     fn deref(&self) -> &Self::Target {
         match self {
-            Self::Own(ids) => ids,
+            Self::Owned(ids) => ids,
             Self::Shared(ids) => ids,
         }
     }
@@ -54,8 +54,10 @@ impl Deref for Ids {
 impl Clone for Ids {
     fn clone(&self) -> Self {
         match self {
-            Self::Own(ids) if ids.len() > FEW => Self::Shared(Arc::new(ids.clone())),
-            Self::Own(ids) => Self::Own(List::from_slice(ids)),
+            Self::Owned(ids) if ids.len() > SHARING_THRESHOLD => {
+                Self::Shared(Arc::new(ids.clone()))
+            }
+            Self::Owned(ids) => Self::Owned(List::from_slice(ids)),
             Self::Shared(ids) => Self::Shared(Arc::clone(ids)),
         }
     }
@@ -79,7 +81,7 @@ impl Ids {
 
     fn to_mut(&mut self) -> &mut List<ReplicaId> {
         match self {
-            Self::Own(ids) => ids,
+            Self::Owned(ids) => ids,
             Self::Shared(ids) => Arc::make_mut(ids),
         }
     }
@@ -99,7 +101,7 @@ impl Origins {
         debug_assert!(ids.is_sorted_by(|a, b| a < b) && ids.len() == seqs.len());
         let ids = match ids.len() {
             0 => return Self::default(),
-            1..=FEW => Ids::Own(ids.into()),
+            1..=SHARING_THRESHOLD => Ids::Owned(ids.into()),
             _ => Ids::Shared(Arc::new(ids.into())),
         };
         let seqs = seqs.into();
@@ -161,7 +163,7 @@ impl Origins {
     pub(super) fn get(&self, origin: ReplicaId) -> Option<&Seqs> {
         let Lists { ids, seqs } = self.0.as_deref()?;
         let at = match &ids[..] {
-            few if few.len() <= FEW => few.iter().position(|id| *id == origin),
+            few if few.len() <= SHARING_THRESHOLD => few.iter().position(|id| *id == origin),
             many => many.binary_search(&origin).ok(),
         };
         seqs.get(at?)
@@ -181,7 +183,7 @@ impl Origins {
     pub(super) fn insert(&mut self, origin: ReplicaId, seqs: Seqs) {
         let found = self.find(origin);
         let Some(lists) = &mut self.0 else {
-            let (ids, seqs) = (Ids::Own(smallvec![origin]), smallvec![seqs]);
+            let (ids, seqs) = (Ids::Owned(smallvec![origin]), smallvec![seqs]);
             self.0 = Some(Arc::new(Lists { ids, seqs }));
             return;
         };
@@ -224,7 +226,7 @@ impl Origins {
 
     /// Returns whether `other` contains all our events, or `None` unless both have the same,
     /// non-empty list of origins.
-    pub(super) fn is_subset_in_step(&self, other: &Self) -> Option<bool> {
+    pub(super) fn is_subset_if_same_origins(&self, other: &Self) -> Option<bool> {
         let (Some(ours), Some(theirs)) = (&self.0, &other.0) else {
             return None;
         };
@@ -236,23 +238,23 @@ impl Origins {
     /// nothing.
     ///
     /// If `other` contains all our events, the two share their storage afterwards.
-    pub(super) fn join_in_step(&mut self, other: &Self) -> bool {
+    pub(super) fn union_if_same_origins(&mut self, other: &Self) -> bool {
         let (ours, theirs) = match (&self.0, &other.0) {
             _ if self.same(other) => return true,
             (Some(ours), Some(theirs)) if ours.ids == theirs.ids => (&ours.seqs, &theirs.seqs),
             _ => return false,
         };
-        let (mut has_all, mut lacks_none) = (true, true);
+        let (mut is_superset, mut is_subset) = (true, true);
         for (ours, theirs) in ours.iter().zip(theirs) {
-            has_all = has_all && theirs.is_subset(ours);
-            lacks_none = lacks_none && ours.is_subset(theirs);
-            if !has_all && !lacks_none {
+            is_superset = is_superset && theirs.is_subset(ours);
+            is_subset = is_subset && ours.is_subset(theirs);
+            if !is_superset && !is_subset {
                 break;
             }
         }
-        if lacks_none {
+        if is_subset {
             self.0.clone_from(&other.0);
-        } else if !has_all {
+        } else if !is_superset {
             for (ours, theirs) in self.seqs_mut().iter_mut().zip(theirs) {
                 ours.union(theirs);
             }

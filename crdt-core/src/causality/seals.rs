@@ -17,10 +17,10 @@ use crate::ReplicaId;
 /// Cloning and comparing are both O(1). Every node that ever wrote leaves a seal, and their number
 /// must not slow down pushes.
 #[derive(Clone, Default)]
-pub struct Seals(Option<Arc<All>>);
+pub struct Seals(Option<Arc<Inner>>);
 
 #[derive(Clone, Default)]
-struct All {
+struct Inner {
     by_node: BTreeMap<u64, Seal>,
     /// The wrapping sum of every seal's [`hash`].
     sum: u64,
@@ -61,13 +61,13 @@ impl Seals {
 
     /// Returns the number of nodes that have sealed incarnations.
     pub fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |all| all.by_node.len())
+        self.0.as_ref().map_or(0, |inner| inner.by_node.len())
     }
 
     /// Returns a digest of all seals, in O(1). Different sets of seals collide with probability
     /// 2^-64.
     pub fn sum(&self) -> u64 {
-        self.0.as_ref().map_or(0, |all| all.sum)
+        self.0.as_ref().map_or(0, |inner| inner.sum)
     }
 
     /// Returns `true` if the incarnation `replica` is sealed.
@@ -78,7 +78,7 @@ impl Seals {
 
     /// Iterates over the newest sealed incarnation of each node and its digest, ordered by node.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, u64)> + '_ {
-        let seals = self.0.iter().flat_map(|all| all.by_node.iter());
+        let seals = self.0.iter().flat_map(|inner| inner.by_node.iter());
         seals.map(|(node, seal)| (ReplicaId::new(*node, seal.incarnation), seal.digest))
     }
 
@@ -113,14 +113,14 @@ impl Seals {
     /// then keep the greater digest.
     pub(crate) fn insert(&mut self, node: u64, seal: Seal) -> bool {
         let rank = |seal: &Seal| (seal.incarnation, seal.digest);
-        let old = self.0.as_ref().and_then(|all| all.by_node.get(&node));
+        let old = self.0.as_ref().and_then(|inner| inner.by_node.get(&node));
         if old.is_some_and(|old| rank(old) >= rank(&seal)) {
             return false;
         }
-        let all = Arc::make_mut(self.0.get_or_insert_default());
-        let old = all.by_node.insert(node, seal);
+        let inner = Arc::make_mut(self.0.get_or_insert_default());
+        let old = inner.by_node.insert(node, seal);
         let old = old.map_or(0, |old| hash(node, old));
-        all.sum = all.sum.wrapping_sub(old).wrapping_add(hash(node, seal));
+        inner.sum = inner.sum.wrapping_sub(old).wrapping_add(hash(node, seal));
         true
     }
 }

@@ -375,7 +375,7 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
             self.len = 1;
             return None;
         };
-        let (former, split) = insert(Arc::make_mut(root), key, value);
+        let (previous, split) = insert(Arc::make_mut(root), key, value);
         if let Some(right) = split {
             let first = first_key(root).cloned();
             if let Some(first) = first {
@@ -383,8 +383,8 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
                 *root = Arc::new(Tree::Inner(alloc::vec![(first, left), right]));
             }
         }
-        self.len += usize::from(former.is_none());
-        former.map(|(value, _)| value)
+        self.len += usize::from(previous.is_none());
+        previous.map(|(value, _)| value)
     }
 
     /// Removes `key` and returns its value, if any.
@@ -396,8 +396,8 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
             return None;
         }
         let root = self.root.as_mut()?;
-        let former = remove(Arc::make_mut(root), key);
-        self.len -= usize::from(former.is_some());
+        let previous = remove(Arc::make_mut(root), key);
+        self.len -= usize::from(previous.is_some());
         while let Some(root) = &mut self.root {
             match &**root {
                 Tree::Leaf(entries) if entries.is_empty() => self.root = None,
@@ -407,7 +407,7 @@ impl<K: Ord + Clone, V: Clone, M: Measure<K, V>> CowMap<K, V, M> {
                 _ => break,
             }
         }
-        former.map(|(_, value)| value)
+        previous.map(|(_, value)| value)
     }
 }
 
@@ -520,9 +520,9 @@ fn insert<K: Ord + Clone, V: Clone, M: Measure<K, V>>(
     match tree {
         Tree::Leaf(entries) => match entries.binary_search_by(|(k, _)| k.cmp(&key)) {
             Ok(at) => {
-                let former = core::mem::replace(&mut entries[at].1, value);
-                let sum = M::of(&key, &former);
-                (Some((former, sum)), None)
+                let previous = core::mem::replace(&mut entries[at].1, value);
+                let sum = M::of(&key, &previous);
+                (Some((previous, sum)), None)
             }
             Err(at) => {
                 entries.insert(at, (key, value));
@@ -540,18 +540,18 @@ fn insert<K: Ord + Clone, V: Clone, M: Measure<K, V>>(
             }
             let added = M::of(&key, &value);
             let child = &mut children[at].1;
-            let (former, right) = insert(Arc::make_mut(&mut child.tree), key, value);
+            let (previous, right) = insert(Arc::make_mut(&mut child.tree), key, value);
             child.sum = child.sum.plus(added);
-            if let Some((_, sum)) = &former {
+            if let Some((_, sum)) = &previous {
                 child.sum = child.sum.minus(*sum);
             }
             let Some(right) = right else {
-                return (former, None);
+                return (previous, None);
             };
             child.sum = child.sum.minus(right.1.sum);
             children.insert(at + 1, right);
             (
-                former,
+                previous,
                 split(children, at + 1)
                     .map(|(k, right)| (k, Child::new(Arc::new(Tree::Inner(right))))),
             )
@@ -589,8 +589,8 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, M: Measure<K, V>, Q: Ord + ?Size
         Tree::Inner(children) => {
             let at = child_of(children, key);
             let child = &mut children[at].1;
-            let former = remove(Arc::make_mut(&mut child.tree), key);
-            if let Some((key, value)) = &former {
+            let previous = remove(Arc::make_mut(&mut child.tree), key);
+            if let Some((key, value)) = &previous {
                 child.sum = child.sum.minus(M::of(key, value));
             }
             match first_key(&child.tree).cloned() {
@@ -603,7 +603,7 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, M: Measure<K, V>, Q: Ord + ?Size
             {
                 merge_with_neighbour(children, at);
             }
-            former
+            previous
         }
     }
 }

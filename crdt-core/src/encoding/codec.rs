@@ -27,7 +27,7 @@ pub enum DecodeError {
 }
 
 /// Maximum capacity, in bytes, that [`Writer::clear`] retains for reuse.
-const KEPT: usize = 1024;
+const RETAINED_CAPACITY: usize = 1024;
 
 /// Appends canonically encoded values to a buffer.
 #[derive(Clone, Debug, Default)]
@@ -67,7 +67,7 @@ impl Writer {
     #[inline]
     pub fn clear(&mut self) {
         self.out.clear();
-        self.out.shrink_to(KEPT);
+        self.out.shrink_to(RETAINED_CAPACITY);
     }
 
     /// Discards everything after the first `len` bytes.
@@ -160,7 +160,7 @@ impl From<Vec<u8>> for Writer {
 }
 
 /// Maximum length of a varint that is guaranteed to fit in 64 bits.
-const SHORT: usize = 9;
+const MAX_U64_FAST_PATH_LEN: usize = 9;
 
 /// Decodes canonically encoded values from the front of a slice.
 #[derive(Clone, Debug)]
@@ -291,7 +291,7 @@ impl<'a> Reader<'a> {
 
     fn short(&mut self) -> Result<u128, DecodeError> {
         let mut n = 0;
-        for (at, byte) in self.rest.iter().enumerate().take(SHORT) {
+        for (at, byte) in self.rest.iter().enumerate().take(MAX_U64_FAST_PATH_LEN) {
             n |= u64::from(byte & 0x7f) << (7 * at);
             if byte & 0x80 == 0 {
                 if *byte == 0 && at > 0 {

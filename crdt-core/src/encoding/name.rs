@@ -105,8 +105,8 @@ impl Ord for Name {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         match (&self.0, &other.0) {
-            (Repr::Inline(len, bytes), Repr::Inline(others, other)) => Words::of(bytes)
-                .cmp(&Words::of(other))
+            (Repr::Inline(len, bytes), Repr::Inline(others, other)) => SortKey::new(bytes)
+                .cmp(&SortKey::new(other))
                 .then(len.cmp(others)),
             _ => self.as_bytes().cmp(other.as_bytes()),
         }
@@ -127,13 +127,13 @@ impl fmt::Debug for Name {
 
 /// The 22 zero-padded bytes of an inline name as big-endian integers, for fast comparison.
 ///
-/// Unequal `Words` sort like their names. If they are equal, the shorter name sorts first.
+/// Unequal `SortKey` sort like their names. If they are equal, the shorter name sorts first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Words(u64, u64, u64);
+struct SortKey(u64, u64, u64);
 
-impl Words {
+impl SortKey {
     #[inline]
-    fn of(bytes: &[u8; INLINE]) -> Self {
+    fn new(bytes: &[u8; INLINE]) -> Self {
         let [a, b, c, d, e, f, g, h, rest @ ..] = *bytes;
         let first = u64::from_be_bytes([a, b, c, d, e, f, g, h]);
         let [a, b, c, d, e, f, g, h, rest @ ..] = rest;

@@ -10,7 +10,7 @@ use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 
-use crate::encoding::nesting::{Levels, MAX_NESTING, Reading, Writing};
+use crate::encoding::nesting::{DepthLimitedReader, DepthLimitedWriter, Levels, MAX_NESTING};
 
 /// A value that can be stored in a register.
 ///
@@ -165,11 +165,13 @@ pub enum PayloadError {
     ///
     /// When reading, this usually means that the type has changed since the value was written, for
     /// example by adding a field. See "Types that evolve" in [`Payload`].
-    #[error("{}", explained(.0))]
+    #[error("{}", describe_error(.0))]
     Postcard(#[from] postcard::Error),
     /// Decoding left this number of bytes unread. The value was written as a different type, or the
     /// type has since changed, for example by removing a field.
-    #[error("cannot decode the stored payload as this type: {0} bytes are left over. {CHANGED}")]
+    #[error(
+        "cannot decode the stored payload as this type: {0} bytes are left over. {TYPE_CHANGED_HINT}"
+    )]
     LeftOver(usize),
     /// The stored bytes are missing the header that this kind of register writes.
     #[error("the stored payload was not written by this kind of register")]
@@ -203,11 +205,11 @@ pub enum PayloadError {
 }
 
 /// Error message suffix that gives the likely cause of a decoding failure and how to fix it.
-const CHANGED: &str = "Most likely the type has changed since it was written: read the value as its original type, \
+const TYPE_CHANGED_HINT: &str = "Most likely the type has changed since it was written: read the value as its original type, \
      write it again, and make the payload an enum of versions (see `Payload`, \"Types that \
      evolve\")";
 
-fn explained(error: &postcard::Error) -> String {
+fn describe_error(error: &postcard::Error) -> String {
     use postcard::Error as E;
     match error {
         E::WontImplement
@@ -216,7 +218,9 @@ fn explained(error: &postcard::Error) -> String {
         | E::SerializeSeqLengthUnknown
         | E::SerdeSerCustom
         | E::CollectStrError => format!("failed to serialize the payload: {error}"),
-        _ => format!("cannot decode the stored payload as this type ({error}). {CHANGED}"),
+        _ => {
+            format!("cannot decode the stored payload as this type ({error}). {TYPE_CHANGED_HINT}")
+        }
     }
 }
 
@@ -268,7 +272,9 @@ pub(crate) fn encode<V: Payload + WrittenFrom<Q>, Q: ?Sized>(
 ) -> Result<Vec<u8>, PayloadError> {
     let start = header.len();
     let form = Form(value, PhantomData::<V>);
-    let out = limited(|levels| postcard::to_extend(&Writing(&form, levels), header))??;
+    let out = with_nesting_limit(|levels| {
+        postcard::to_extend(&DepthLimitedWriter(&form, levels), header)
+    })??;
     check::<V>(&out[start..], bytes)?;
     Ok(out)
 }
@@ -281,10 +287,10 @@ pub(crate) fn decode<V: Payload>(bytes: &[u8]) -> Result<V, PayloadError> {
 }
 
 /// Calls `run` with a fresh nesting budget, and fails if the budget was exceeded.
-fn limited<R>(run: impl FnOnce(&Levels) -> R) -> Result<R, PayloadError> {
+fn with_nesting_limit<R>(run: impl FnOnce(&Levels) -> R) -> Result<R, PayloadError> {
     let levels = Levels::new();
     let result = run(&levels);
-    if levels.are_exceeded() {
+    if levels.is_exceeded() {
         return Err(PayloadError::TooDeep);
     }
     Ok(result)
@@ -292,9 +298,9 @@ fn limited<R>(run: impl FnOnce(&Levels) -> R) -> Result<R, PayloadError> {
 
 /// Decodes a value and returns it with the number of unread bytes.
 fn read<V: Payload>(bytes: &[u8]) -> Result<postcard::Result<(V, usize)>, PayloadError> {
-    limited(|levels| {
+    with_nesting_limit(|levels| {
         let mut from = postcard::Deserializer::from_bytes(bytes);
-        let value = V::deserialize(Reading(&mut from, levels))?;
+        let value = V::deserialize(DepthLimitedReader(&mut from, levels))?;
         Ok((value, from.finalize()?.len()))
     })
 }
@@ -311,7 +317,7 @@ fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
         Ok(_) => return Err(PayloadError::ReadsDifferently),
         Err(error) => return Err(PayloadError::Unreadable(error)),
     };
-    if rewrite(&value, Same(written))? == Some(true) {
+    if rewrite(&value, CompareBytes(written))? == Some(true) {
         return Ok(());
     }
     // The same bytes in a different order indicate the entries of a hash map.
@@ -319,7 +325,7 @@ fn check<V: Payload>(written: &[u8], asked: Bytes) -> Result<(), PayloadError> {
     written
         .iter()
         .for_each(|byte| counts[usize::from(*byte)] += 1);
-    if rewrite(&value, Counted(counts))? != Some(true) {
+    if rewrite(&value, CompareByteCounts(counts))? != Some(true) {
         return Err(PayloadError::ReadsDifferently);
     }
     match asked {
@@ -346,14 +352,15 @@ fn is_text_or_bytes<V: Payload>(written: &[u8]) -> bool {
 /// Re-encodes `value` into the comparing sink `to`. Returns `None` if it stopped at a mismatch.
 fn rewrite<V: Payload, F: Flavor>(value: &V, to: F) -> Result<Option<F::Output>, PayloadError> {
     let mut serializer = postcard::Serializer { output: to };
-    let done = limited(|levels| value.serialize(Writing(&mut serializer, levels)))?;
+    let done =
+        with_nesting_limit(|levels| value.serialize(DepthLimitedWriter(&mut serializer, levels)))?;
     Ok(done.and_then(|()| serializer.output.finalize()).ok())
 }
 
 /// A sink that compares its input with the expected bytes instead of storing it.
-struct Same<'a>(&'a [u8]);
+struct CompareBytes<'a>(&'a [u8]);
 
-impl Flavor for Same<'_> {
+impl Flavor for CompareBytes<'_> {
     type Output = bool;
 
     #[inline]
@@ -375,9 +382,9 @@ impl Flavor for Same<'_> {
 
 /// A sink that compares its input regardless of order. Holds the remaining count of each byte
 /// value.
-struct Counted([usize; 256]);
+struct CompareByteCounts([usize; 256]);
 
-impl Flavor for Counted {
+impl Flavor for CompareByteCounts {
     type Output = bool;
 
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {

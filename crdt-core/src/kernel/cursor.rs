@@ -6,7 +6,7 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::edit_error::EditError;
 use crate::kernel::tombstone::{Cut, CutKey, Tombstone};
 use crate::kernel::transaction::Transaction;
-use crate::kernel::tree::event::are_live;
+use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{MAX_TOTAL, Run, Value, ValueRef};
 use crate::{Dot, ReplicaId, Timestamp};
@@ -38,7 +38,7 @@ impl Cursor<'_> {
 
     /// Returns the globally unique dot that the next event will get.
     pub fn next_event(&self) -> Dot {
-        self.tx.peek()
+        self.tx.next_dot()
     }
 
     /// Reborrows the cursor with a shorter lifetime.
@@ -70,10 +70,10 @@ impl Cursor<'_> {
 
     fn add_ref(&mut self, value: ValueRef<'_>) {
         if self.tx.check(&self.path, None, payload_len(value)) {
-            let dot = self.tx.mint();
+            let dot = self.tx.allocate_dot();
             let event = self.tx.event(dot, Some(value), None);
             self.tx
-                .change(&self.path, |rewrite, former| rewrite.put(former, event));
+                .change(&self.path, |rewrite, previous| rewrite.put(previous, event));
         }
     }
 
@@ -111,30 +111,30 @@ impl Cursor<'_> {
         if self.tx.state.error.is_some() {
             return;
         }
-        let (limits, mut value, mut made) = (self.tx.state.limits, Some(value), Ok(()));
-        self.tx.write_leaf(&self.path, |live, make| {
-            made = value.take().map_or(Ok(()), |value| {
+        let (limits, mut value, mut result) = (self.tx.state.limits, Some(value), Ok(()));
+        self.tx.write_leaf(&self.path, |live, create| {
+            result = value.take().map_or(Ok(()), |value| {
                 let value = value(live)?;
                 let value = as_ref(&value);
                 limits.check(&self.path, None, payload_len(value))?;
-                make(Some(value));
+                create(Some(value));
                 Ok(())
             });
         });
-        if let Err(error) = made {
+        if let Err(error) = result {
             self.fail(error);
         }
         let Some(value) = value else {
             return;
         };
-        let live = self.node().filter(|place| !place.is_empty());
-        let is_there = live.is_some();
+        let live = self.node().filter(|node| !node.is_empty());
+        let is_live = live.is_some();
         let value = match value(live) {
             Ok(value) => value,
             Err(error) => return self.fail(error),
         };
         let value = as_ref(&value);
-        if !is_there {
+        if !is_live {
             self.add_ref(value);
         } else if self.tx.check(&self.path, None, payload_len(value)) {
             self.tx.supersede(&self.path, Some(value));
@@ -148,19 +148,19 @@ impl Cursor<'_> {
             return false;
         }
         let path = self.tx.state.undo.path_below(&self.path, name);
-        let dot = self.tx.peek();
+        let dot = self.tx.next_dot();
         let event = self.tx.event(dot, Some(ValueRef::Unit), None);
         let mut fills = false;
-        self.tx.change(&path, |rewrite, former| {
-            fills = !are_live(former);
+        self.tx.change(&path, |rewrite, previous| {
+            fills = !any_live(previous);
             if fills {
-                rewrite.put(former, event)
+                rewrite.put(previous, event)
             } else {
                 0..0
             }
         });
         if fills {
-            self.tx.mint();
+            self.tx.allocate_dot();
         } else {
             self.tx.state.undo.drop_last();
         }
@@ -171,8 +171,8 @@ impl Cursor<'_> {
     /// is live. Returns `true` if an event was created.
     pub fn remove(&mut self) -> bool {
         // Don't check the limits: the path may have been written by a replica with higher ones.
-        let is_there = self.node().is_some_and(|place| !place.is_empty());
-        if !is_there || self.tx.state.error.is_some() {
+        let is_live = self.node().is_some_and(|node| !node.is_empty());
+        if !is_live || self.tx.state.error.is_some() {
             return false;
         }
         self.tx.supersede(&self.path, None);
@@ -184,14 +184,14 @@ impl Cursor<'_> {
         if self.tx.state.error.is_some() {
             return false;
         }
-        let mut is_there = false;
-        let is_leaf = self.tx.write_leaf(&self.path, |live, make| {
-            is_there = live.is_some();
-            if is_there {
-                make(None);
+        let mut is_live = false;
+        let is_leaf = self.tx.write_leaf(&self.path, |live, create| {
+            is_live = live.is_some();
+            if is_live {
+                create(None);
             }
         });
-        if is_leaf { is_there } else { self.remove() }
+        if is_leaf { is_live } else { self.remove() }
     }
 
     /// Creates an event that adds `n` to this replica's counter run. The total is clamped to
@@ -200,7 +200,7 @@ impl Cursor<'_> {
         if !self.tx.check(&self.path, None, 0) || self.inherit(n) {
             return;
         }
-        let dot = self.tx.mint();
+        let dot = self.tx.allocate_dot();
         let event = self.tx.event(dot, None, None);
         let fresh = Run {
             start: dot.seq,
@@ -209,8 +209,8 @@ impl Cursor<'_> {
             cut_total: 0,
         };
         let count = |run: Option<Run>| Some(run.unwrap_or(fresh).plus(n));
-        self.tx.change(&self.path, |rewrite, former| {
-            rewrite.put_run(former, event, count)
+        self.tx.change(&self.path, |rewrite, previous| {
+            rewrite.put_run(previous, event, count)
         });
     }
 
@@ -226,23 +226,23 @@ impl Cursor<'_> {
         let Some(last) = self.tx.state.inherits else {
             return false;
         };
-        let first = self.tx.peek();
-        let (own, mut is_heir) = (first.replica, false);
+        let first = self.tx.next_dot();
+        let (local, mut is_heir) = (first.replica, false);
         let (mut start, mut total, mut cuts) = (first.seq, n, Vec::new());
-        let place = self.tx.store.root.get(&self.path);
-        for entry in place.into_iter().flat_map(NodeRef::entries) {
+        let node = self.tx.store.root.get(&self.path);
+        for entry in node.into_iter().flat_map(NodeRef::entries) {
             let (replica, ValueRef::Run(run)) = (entry.dot.replica, entry.value) else {
                 continue;
             };
-            if replica.node() != own.node() {
+            if replica.node() != local.node() {
                 continue;
             }
-            if replica == own {
+            if replica == local {
                 start = run.start + 1;
             } else {
                 is_heir = true;
             }
-            let is_settled = if replica == own {
+            let is_settled = if replica == local {
                 run.cut_seq == 0
             } else {
                 replica <= last
@@ -263,10 +263,10 @@ impl Cursor<'_> {
         if !is_heir {
             return false;
         }
-        self.tx.mint();
-        self.tx.mint();
-        let dot = self.tx.mint();
-        let tombstone = Tombstone::of_heir(dot, cuts.into_iter().collect());
+        self.tx.allocate_dot();
+        self.tx.allocate_dot();
+        let dot = self.tx.allocate_dot();
+        let tombstone = Tombstone::for_heir(dot, cuts.into_iter().collect());
         let run = Run {
             start,
             total: total.clamp(-MAX_TOTAL, MAX_TOTAL),
@@ -274,9 +274,9 @@ impl Cursor<'_> {
             cut_total: 0,
         };
         let (store, undo) = (&*self.tx.store, &mut self.tx.state.undo);
-        undo.note_place(store, &self.path, store.trace(&self.path).place);
+        undo.record_subtree(store, &self.path, store.lookup(&self.path).node);
         self.tx
-            .bury(&self.path, &tombstone, Some(ValueRef::Run(run)));
+            .apply_removal(&self.path, &tombstone, Some(ValueRef::Run(run)));
         true
     }
 }

@@ -10,16 +10,16 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
-use crate::kernel::tree::event::Head;
+use crate::kernel::tree::event::EventHeader;
 use crate::kernel::tree::node::Node;
 use crate::kernel::tree::sweep::Sweep;
 use crate::{Context, Dot, Seqs, holds};
 
 impl DotStore {
     /// Drops the tombstone of the event `dot` at `path`.
-    pub(super) fn forget_one(&mut self, path: &[Name], dot: Dot) {
-        self.change(path, &mut (), |rewrite, former| {
-            rewrite.change_one(former, dot, |event| event.removal = None)
+    pub(super) fn drop_tombstone(&mut self, path: &[Name], dot: Dot) {
+        self.change(path, &mut (), |rewrite, previous| {
+            rewrite.change_one(previous, dot, |event| event.removal = None)
         });
     }
 
@@ -33,7 +33,7 @@ impl DotStore {
 
     /// An incremental version of [`forget`](Self::forget).
     ///
-    /// Examines tombstones in path order, starting at `from`, until the budget `effort` is used up.
+    /// Examines tombstones in path order, starting at `from`, until the budget `budget` is used up.
     /// Keeping a tombstone costs 1 and collecting it costs 8. The tombstones at one path are
     /// processed together, so the budget may be exceeded.
     ///
@@ -42,44 +42,44 @@ impl DotStore {
     pub fn forget_some(
         &mut self,
         from: &[Name],
-        effort: usize,
+        budget: usize,
         mut stable: impl FnMut(&Context, &Path, &Tombstone) -> bool,
     ) -> (usize, Option<Path>) {
-        let (mut gone, mut spent, mut next) = (Vec::new(), 0, None);
+        let (mut dropped, mut spent, mut next) = (Vec::new(), 0, None);
         let mut last: Option<Path> = None;
         self.each_tombstone(from, &mut |path, tombstone| {
             let path = match last.take().filter(|last| **last == *path) {
                 Some(last) => last,
-                None if spent >= effort => {
+                None if spent >= budget => {
                     next = Some(path.into());
                     return ControlFlow::Break(());
                 }
                 None => path.into(),
             };
-            let is_all_here =
+            let has_all_seen =
                 tombstone.seen.is_subset(&self.context) || !holds!("collect-needs-remover-context");
-            let goes = is_all_here && stable(&self.context, &path, &tombstone);
-            spent += if goes { 8 } else { 1 };
-            gone.extend(goes.then(|| (path.clone(), tombstone.dot)));
+            let should_drop = has_all_seen && stable(&self.context, &path, &tombstone);
+            spent += if should_drop { 8 } else { 1 };
+            dropped.extend(should_drop.then(|| (path.clone(), tombstone.dot)));
             last = Some(path);
             ControlFlow::Continue(())
         });
-        for (path, dot) in &gone {
-            self.forget_one(path, *dot);
+        for (path, dot) in &dropped {
+            self.drop_tombstone(path, *dot);
             if holds!("collection-raises-floor") {
                 self.floor.raise(dot.replica, dot.seq);
             }
         }
         self.floor.drop_sealed(&self.context);
-        self.release_recent_places();
-        (gone.len(), next)
+        self.release_recent_paths();
+        (dropped.len(), next)
     }
 
     /// Clears the recent paths once no tombstones remain. All other replicas have seen the removals
     /// by then, so none will ask for these paths again.
-    fn release_recent_places(&mut self) {
+    fn release_recent_paths(&mut self) {
         if self.tombstone_count() == 0 {
-            self.forget_recent_places();
+            self.clear_recent_paths();
         }
     }
 
@@ -87,35 +87,39 @@ impl DotStore {
     /// their own origin.
     ///
     /// Most tombstones are of this kind, and collecting them here costs a fraction of what it does
-    /// in [`forget_some`](Self::forget_some). `may_go` must return whether every other replica has
+    /// in [`forget_some`](Self::forget_some). `is_stable` must return whether every other replica has
     /// the given event.
     ///
-    /// Starts at the path `from` and examines whole blocks in path order, about `effort` subtrees
+    /// Starts at the path `from` and examines whole blocks in path order, about `budget` subtrees
     /// in total. Returns the number collected and, if more remain, the path to resume from.
     pub fn forget_overwrites(
         &mut self,
         from: &[Name],
-        effort: usize,
-        may_go: impl Fn(Dot) -> bool,
+        budget: usize,
+        is_stable: impl Fn(Dot) -> bool,
     ) -> (usize, Option<Path>) {
-        let (Node { tables, place }, context) = (&mut self.root, &self.context);
-        let goes = |event: &Head| {
+        let (Node { tables, subtree }, context) = (&mut self.root, &self.context);
+        let should_drop = |event: &EventHeader| {
             let dot = event.dot(tables);
             let seen = context.get(dot.replica).map_or(0, Seqs::prefix);
-            (dot.seq <= seen + 1 || !holds!("collect-needs-remover-context")) && may_go(dot)
+            (dot.seq <= seen + 1 || !holds!("collect-needs-remover-context")) && is_stable(dot)
         };
-        let mut sweep = Sweep::new(&goes, effort);
-        place.sweep(from, &mut sweep);
-        let Sweep { stopped, gone, .. } = sweep;
-        for (origin, seq) in gone.newest() {
+        let mut sweep = Sweep::new(&should_drop, budget);
+        subtree.sweep(from, &mut sweep);
+        let Sweep {
+            stopped_at,
+            dropped,
+            ..
+        } = sweep;
+        for (origin, seq) in dropped.newest() {
             if holds!("collection-raises-floor") {
                 self.floor.raise(tables.origin((*origin).into()), *seq);
             }
         }
         self.floor.drop_sealed(&self.context);
-        self.release_recent_places();
-        let next = stopped.map(|names| names.into_iter().rev().collect());
-        (gone.dead as usize, next)
+        self.release_recent_paths();
+        let next = stopped_at.map(|names| names.into_iter().rev().collect());
+        (dropped.tombstones as usize, next)
     }
 
     /// Collects atomic groups and returns the number collected.
@@ -130,24 +134,24 @@ impl DotStore {
     /// An incremental version of [`forget_atomic_groups`](Self::forget_atomic_groups). Groups are
     /// independent of each other, so it is safe to collect only some of them.
     ///
-    /// Examines up to `most` groups in the order of their last events, starting at `from`. Returns
+    /// Examines up to `max` groups in the order of their last events, starting at `from`. Returns
     /// the number collected and, if more remain, the event to resume from.
     pub fn forget_some_atomic_groups(
         &mut self,
         from: Option<Dot>,
-        most: usize,
+        max: usize,
         mut stable: impl FnMut(&AtomicGroup) -> bool,
     ) -> (usize, Option<Dot>) {
-        let (mut gone, mut next) = (Vec::new(), None);
+        let (mut dropped, mut next) = (Vec::new(), None);
         for (at, group) in self.atomic_groups.iter_from(from).enumerate() {
-            if at == most {
+            if at == max {
                 next = Some(group.end());
                 break;
             }
-            let goes = group.is_in(&self.context) && stable(group);
-            gone.extend(goes.then(|| group.end()));
+            let should_drop = group.is_in(&self.context) && stable(group);
+            dropped.extend(should_drop.then(|| group.end()));
         }
-        for end in &gone {
+        for end in &dropped {
             self.atomic_groups.remove(*end);
             if holds!("collected-transaction-raises-floor")
                 && holds!("transaction-kept-until-replicated")
@@ -156,7 +160,7 @@ impl DotStore {
             }
         }
         self.floor.drop_sealed(&self.context);
-        (gone.len(), next)
+        (dropped.len(), next)
     }
 }
 
@@ -196,29 +200,30 @@ mod tests {
 
     #[test]
     fn tombstones_of_overwrites_go_in_place_as_they_go_one_by_one() {
-        let (store, may_go) = (store(), |dot: Dot| !dot.seq.is_multiple_of(3));
-        let former: Vec<_> = store.tombstones().collect();
+        let (store, is_stable) = (store(), |dot: Dot| !dot.seq.is_multiple_of(3));
+        let previous: Vec<_> = store.tombstones().collect();
         let mut one_by_one = store.clone();
         let count = one_by_one.forget(|_, path, tombstone| {
-            let is_live = |place: NodeRef<'_>| place.entry(tombstone.dot).is_some();
-            let is_overwrite = tombstone.saw_all_before() && store.any(path).is_some_and(is_live);
-            is_overwrite && may_go(tombstone.dot)
+            let is_live = |node: NodeRef<'_>| node.entry(tombstone.dot).is_some();
+            let is_overwrite =
+                tombstone.saw_all_before() && store.get_any(path).is_some_and(is_live);
+            is_overwrite && is_stable(tombstone.dot)
         });
-        assert!(count > 500 && former.len() > count + 500);
-        for (effort, least) in [(1, 30), (200, 5), (usize::MAX, 1)] {
-            let (mut swept, mut from, mut gone, mut steps) = (store.clone(), None, 0, 0);
+        assert!(count > 500 && previous.len() > count + 500);
+        for (budget, min_steps) in [(1, 30), (200, 5), (usize::MAX, 1)] {
+            let (mut swept, mut from, mut dropped, mut steps) = (store.clone(), None, 0, 0);
             while steps == 0 || from.is_some() {
                 let at: Path = from.unwrap_or_default();
-                let (more, next) = swept.forget_overwrites(&at, effort, may_go);
+                let (more, next) = swept.forget_overwrites(&at, budget, is_stable);
                 assert!(next.as_ref().is_none_or(|next| *next > at));
-                (from, gone, steps) = (next, gone + more, steps + 1);
+                (from, dropped, steps) = (next, dropped + more, steps + 1);
             }
-            assert_eq!(gone, count);
-            assert!(swept == one_by_one, "{effort}");
+            assert_eq!(dropped, count);
+            assert!(swept == one_by_one, "{budget}");
             assert_eq!(swept.tombstone_count(), swept.tombstones().count());
-            assert!(steps >= least, "{steps} steps");
+            assert!(steps >= min_steps, "{steps} steps");
         }
         // The original store shares blocks with its clones, and must be unaffected.
-        assert!(store.tombstones().eq(former));
+        assert!(store.tombstones().eq(previous));
     }
 }

@@ -4,17 +4,17 @@
 use core::ops::Range;
 
 use crate::encoding::name::Path;
-use crate::kernel::removal::left_of;
+use crate::kernel::removal::event_after_removal;
 use crate::kernel::tombstone::{Cuts, Tombstone};
 use crate::kernel::transaction::Transaction;
-use crate::kernel::tree::children::Below;
-use crate::kernel::tree::event::{Event, Events, Removal, are_live, pack};
+use crate::kernel::tree::children::ChildStorage;
+use crate::kernel::tree::event::{Event, Events, Removal, any_live, pack};
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::rewrite::Rewrite;
 use crate::kernel::value::ValueRef;
 
 /// A callback that creates the event with the given value, or a pure removal for `None`.
-pub(super) type Make<'m> = dyn FnMut(Option<ValueRef<'_>>) + 'm;
+pub(super) type CreateEvent<'m> = dyn FnMut(Option<ValueRef<'_>>) + 'm;
 
 impl Transaction<'_> {
     /// Tries to replace everything at `path` with a single event.
@@ -25,48 +25,48 @@ impl Transaction<'_> {
     pub(super) fn write_leaf(
         &mut self,
         path: &Path,
-        mut write: impl FnMut(Option<NodeRef<'_>>, &mut Make<'_>),
+        mut write: impl FnMut(Option<NodeRef<'_>>, &mut CreateEvent<'_>),
     ) -> bool {
-        self.note_minted();
-        let event = self.event(self.peek(), None, None);
-        let saw_all_own = self.state.own.prefix() + 1 == self.state.begun;
-        let (mut is_leaf, mut is_made, mut is_only) = (false, false, false);
-        self.change(path, |rewrite, former| {
+        self.add_allocated_to_context();
+        let event = self.event(self.next_dot(), None, None);
+        let saw_all_own = self.state.local_seqs.prefix() + 1 == self.state.first_seq;
+        let (mut is_leaf, mut is_created, mut is_only) = (false, false, false);
+        self.change(path, |rewrite, previous| {
             let (mut is_own, mut is_plain) = (saw_all_own, true);
-            for other in Events(former) {
+            for other in Events(previous) {
                 is_own &= other.origin == event.origin;
                 is_plain &= other.is_plain();
             }
             // A sealed origin needs the slow path, because the incarnation that its seal names may
             // not be interned.
-            let is_open = |other: Event<'_>| {
+            let is_unsealed = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
                 !rewrite.context.is_sealed(origin)
             };
-            is_leaf = rewrite.is_alone && is_plain && (is_own || Events(former).all(is_open));
+            is_leaf = rewrite.is_alone && is_plain && (is_own || Events(previous).all(is_unsealed));
             is_only = rewrite.is_only;
             let mut replaced = 0..0;
             if is_leaf {
-                let live = are_live(former).then_some(NodeRef {
+                let live = any_live(previous).then_some(NodeRef {
                     tables: rewrite.tables,
-                    events: former,
-                    below: Below::Packed(&[]),
+                    events: previous,
+                    below: ChildStorage::Packed(&[]),
                 });
                 write(live, &mut |value| {
-                    is_made = true;
+                    is_created = true;
                     let event = Event { value, ..event };
                     replaced = match live {
-                        None => rewrite.put(former, event),
-                        Some(_) if is_own => rewrite.replace_all(former, event),
-                        Some(_) => supersede(rewrite, former, path, event),
+                        None => rewrite.put(previous, event),
+                        Some(_) if is_own => rewrite.replace_all(previous, event),
+                        Some(_) => supersede(rewrite, previous, path, event),
                     };
                 });
             }
             replaced
         });
-        self.state.is_only = is_made && is_only;
-        if is_made {
-            self.mint();
+        self.state.is_only = is_created && is_only;
+        if is_created {
+            self.allocate_dot();
         } else {
             self.state.undo.drop_last();
         }
@@ -74,30 +74,30 @@ impl Transaction<'_> {
     }
 }
 
-/// Replaces the events in `former` with `event`, whose tombstone covers everything that we have
+/// Replaces the events in `previous` with `event`, whose tombstone covers everything that we have
 /// seen from their origins.
 fn supersede(
     rewrite: &mut Rewrite<'_>,
-    former: &[u8],
+    previous: &[u8],
     path: &Path,
     event: Event<'_>,
 ) -> Range<usize> {
     let (tables, context) = (rewrite.tables, rewrite.context);
     let tombstone = Tombstone {
         dot: event.dot(tables),
-        seen: context.restrict(Events(former).map(|other| tables.origin(other.origin))),
+        seen: context.restrict(Events(previous).map(|other| tables.origin(other.origin))),
         cuts: Cuts::default(),
     };
     let packed = pack(&tombstone, tables, path.len());
     let removal = Some(Removal::Packed(&packed));
     let mut event = Some(Event { removal, ..event });
-    for other in Events(former) {
+    for other in Events(previous) {
         if other.dot(tables) > tombstone.dot {
             rewrite.replace(None, event.take().as_ref());
         }
-        let left = left_of(&tombstone, tables, path, other);
-        rewrite.replace(Some(&other), Some(&left));
+        let remaining = event_after_removal(&tombstone, tables, path, other);
+        rewrite.replace(Some(&other), Some(&remaining));
     }
     rewrite.replace(None, event.as_ref());
-    0..former.len()
+    0..previous.len()
 }

@@ -12,12 +12,12 @@ use alloc::vec::Vec;
 use crate::causality::seqs::Seqs;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
-use crate::kernel::removal::cut_by;
+use crate::kernel::removal::apply_cuts;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Cell;
-use crate::kernel::tree::event::{Event, Events, Removal, Units, pack, write_unit_event};
-use crate::kernel::tree::growing::Growing;
+use crate::kernel::tree::builder::SubtreeBuilder;
+use crate::kernel::tree::event::{Event, Events, Removal, UnitEvents, pack, write_unit_event};
 use crate::kernel::tree::node::{Node, NodeRef};
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::ValueRef;
@@ -26,13 +26,13 @@ use crate::{Context, Dot};
 impl DotStore {
     /// Merges the entire state of `other` into this store.
     pub fn join(&mut self, other: &Self) {
-        let lacking = other.atomic_groups_lacked_by(&self.context);
-        let lacking: Vec<_> = lacking.cloned().collect();
-        lacking
+        let missing = other.atomic_groups_lacked_by(&self.context);
+        let missing: Vec<_> = missing.cloned().collect();
+        missing
             .iter()
-            .for_each(|group| self.keep_atomic_group(group));
-        self.root = Merge::of(self, other).run();
-        self.forget_recent_places();
+            .for_each(|group| self.insert_atomic_group(group));
+        self.root = Merge::new(self, other).run();
+        self.clear_recent_paths();
         self.take_over(&other.context, &other.floor);
     }
 }
@@ -42,7 +42,7 @@ struct Side<'a> {
     root: NodeRef<'a>,
     seen: Vec<&'a Seqs>,
     /// Maps this store's origin indices to indices in the merged tables.
-    numbers: Vec<u64>,
+    origin_map: Vec<u64>,
 }
 
 impl<'a> Side<'a> {
@@ -52,7 +52,7 @@ impl<'a> Side<'a> {
 
     fn next(&self, events: &mut Events<'a>) -> Option<Event<'a>> {
         let mut event = events.next()?;
-        event.origin = self.numbers[event.origin as usize];
+        event.origin = self.origin_map[event.origin as usize];
         Some(event)
     }
 }
@@ -61,9 +61,9 @@ impl<'a> Side<'a> {
 struct Merged<'a> {
     event: Event<'a>,
     /// Whether the value survives, initially judged by the two contexts alone.
-    lives: bool,
+    survives: bool,
     /// Whether only the other side had this event.
-    arrives: bool,
+    is_remote_only: bool,
     /// The removal, repacked with the origin indices of the merged tables.
     removal: Option<Vec<u8>>,
 }
@@ -75,17 +75,19 @@ struct Merge<'a> {
     path: Vec<&'a [u8]>,
     /// The tombstones at and above the current path.
     removals: Vec<Tombstone>,
-    /// Scratch space for one node's events. `unit` and `places` are reusable buffers too.
+    /// Scratch space for one node's events. `unit` and `builders` are reusable buffers too.
     merged: Vec<Merged<'a>>,
     unit: Writer,
-    places: Vec<Growing>,
+    builders: Vec<SubtreeBuilder>,
 }
 
 impl<'a> Merge<'a> {
-    fn of(mine: &'a DotStore, theirs: &'a DotStore) -> Self {
+    fn new(mine: &'a DotStore, theirs: &'a DotStore) -> Self {
         let mut tables = mine.root.tables.clone();
-        let numbers = theirs.root.tables.origins();
-        let numbers: Vec<u64> = numbers.map(|origin| tables.learn(origin)).collect();
+        let origin_map = theirs.root.tables.origins();
+        let origin_map: Vec<u64> = origin_map
+            .map(|origin| tables.intern_origin(origin))
+            .collect();
         let seen = |context: &'a Context| {
             let seen = |origin| context.get(origin).unwrap_or(Seqs::none());
             tables.origins().map(seen).collect()
@@ -94,46 +96,51 @@ impl<'a> Merge<'a> {
             mine: Side {
                 root: mine.root.as_ref(),
                 seen: seen(&mine.context),
-                numbers: (0..tables.origins().count() as u64).collect(),
+                origin_map: (0..tables.origins().count() as u64).collect(),
             },
             theirs: Side {
                 root: theirs.root.as_ref(),
                 seen: seen(&theirs.context),
-                numbers,
+                origin_map,
             },
             tables,
             path: Vec::new(),
             removals: Vec::new(),
             merged: Vec::new(),
             unit: Writer::new(),
-            places: Vec::new(),
+            builders: Vec::new(),
         }
     }
 
     fn run(mut self) -> Node {
-        let mut root = Growing::default();
-        self.place(Some(self.mine.root), Some(self.theirs.root), &mut root);
-        let place = root.take(&self.tables);
+        let mut root = SubtreeBuilder::default();
+        self.merge_node(Some(self.mine.root), Some(self.theirs.root), &mut root);
+        let subtree = root.take(&self.tables);
         let tables = self.tables;
-        Node { tables, place }
+        Node { tables, subtree }
     }
 
-    fn place(&mut self, mine: Option<NodeRef<'a>>, theirs: Option<NodeRef<'a>>, to: &mut Growing) {
+    fn merge_node(
+        &mut self,
+        mine: Option<NodeRef<'a>>,
+        theirs: Option<NodeRef<'a>>,
+        to: &mut SubtreeBuilder,
+    ) {
         let above = self.removals.len();
-        let [own, others] = [mine, theirs].map(|side| side.map_or(&[][..], |side| side.events));
-        self.events(own, others, to.events());
+        let [ours, others] = [mine, theirs].map(|side| side.map_or(&[][..], |side| side.events));
+        self.events(ours, others, to.events());
         let below = |side: Option<NodeRef<'a>>| {
-            let below = side.filter(|side| side.has_below());
+            let below = side.filter(|side| side.has_any_children());
             below.map(|side| side.children().iter_any())
         };
-        let (mut own, mut others) = (below(mine), below(theirs));
-        if own.is_some() || others.is_some() {
-            let mut next = || own.as_mut()?.next();
+        let (mut ours, mut others) = (below(mine), below(theirs));
+        if ours.is_some() || others.is_some() {
+            let mut next = || ours.as_mut()?.next();
             let mut next_other = || others.as_mut()?.next();
             let (mut one, mut other) = (next(), next_other());
-            while let Some(name) = least(one, other) {
+            while let Some(name) = smaller_name(one, other) {
                 let [mine, theirs] =
-                    [one, other].map(|at| at.filter(|(own, _)| *own == name).map(|at| at.1));
+                    [one, other].map(|at| at.filter(|(ours, _)| *ours == name).map(|at| at.1));
                 self.child(name, (mine, theirs), to);
                 if mine.is_some() {
                     one = next();
@@ -150,7 +157,7 @@ impl<'a> Merge<'a> {
         &mut self,
         name: &'a [u8],
         (mine, theirs): (Option<NodeRef<'a>>, Option<NodeRef<'a>>),
-        above: &mut Growing,
+        above: &mut SubtreeBuilder,
     ) {
         if self.units(mine, theirs) {
             if !self.unit.is_empty() {
@@ -158,47 +165,47 @@ impl<'a> Merge<'a> {
             }
             return;
         }
-        let mut place = self.places.pop().unwrap_or_default();
+        let mut builder = self.builders.pop().unwrap_or_default();
         self.path.push(name);
-        self.place(mine, theirs, &mut place);
+        self.merge_node(mine, theirs, &mut builder);
         self.path.pop();
-        place.end(name, above, &mut self.tables);
-        self.places.push(place);
+        builder.end(name, above, &mut self.tables);
+        self.builders.push(builder);
     }
 
     /// The fast path for a leaf that has only unit values, such as a set element. Packs the merged
     /// leaf into `self.unit`, or returns `false` if the fast path does not apply.
     fn units(&mut self, mine: Option<NodeRef<'a>>, theirs: Option<NodeRef<'a>>) -> bool {
-        let is_leaf = |side: &NodeRef<'_>| !side.has_below();
+        let is_leaf = |side: &NodeRef<'_>| !side.has_any_children();
         if !self.removals.is_empty() || !mine.iter().chain(&theirs).all(is_leaf) {
             return false;
         }
-        let [mut own, mut others] =
-            [mine, theirs].map(|side| Units(side.map_or(&[], |side| side.events)));
-        let numbers = &self.theirs.numbers;
+        let [mut ours, mut others] =
+            [mine, theirs].map(|side| UnitEvents(side.map_or(&[], |side| side.events)));
+        let origin_map = &self.theirs.origin_map;
         let mut next_other = || {
             let unit = others.next();
-            unit.map(|(origin, seq)| (numbers[origin as usize], seq))
+            unit.map(|(origin, seq)| (origin_map[origin as usize], seq))
         };
         let id = |(origin, seq): (u64, u64)| (self.tables.origin(origin), seq);
         let is_new =
             |side: &Side<'_>, (origin, seq): (u64, u64)| !side.seen[origin as usize].contains(seq);
         self.unit.clear();
         self.unit.byte(0);
-        let (mut one, mut other) = (own.next(), next_other());
+        let (mut one, mut other) = (ours.next(), next_other());
         loop {
-            let (event, stays) = match (one, other) {
+            let (event, kept) = match (one, other) {
                 (None, None) => break,
                 (Some(event), other_event) if other_event == Some(event) => {
-                    (one, other) = (own.next(), next_other());
+                    (one, other) = (ours.next(), next_other());
                     (event, true)
                 }
                 (Some(event), None) => {
-                    one = own.next();
+                    one = ours.next();
                     (event, is_new(&self.theirs, event))
                 }
                 (Some(event), Some(beside)) if id(event) < id(beside) => {
-                    one = own.next();
+                    one = ours.next();
                     (event, is_new(&self.theirs, event))
                 }
                 (_, Some(event)) => {
@@ -206,12 +213,12 @@ impl<'a> Merge<'a> {
                     (event, is_new(&self.mine, event))
                 }
             };
-            if stays {
+            if kept {
                 write_unit_event(event.0, event.1, &mut self.unit);
             }
         }
         let len = self.unit.len() - 1;
-        if !own.0.is_empty() || !others.0.is_empty() || len >= 64 {
+        if !ours.0.is_empty() || !others.0.is_empty() || len >= 64 {
             return false;
         }
         if len == 0 {
@@ -225,24 +232,24 @@ impl<'a> Merge<'a> {
     /// Merges the events at one node into `w`, and pushes its tombstones onto `self.removals`.
     fn events(&mut self, mine: &'a [u8], theirs: &'a [u8], w: &mut Writer) {
         let mut merged = core::mem::take(&mut self.merged);
-        let (mut own, mut others) = (Events(mine), Events(theirs));
-        let mut one = self.mine.next(&mut own);
+        let (mut ours, mut others) = (Events(mine), Events(theirs));
+        let mut one = self.mine.next(&mut ours);
         let mut other = self.theirs.next(&mut others);
         let (mut runs, mut removals) = (false, !self.removals.is_empty());
         while one.is_some() || other.is_some() {
             let is_first =
                 |one: &Event<'_>| other.is_none_or(|other| self.dot(one) <= self.dot(&other));
             let next = if let Some(event) = one.filter(is_first) {
-                one = self.mine.next(&mut own);
+                one = self.mine.next(&mut ours);
                 let both =
                     other.filter(|other| (other.origin, other.seq) == (event.origin, event.seq));
                 if both.is_some() {
                     other = self.theirs.next(&mut others);
                 }
-                self.own(event, both)
+                self.merge_local(event, both)
             } else if let Some(event) = other {
                 other = self.theirs.next(&mut others);
-                self.arriving(event)
+                self.merge_remote(event)
             } else {
                 break;
             };
@@ -258,23 +265,23 @@ impl<'a> Merge<'a> {
         }
         for Merged {
             event,
-            lives,
+            survives,
             removal,
             ..
         } in merged.drain(..)
         {
             let removal = match (&removal, event.removal) {
-                (Some(packed), Some(Removal::Heirs(_))) => Some(Removal::Heirs(packed)),
+                (Some(packed), Some(Removal::Heir(_))) => Some(Removal::Heir(packed)),
                 (Some(packed), Some(_)) => Some(Removal::Packed(packed)),
                 (_, removal) => removal,
             };
-            let value = event.value.filter(|_| lives);
+            let value = event.value.filter(|_| survives);
             Event {
                 value,
                 removal,
                 ..event
             }
-            .write_if_any(w);
+            .write_if_needed(w);
         }
         self.merged = merged;
     }
@@ -284,28 +291,28 @@ impl<'a> Merge<'a> {
     }
 
     /// Merges one of our events with the other side's record of it, if there is one.
-    fn own(&self, mut event: Event<'a>, other: Option<Event<'a>>) -> Merged<'a> {
+    fn merge_local(&self, mut event: Event<'a>, other: Option<Event<'a>>) -> Merged<'a> {
         let theirs = other.and_then(|other| other.value);
         if let (Some(ValueRef::Run(run)), Some(ValueRef::Run(other))) = (event.value, theirs) {
             let dot = self.dot(&event);
             event.value = Some(ValueRef::Run(run.join(dot, &other, dot).1));
         }
         Merged {
-            lives: theirs.is_some() || !self.theirs.has_seen(&event),
+            survives: theirs.is_some() || !self.theirs.has_seen(&event),
             event,
-            arrives: false,
+            is_remote_only: false,
             removal: None,
         }
     }
 
     /// Merges an event that only the other side has.
-    fn arriving(&self, mut event: Event<'a>) -> Merged<'a> {
+    fn merge_remote(&self, mut event: Event<'a>) -> Merged<'a> {
         let is_new = !self.mine.has_seen(&event);
         event.removal = event.removal.filter(|_| is_new);
         Merged {
             event,
-            lives: is_new,
-            arrives: true,
+            survives: is_new,
+            is_remote_only: true,
             removal: None,
         }
     }
@@ -317,7 +324,7 @@ impl<'a> Merge<'a> {
         let mut here = Vec::new();
         for (at, one) in merged.iter().enumerate() {
             // The other side's packed removals use its own origin indices.
-            let tables = if one.arrives {
+            let tables = if one.is_remote_only {
                 self.theirs.root.tables
             } else {
                 &self.tables
@@ -326,15 +333,16 @@ impl<'a> Merge<'a> {
             let tombstone = one.event.tombstone_of(dot, tables, &path);
             here.extend(tombstone.map(|tombstone| (at, tombstone)));
         }
-        let arrives = |at: usize| merged[at].arrives;
-        let says_as_much =
+        let is_remote_only = |at: usize| merged[at].is_remote_only;
+        let is_subsumed_by =
             |one: &Tombstone, other: &Tombstone| one.is_covered_by(&other.seen, &other.cuts);
         let is_covered = |at: usize, one: &Tombstone| {
             let beside = here.iter().filter(|(other, _)| *other != at);
             let mut beside = beside.filter(|(other, tombstone)| {
-                says_as_much(one, tombstone) && (arrives(*other) || !says_as_much(tombstone, one))
+                is_subsumed_by(one, tombstone)
+                    && (is_remote_only(*other) || !is_subsumed_by(tombstone, one))
             });
-            self.removals.iter().any(|above| says_as_much(one, above)) || beside.next().is_some()
+            self.removals.iter().any(|above| is_subsumed_by(one, above)) || beside.next().is_some()
         };
         let covered: Vec<usize> = here
             .iter()
@@ -346,10 +354,10 @@ impl<'a> Merge<'a> {
         }
         for (at, tombstone) in here {
             let one = &mut merged[at];
-            if one.arrives
+            if one.is_remote_only
                 && matches!(
                     one.event.removal,
-                    Some(Removal::Packed(_) | Removal::Heirs(_))
+                    Some(Removal::Packed(_) | Removal::Heir(_))
                 )
             {
                 one.removal = Some(pack(&tombstone, &self.tables, path.len()));
@@ -358,9 +366,9 @@ impl<'a> Merge<'a> {
                 self.removals.push(tombstone);
             }
         }
-        for one in merged.iter_mut().filter(|one| one.lives) {
+        for one in merged.iter_mut().filter(|one| one.survives) {
             let dot = one.event.dot(&self.tables);
-            one.lives = match one.event.value {
+            one.survives = match one.event.value {
                 None | Some(ValueRef::Run(_)) => true,
                 Some(_) => !self
                     .removals
@@ -374,25 +382,29 @@ impl<'a> Merge<'a> {
     fn join_runs(&self, merged: &mut [Merged<'a>]) {
         for group in merged.chunk_by_mut(|one, next| one.event.origin == next.event.origin) {
             // Each side has at most one run per origin.
-            let (mut own, mut others) = (None, None);
+            let (mut ours, mut others) = (None, None);
             for (at, one) in group.iter().enumerate() {
                 if let Some(ValueRef::Run(run)) = one.event.value {
-                    let side = if one.arrives { &mut others } else { &mut own };
+                    let side = if one.is_remote_only {
+                        &mut others
+                    } else {
+                        &mut ours
+                    };
                     *side = Some((at, self.dot(&one.event), run));
                 }
             }
-            if let (Some((at, dot, run)), Some((other_at, other_dot, other))) = (own, others) {
-                let lives = group[at].lives || other_dot > dot;
+            if let (Some((at, dot, run)), Some((other_at, other_dot, other))) = (ours, others) {
+                let survives = group[at].survives || other_dot > dot;
                 let (newest, joined) = run.join(dot, &other, other_dot);
-                let (stays, goes) = match (lives, group[other_at].lives) {
+                let (kept, dropped) = match (survives, group[other_at].survives) {
                     (true, true) if newest == other_dot => (other_at, at),
                     (true, _) => (at, other_at),
                     _ => (other_at, at),
                 };
-                group[stays].lives |= lives;
-                group[goes].lives = false;
-                if newest == self.dot(&group[stays].event) {
-                    group[stays].event.value = Some(ValueRef::Run(joined));
+                group[kept].survives |= survives;
+                group[dropped].survives = false;
+                if newest == self.dot(&group[kept].event) {
+                    group[kept].event.value = Some(ValueRef::Run(joined));
                 }
             }
         }
@@ -403,8 +415,8 @@ impl<'a> Merge<'a> {
         for one in merged {
             let dot = self.dot(&one.event);
             if let Some(ValueRef::Run(run)) = &mut one.event.value {
-                cut_by(&self.removals, &path, dot, run);
-                one.lives &= run.cut_seq < dot.seq;
+                apply_cuts(&self.removals, &path, dot, run);
+                one.survives &= run.cut_seq < dot.seq;
             }
         }
     }
@@ -415,7 +427,7 @@ impl<'a> Merge<'a> {
 }
 
 /// Returns the smaller of the two children's names.
-fn least<'a>(
+fn smaller_name<'a>(
     one: Option<(&'a [u8], NodeRef<'a>)>,
     other: Option<(&'a [u8], NodeRef<'a>)>,
 ) -> Option<&'a [u8]> {

@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use crate::causality::version_vector::VersionVector;
 use crate::encoding::name::Path;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::follow::Follow;
-use crate::kernel::removal::Arrival;
+use crate::kernel::observer::Follow;
+use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::CutKey;
 use crate::kernel::value::{Entry, Value, ValueRef};
@@ -110,7 +110,7 @@ impl DotStore {
     /// Removes the dots that the sender has seen but no longer holds, adds the entries, tombstones
     /// and atomic groups that it sent, and merges its `context` and `floor`.
     ///
-    /// `unnamed` must list, with their paths, our live dots that the sender has seen but that are
+    /// `unconfirmed` must list, with their paths, our live dots that the sender has seen but that are
     /// not in [`kept`](Comparison::kept). The caller takes them from an index, so that the cost
     /// does not depend on the size of the store.
     pub fn commit(
@@ -118,19 +118,19 @@ impl DotStore {
         comparison: &Comparison,
         context: &Context,
         floor: &VersionVector,
-        unnamed: impl IntoIterator<Item = (Path, Dot)>,
-        follow: &mut dyn Follow,
+        unconfirmed: impl IntoIterator<Item = (Path, Dot)>,
+        observer: &mut dyn Follow,
     ) {
         let atomic_groups = comparison.units.iter().flat_map(|unit| &unit.atomic_groups);
-        atomic_groups.for_each(|group| self.keep_atomic_group(group));
-        self.forget_recent_places();
-        for (path, dot) in self.dead_by(comparison, unnamed) {
-            self.die(&path, dot, follow);
+        atomic_groups.for_each(|group| self.insert_atomic_group(group));
+        self.clear_recent_paths();
+        for (path, dot) in self.dead_dots(comparison, unconfirmed) {
+            self.remove_value(&path, dot, observer);
         }
         let adds = || comparison.units.iter().flat_map(|unit| &unit.adds);
         for (path, entry) in adds().flat_map(|(p, entries)| entries.iter().map(move |e| (p, e))) {
             if !self.context.contains(entry.dot) {
-                self.arrive(path, entry, follow);
+                self.add_entry(path, entry, observer);
             } else if let Value::Run(run) = entry.value {
                 let key = CutKey {
                     path: path.clone(),
@@ -143,48 +143,48 @@ impl DotStore {
                         newest: run.cut_seq,
                         total: run.cut_total,
                     },
-                    follow,
+                    observer,
                 );
             }
         }
         for (path, tombstone) in comparison.units.iter().flat_map(|unit| &unit.tombstones) {
             if !self.context.contains(tombstone.dot) {
-                self.bury(path, &Arrival::of(tombstone), follow);
+                self.apply_removal(path, &PendingRemoval::new(tombstone), observer);
             }
         }
         self.take_over(context, floor);
     }
 
-    /// Returns the dots in `unnamed` that are dead, because the sender did not send them either.
-    fn dead_by(
+    /// Returns the dots in `unconfirmed` that are dead, because the sender did not send them either.
+    fn dead_dots(
         &self,
         comparison: &Comparison,
-        unnamed: impl IntoIterator<Item = (Path, Dot)>,
+        unconfirmed: impl IntoIterator<Item = (Path, Dot)>,
     ) -> Vec<(Path, Dot)> {
-        let mut brought = Vec::new();
+        let mut received = Vec::new();
         let mut runs: BTreeMap<(&Path, ReplicaId), u64> = BTreeMap::new();
         for (path, entries) in comparison.units.iter().flat_map(|unit| &unit.adds) {
             for entry in entries {
-                brought.push(entry.dot);
+                received.push(entry.dot);
                 if matches!(entry.value, Value::Run(_)) {
                     let newest = runs.entry((path, entry.dot.replica)).or_default();
                     *newest = entry.dot.seq.max(*newest);
                 }
             }
         }
-        let brought: Context = brought.into_iter().collect();
+        let received: Context = received.into_iter().collect();
         let is_run = |path: &Path, dot: Dot| {
-            let entry = self.root.get(path).and_then(|place| place.entry(dot));
+            let entry = self.root.get(path).and_then(|node| node.entry(dot));
             matches!(entry.map(|entry| entry.value), Some(ValueRef::Run(_)))
         };
-        let goes = |(path, dot): &(Path, Dot)| {
+        let is_dead = |(path, dot): &(Path, Dot)| {
             // If the sender sent a later version of a run, we merge the two instead of removing
             // ours. It can also send an earlier version, if a seal marks events as seen that it
             // never saw.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
-            holds!("reconciliation-removes-dropped-events") && !brought.contains(*dot) && !joined
+            holds!("reconciliation-removes-dropped-events") && !received.contains(*dot) && !joined
         };
-        unnamed.into_iter().filter(goes).collect()
+        unconfirmed.into_iter().filter(is_dead).collect()
     }
 }

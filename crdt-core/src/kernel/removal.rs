@@ -7,73 +7,82 @@ use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::codec::DecodeError;
 use crate::encoding::name::{Name, Path};
-use crate::kernel::follow::Follow;
+use crate::kernel::observer::Follow;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::{Cut, CutKey, Cuts, Tombstone, join_cuts};
-use crate::kernel::tree::event::{Event, Events, Head, Heads, Removal};
+use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
 use crate::kernel::tree::node::NodeRef;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
-use crate::kernel::tree::walk::{PathTo, Visit, Wants, everything};
+use crate::kernel::tree::walk::{LazyPath, Visit, WalkFilter, visit_all};
 use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
 
 /// Lower bound for the threshold at which collected cuts are deduplicated. Deduplication runs when
 /// their number exceeds twice the threshold.
-pub(super) const FEW_CUTS: usize = 1024;
+pub(super) const MIN_DEDUP_THRESHOLD: usize = 1024;
 
 /// The node at a path, live or not, and the tombstones above it. Usually there are no such
 /// tombstones.
-pub(super) struct Trace<'a> {
-    pub(super) place: Option<NodeRef<'a>>,
+pub(super) struct PathLookup<'a> {
+    pub(super) node: Option<NodeRef<'a>>,
     pub(super) above: Vec<Tombstone>,
 }
 
-impl Trace<'_> {
+impl PathLookup<'_> {
     /// Walks the descendants of the traced node, which is at `path`.
     pub(super) fn walk_below<'a>(
         &'a self,
         path: &[Name],
-        wants: &dyn Wants,
+        filter: &dyn WalkFilter,
         visit: &mut Visit<'a, '_>,
     ) -> ControlFlow<()> {
-        let Some(place) = self.place.filter(|place| place.has_below()) else {
+        let Some(node) = self.node.filter(|node| node.has_any_children()) else {
             return ControlFlow::Continue(());
         };
-        let mut visit = |to: &mut PathTo<'a, '_>, place: NodeRef<'a>| {
+        let mut visit = |to: &mut LazyPath<'a, '_>, node: NodeRef<'a>| {
             if to.is_start() {
                 ControlFlow::Continue(())
             } else {
-                visit(to, place)
+                visit(to, node)
             }
         };
-        place.walk(&mut roomy(path), Bound::Unbounded, wants, &mut visit)
+        node.walk(
+            &mut path_with_capacity(path),
+            Bound::Unbounded,
+            filter,
+            &mut visit,
+        )
     }
 
-    /// Notifies `follow` that all live entries below `path` are about to be removed. Returns the
+    /// Notifies `observer` that all live entries below `path` are about to be removed. Returns the
     /// amount to add to the store's sum.
-    pub(super) fn tell_below(&self, path: &[Name], follow: &mut dyn Follow) -> u128 {
+    pub(super) fn report_removed_descendants(
+        &self,
+        path: &[Name],
+        observer: &mut dyn Follow,
+    ) -> u128 {
         let mut sum = 0_u128;
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            place.each_entry(|entry| {
-                sum = sum.wrapping_add(follow.follow(to.names(), Some(entry), None));
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            node.each_entry(|entry| {
+                sum = sum.wrapping_add(observer.follow(to.names(), Some(entry), None));
             });
             ControlFlow::Continue(())
         };
-        let _ = self.walk_below(path, &|sum: &Sum| sum.live > 0, &mut each);
+        let _ = self.walk_below(path, &|summary: &Summary| summary.live > 0, &mut each);
         sum
     }
 }
 
 /// Copies `path` into a vector with spare capacity for descending further.
-pub(super) fn roomy(path: &[Name]) -> Vec<Name> {
+pub(super) fn path_with_capacity(path: &[Name]) -> Vec<Name> {
     let mut at = Vec::with_capacity(path.len() + 4);
     at.extend_from_slice(path);
     at
 }
 
 /// A tombstone that is about to be applied at its path.
-pub(super) struct Arrival<'a> {
+pub(super) struct PendingRemoval<'a> {
     pub(super) tombstone: &'a Tombstone,
     /// The value that the same event writes at that path, if any.
     pub(super) value: Option<ValueRef<'a>>,
@@ -81,8 +90,8 @@ pub(super) struct Arrival<'a> {
     pub(super) saw_all: bool,
 }
 
-impl<'a> Arrival<'a> {
-    pub(super) fn of(tombstone: &'a Tombstone) -> Self {
+impl<'a> PendingRemoval<'a> {
+    pub(super) fn new(tombstone: &'a Tombstone) -> Self {
         Self {
             tombstone,
             value: None,
@@ -93,16 +102,16 @@ impl<'a> Arrival<'a> {
 
 impl DotStore {
     /// Descends to `path`, collecting the tombstones above it.
-    pub(super) fn trace(&self, path: &[Name]) -> Trace<'_> {
-        let (mut above, mut place) = (Vec::new(), Some(self.root.as_ref()));
+    pub(super) fn lookup(&self, path: &[Name]) -> PathLookup<'_> {
+        let (mut above, mut node) = (Vec::new(), Some(self.root.as_ref()));
         for (depth, name) in path.iter().enumerate() {
-            let Some(here) = place else { break };
+            let Some(here) = node else { break };
             if !here.events.is_empty() {
                 above.extend(here.tombstones(&path[..depth]));
             }
-            place = here.children().any(name);
+            node = here.children().get_any(name);
         }
-        Trace { place, above }
+        PathLookup { node, above }
     }
 
     /// Computes the `seen` context and the cuts for a new removal at `path`.
@@ -110,33 +119,33 @@ impl DotStore {
     /// The context is the store's own, restricted to the origins that have anything at or below the
     /// path, or that appear in a tombstone above it. The cuts cover the counter runs at and below
     /// the path.
-    pub(super) fn seen_at(&self, path: &[Name], trace: &Trace<'_>) -> (Context, Cuts) {
+    pub(super) fn seen_at(&self, path: &[Name], lookup: &PathLookup<'_>) -> (Context, Cuts) {
         let (origins, mut cuts) = (RefCell::new(Vec::new()), Vec::new());
-        let mut most = FEW_CUTS;
-        let mut note_tombstone = |tombstone: &Tombstone, origins: &mut _, cuts: &mut Vec<_>| {
+        let mut dedup_threshold = MIN_DEDUP_THRESHOLD;
+        let mut add_tombstone = |tombstone: &Tombstone, origins: &mut _, cuts: &mut Vec<_>| {
             let seen = tombstone.seen.iter();
-            seen.for_each(|(origin, _)| note(origins, origin));
+            seen.for_each(|(origin, _)| insert_origin(origins, origin));
             let is_here = |key: &CutKey| {
                 holds!("cuts-include-related-tombstones") && key.path.starts_with(path)
             };
             let here = tombstone.cuts.iter().filter(|(key, _)| is_here(key));
             cuts.extend(here.map(|(key, cut)| (key.clone(), *cut)));
             // Many tombstones may cut the same runs, so deduplicate periodically.
-            if cuts.len() > 2 * most {
+            if cuts.len() > 2 * dedup_threshold {
                 join_cuts(cuts);
-                most = cuts.len().max(FEW_CUTS);
+                dedup_threshold = cuts.len().max(MIN_DEDUP_THRESHOLD);
             }
         };
-        let above = trace.above.iter();
+        let above = lookup.above.iter();
         above.for_each(|tombstone| {
-            note_tombstone(tombstone, &mut origins.borrow_mut(), &mut cuts);
+            add_tombstone(tombstone, &mut origins.borrow_mut(), &mut cuts);
         });
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             let origins = &mut *origins.borrow_mut();
-            for event in Events(place.events) {
-                let origin = place.tables.origin(event.origin);
-                if event.value.is_some() || matches!(event.removal, Some(Removal::Own)) {
-                    note(origins, origin);
+            for event in Events(node.events) {
+                let origin = node.tables.origin(event.origin);
+                if event.value.is_some() || matches!(event.removal, Some(Removal::OwnOrigin)) {
+                    insert_origin(origins, origin);
                 }
                 if let Some(ValueRef::Run(run)) = event.value {
                     let key = CutKey {
@@ -147,25 +156,30 @@ impl DotStore {
                     let (newest, total) = (event.seq, run.total);
                     cuts.push((key, Cut { newest, total }));
                 }
-                if !matches!(event.removal, None | Some(Removal::Own))
-                    && let Some(tombstone) = event.tombstone(place.tables, to.names())
+                if !matches!(event.removal, None | Some(Removal::OwnOrigin))
+                    && let Some(tombstone) = event.tombstone(node.tables, to.names())
                 {
-                    note_tombstone(&tombstone, origins, &mut cuts);
+                    add_tombstone(&tombstone, origins, &mut cuts);
                 }
             }
             ControlFlow::Continue(())
         };
         // Skip branches that add no new origin, which in a large set is most of them.
-        let adds = |sum: &Sum| {
+        let adds = |summary: &Summary| {
             let origins = origins.borrow();
             let is_new = |(origin, _): &(u32, u64)| {
                 let origin = self.root.tables.origin(u64::from(*origin));
                 origins.binary_search(&origin).is_err()
             };
-            !sum.has_only_dots() || sum.newest().iter().any(is_new)
+            !summary.has_only_dots() || summary.newest().iter().any(is_new)
         };
-        if let Some(place) = trace.place {
-            let _ = place.walk(&mut roomy(path), Bound::Unbounded, &adds, &mut each);
+        if let Some(node) = lookup.node {
+            let _ = node.walk(
+                &mut path_with_capacity(path),
+                Bound::Unbounded,
+                &adds,
+                &mut each,
+            );
         }
         let mut seen = self.context.restrict(origins.into_inner());
         if !holds!("tombstone-covers-only-seen-events") {
@@ -177,70 +191,76 @@ impl DotStore {
 
     /// Applies a removal at and below `path`, and stores its tombstone unless another one covers
     /// it.
-    pub(super) fn bury(&mut self, path: &Path, arrival: &Arrival<'_>, follow: &mut dyn Follow) {
-        let tombstone = arrival.tombstone;
+    pub(super) fn apply_removal(
+        &mut self,
+        path: &Path,
+        pending: &PendingRemoval<'_>,
+        observer: &mut dyn Follow,
+    ) {
+        let tombstone = pending.tombstone;
         for (key, cut) in self.carried_cuts(path, tombstone) {
-            self.cut(&key, cut, follow);
+            self.cut(&key, cut, observer);
         }
-        let trace = self.trace(path);
-        let says_as_much = |other: &Tombstone| tombstone.is_covered_by(&other.seen, &other.cuts);
-        let is_known = trace.above.iter().any(says_as_much);
-        let clears = trace.place.is_some_and(|place| place.has_below())
-            && !leaves_something(&trace, path, arrival);
+        let lookup = self.lookup(path);
+        let subsumes = |other: &Tombstone| tombstone.is_covered_by(&other.seen, &other.cuts);
+        let is_known = lookup.above.iter().any(subsumes);
+        let clears = lookup.node.is_some_and(|node| node.has_any_children())
+            && !any_descendant_survives(&lookup, path, pending);
         let (mut changed, mut sum) = (Vec::new(), 0);
         if clears {
-            sum = trace.tell_below(path, follow);
+            sum = lookup.report_removed_descendants(path, observer);
         } else {
-            changed = changed_below(&trace, path, tombstone);
+            changed = changed_below(&lookup, path, tombstone);
         }
         self.sum = self.sum.wrapping_add(sum);
         for at in changed {
-            self.change(&at, follow, |rewrite, former| {
-                for event in Events(former) {
-                    let left = left_of(tombstone, rewrite.tables, &at, event);
-                    rewrite.replace(Some(&event), Some(&left));
+            self.change(&at, observer, |rewrite, previous| {
+                for event in Events(previous) {
+                    let remaining = event_after_removal(tombstone, rewrite.tables, &at, event);
+                    rewrite.replace(Some(&event), Some(&remaining));
                 }
-                0..former.len()
+                0..previous.len()
             });
         }
         let packed = (!tombstone.saw_all_before()).then(|| self.root.pack(tombstone, path.len()));
         let event = Event {
-            origin: self.root.tables.learn(tombstone.dot.replica),
+            origin: self.root.tables.intern_origin(tombstone.dot.replica),
             seq: tombstone.dot.seq,
-            value: arrival.value,
+            value: pending.value,
             removal: match &packed {
-                None => Some(Removal::Own),
-                Some(packed) if tombstone.is_heirs() => Some(Removal::Heirs(packed)),
+                None => Some(Removal::OwnOrigin),
+                Some(packed) if tombstone.is_heirs() => Some(Removal::Heir(packed)),
                 Some(packed) => Some(Removal::Packed(packed)),
             },
         };
-        self.change_all(path, clears, follow, |rewrite, former| {
+        self.change_all(path, clears, observer, |rewrite, previous| {
             let tables = rewrite.tables;
-            let says_as_much = |other: Event<'_>| {
-                let other = left_of(tombstone, tables, path, other).tombstone(tables, path);
-                other.is_some_and(|other| says_as_much(&other))
+            let subsumes = |other: Event<'_>| {
+                let other =
+                    event_after_removal(tombstone, tables, path, other).tombstone(tables, path);
+                other.is_some_and(|other| subsumes(&other))
             };
             let mut event = event;
-            if is_known || Events(former).any(says_as_much) {
+            if is_known || Events(previous).any(subsumes) {
                 event.removal = None;
             }
             let (dot, mut event) = (event.dot(tables), Some(event));
-            for other in Events(former) {
-                let left = left_of(tombstone, tables, path, other);
+            for other in Events(previous) {
+                let remaining = event_after_removal(tombstone, tables, path, other);
                 match other.dot(tables).cmp(&dot) {
-                    Ordering::Less => rewrite.replace(Some(&other), Some(&left)),
+                    Ordering::Less => rewrite.replace(Some(&other), Some(&remaining)),
                     Ordering::Equal => {
-                        let both = event.take().map(|event| event.with(Some(left)));
+                        let both = event.take().map(|event| event.merged_with(Some(remaining)));
                         rewrite.replace(Some(&other), both.as_ref());
                     }
                     Ordering::Greater => {
                         rewrite.replace(None, event.take().as_ref());
-                        rewrite.replace(Some(&other), Some(&left));
+                        rewrite.replace(Some(&other), Some(&remaining));
                     }
                 }
             }
             rewrite.replace(None, event.as_ref());
-            0..former.len()
+            0..previous.len()
         });
     }
 
@@ -258,40 +278,40 @@ impl DotStore {
             return carried;
         }
         if is_heirs {
-            let above = self.trace(path).above.into_iter();
+            let above = self.lookup(path).above.into_iter();
             let above = above.chain(self.tombstones_at(path));
             carried.extend(above.filter_map(|removal| tombstone.carried(&removal)));
-        } else if let Some(place) = self.any(path) {
-            let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-                let heirs = place.tombstones(to.names()).filter(Tombstone::is_heirs);
+        } else if let Some(node) = self.get_any(path) {
+            let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+                let heirs = node.tombstones(to.names()).filter(Tombstone::is_heirs);
                 carried.extend(heirs.filter_map(|heir| heir.carried(tombstone)));
                 ControlFlow::Continue(())
             };
-            let wants = |sum: &Sum| sum.heirs > 0;
-            let _ = place.walk(&mut path.to_vec(), Bound::Unbounded, &wants, &mut each);
+            let filter = |summary: &Summary| summary.heirs > 0;
+            let _ = node.walk(&mut path.to_vec(), Bound::Unbounded, &filter, &mut each);
         }
         carried
     }
 
     /// Removes the value of the live event `dot` at `path`.
-    pub(super) fn die(&mut self, path: &Path, dot: Dot, follow: &mut dyn Follow) {
-        self.change(path, follow, |rewrite, former| {
-            rewrite.change_one(former, dot, |event| event.value = None)
+    pub(super) fn remove_value(&mut self, path: &Path, dot: Dot, observer: &mut dyn Follow) {
+        self.change(path, observer, |rewrite, previous| {
+            rewrite.change_one(previous, dot, |event| event.value = None)
         });
     }
 
     /// Applies `cut` to the run `key`, if that run exists.
-    pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, follow: &mut dyn Follow) {
-        let place = self.root.get(&key.path);
-        let Some((dot, run)) = place.and_then(|place| place.run(key.replica)) else {
+    pub(super) fn cut(&mut self, key: &CutKey, cut: Cut, observer: &mut dyn Follow) {
+        let node = self.root.get(&key.path);
+        let Some((dot, run)) = node.and_then(|node| node.run(key.replica)) else {
             return;
         };
         if run.start != key.start {
             return;
         }
-        self.change(&key.path, follow, |rewrite, former| {
-            let cut_run = |event: &mut Event<'_>| event.value = rest_of(run, event.seq, &cut);
-            rewrite.change_one(former, dot, cut_run)
+        self.change(&key.path, observer, |rewrite, previous| {
+            let cut_run = |event: &mut Event<'_>| event.value = run_after_cut(run, event.seq, &cut);
+            rewrite.change_one(previous, dot, cut_run)
         });
     }
 
@@ -311,16 +331,16 @@ impl DotStore {
             fn follow(
                 &mut self,
                 _: &[Name],
-                gone: Option<EntryRef<'_>>,
+                old: Option<EntryRef<'_>>,
                 new: Option<EntryRef<'_>>,
             ) -> u128 {
-                self.0 &= gone == new;
+                self.0 &= old == new;
                 0
             }
         }
         let (mut unchanged, before) = (Unchanged(true), self.tombstone_count());
         if self.context.contains(tombstone.dot) {
-            self.bury(path, &Arrival::of(tombstone), &mut unchanged);
+            self.apply_removal(path, &PendingRemoval::new(tombstone), &mut unchanged);
         }
         if unchanged.0 && self.tombstone_count() == before + 1 {
             Ok(())
@@ -331,64 +351,72 @@ impl DotStore {
 }
 
 /// Returns `true` if any value or tombstone below `path` survives the removal.
-pub(super) fn leaves_something(trace: &Trace<'_>, path: &[Name], arrival: &Arrival<'_>) -> bool {
-    let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-        let is_dead = |event: Head| arrival.saw_all && !event.removes();
-        if Heads(place.events).all(is_dead) {
+pub(super) fn any_descendant_survives(
+    lookup: &PathLookup<'_>,
+    path: &[Name],
+    pending: &PendingRemoval<'_>,
+) -> bool {
+    let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+        let is_dead = |event: EventHeader| pending.saw_all && !event.removes();
+        if EventHeaders(node.events).all(is_dead) {
             return ControlFlow::Continue(());
         }
         let at = to.names();
-        let stays = Events(place.events).any(|mut event| {
-            if arrival.saw_all {
+        let survives = Events(node.events).any(|mut event| {
+            if pending.saw_all {
                 event.value = None;
             }
-            let left = left_of(arrival.tombstone, place.tables, at, event);
-            left.value.is_some() || left.removal.is_some()
+            let remaining = event_after_removal(pending.tombstone, node.tables, at, event);
+            remaining.value.is_some() || remaining.removal.is_some()
         });
-        if stays {
+        if survives {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())
         }
     };
-    let Some(tables) = trace.place.map(|place| place.tables) else {
+    let Some(tables) = lookup.node.map(|node| node.tables) else {
         return false;
     };
     let has_seen = |(origin, newest): &(u32, u64)| {
-        let seen = arrival
+        let seen = pending
             .tombstone
             .seen
             .get(tables.origin(u64::from(*origin)));
         seen.is_some_and(|seen| *newest <= seen.prefix())
     };
-    let wants = |sum: &Sum| {
-        let is_seen = || sum.has_only_dots() && sum.newest().iter().all(has_seen);
-        sum.dead > 0 || !arrival.saw_all && !is_seen()
+    let filter = |summary: &Summary| {
+        let is_seen = || summary.has_only_dots() && summary.newest().iter().all(has_seen);
+        summary.tombstones > 0 || !pending.saw_all && !is_seen()
     };
-    trace.walk_below(path, &wants, &mut each).is_break()
+    lookup.walk_below(path, &filter, &mut each).is_break()
 }
 
 /// Returns the paths below `path` whose events `removal` changes.
-pub(super) fn changed_below(trace: &Trace<'_>, path: &[Name], removal: &Tombstone) -> Vec<Path> {
+pub(super) fn changed_below(
+    lookup: &PathLookup<'_>,
+    path: &[Name],
+    removal: &Tombstone,
+) -> Vec<Path> {
     let mut changed = Vec::new();
-    let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
+    let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
         let at = to.names();
         let changes = |event: Event<'_>| {
-            let left = left_of(removal, place.tables, at, event);
-            (left.value, left.removal) != (event.value, event.removal)
+            let remaining = event_after_removal(removal, node.tables, at, event);
+            (remaining.value, remaining.removal) != (event.value, event.removal)
         };
-        if Events(place.events).any(changes) {
+        if Events(node.events).any(changes) {
             changed.push(at.into());
         }
         ControlFlow::Continue(())
     };
-    let _ = trace.walk_below(path, &everything, &mut each);
+    let _ = lookup.walk_below(path, &visit_all, &mut each);
     changed
 }
 
 /// Returns what remains of `event` after `removal`. The event's path `at` must be at or below the
 /// path of the removal.
-pub(super) fn left_of<'a>(
+pub(super) fn event_after_removal<'a>(
     removal: &Tombstone,
     tables: &Tables,
     at: &[Name],
@@ -397,8 +425,8 @@ pub(super) fn left_of<'a>(
     event.value = match event.value {
         Some(ValueRef::Run(run)) if holds!("removal-cuts-counter-runs") => {
             let origin = tables.origin(event.origin);
-            match removal.cuts.of_run(at, origin, run.start) {
-                Some(cut) => rest_of(run, event.seq, cut),
+            match removal.cuts.get_by_run(at, origin, run.start) {
+                Some(cut) => run_after_cut(run, event.seq, cut),
                 None => event.value,
             }
         }
@@ -406,22 +434,25 @@ pub(super) fn left_of<'a>(
     };
     event.removal = event.removal.filter(|_| {
         let other = event.tombstone(tables, at);
-        let stays = |other: Tombstone| !other.is_covered_by(&removal.seen, &removal.cuts);
-        holds!("tombstone-absorbs-only-subsets") && other.is_some_and(stays)
+        let survives = |other: Tombstone| !other.is_covered_by(&removal.seen, &removal.cuts);
+        holds!("tombstone-absorbs-only-subsets") && other.is_some_and(survives)
     });
     event
 }
 
 /// Applies the cuts in `removals`, the tombstones at and above `path`, to `run`. This includes cuts
 /// of the runs that it inherited.
-pub(super) fn cut_by(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut Run) {
+pub(super) fn apply_cuts(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut Run) {
     let heir = removals.iter().find(|tombstone| {
         tombstone.dot.replica == dot.replica
             && tombstone.is_heirs()
-            && tombstone.heirs_start() == run.start
+            && tombstone.heir_run_start() == run.start
     });
     for removal in removals {
-        let cut = removal.cuts.of_run(path, dot.replica, run.start).copied();
+        let cut = removal
+            .cuts
+            .get_by_run(path, dot.replica, run.start)
+            .copied();
         let carried = heir.and_then(|heir| heir.carried(removal));
         for cut in cut.into_iter().chain(carried.map(|(_, cut)| cut)) {
             if cut.newest > run.cut_seq {
@@ -433,7 +464,7 @@ pub(super) fn cut_by(removals: &[Tombstone], path: &[Name], dot: Dot, run: &mut 
 
 /// Returns what remains of `run` after `cut`, if anything. `newest` is the sequence number of the
 /// run's newest increment.
-pub(super) fn rest_of<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'a>> {
+pub(super) fn run_after_cut<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'a>> {
     let run = if cut.newest > run.cut_seq {
         Run {
             cut_seq: cut.newest,
@@ -447,7 +478,7 @@ pub(super) fn rest_of<'a>(run: Run, newest: u64, cut: &Cut) -> Option<ValueRef<'
 }
 
 /// Inserts `origin` into the sorted list `origins`, unless it is already present.
-pub(super) fn note(origins: &mut Vec<ReplicaId>, origin: ReplicaId) {
+pub(super) fn insert_origin(origins: &mut Vec<ReplicaId>, origin: ReplicaId) {
     if origins.last() != Some(&origin)
         && let Err(at) = origins.binary_search(&origin)
     {

@@ -17,18 +17,18 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::atomic_groups::AtomicGroups;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::follow::Follow;
-use crate::kernel::recent_places::RecentPlaces;
-use crate::kernel::removal::{Arrival, Trace, cut_by};
+use crate::kernel::observer::Follow;
+use crate::kernel::recent_paths::RecentPaths;
+use crate::kernel::removal::{PathLookup, PendingRemoval, apply_cuts};
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Block;
-use crate::kernel::tree::edit::Room;
-use crate::kernel::tree::event::{Event, Events, Head, Heads, Removal};
+use crate::kernel::tree::edit::Scratch;
+use crate::kernel::tree::event::{Event, EventHeader, EventHeaders, Events, Removal};
 use crate::kernel::tree::hint::Hint;
 use crate::kernel::tree::node::{EntryIter, Node, NodeRef};
 use crate::kernel::tree::rewrite::Rewrite;
-use crate::kernel::tree::sum::Sum;
-use crate::kernel::tree::walk::{PathTo, Wants, everything};
+use crate::kernel::tree::summary::Summary;
+use crate::kernel::tree::walk::{LazyPath, WalkFilter, visit_all};
 use crate::kernel::undo::Undo;
 use crate::kernel::value::{Entry, EntryRef, Run, Value};
 use crate::{Context, Dot, ReplicaId, holds};
@@ -36,12 +36,12 @@ use crate::{Context, Dot, ReplicaId, holds};
 /// A walk filter that skips the parts of the tree without tombstones.
 struct Tombstones;
 
-impl Wants for Tombstones {
-    fn tree(&self, sum: &Sum) -> bool {
-        sum.dead > 0
+impl WalkFilter for Tombstones {
+    fn should_descend(&self, summary: &Summary) -> bool {
+        summary.tombstones > 0
     }
 
-    fn place(&self, block: &Block, from: usize) -> usize {
+    fn next_subtree(&self, block: &Block, from: usize) -> usize {
         block.find(from..block.len(), Hint::has_tombstones, |_| true)
     }
 }
@@ -55,11 +55,11 @@ pub struct DotStore {
     pub(super) atomic_groups: AtomicGroups,
     pub(super) floor: VersionVector,
     pub(super) sum: u128,
-    pub(super) room: Room,
+    pub(super) scratch: Scratch,
     /// The undo log's buffers, reused between transactions.
     pub(super) undo: Undo,
     /// `None` for a standalone value, which is not polled repeatedly for new events.
-    pub(super) recent: Option<RecentPlaces>,
+    pub(super) recent: Option<RecentPaths>,
 }
 
 impl PartialEq for DotStore {
@@ -105,7 +105,7 @@ impl DotStore {
         // that is missing the seal.
         let recent = self.recent.as_ref();
         let recent = recent.filter(|_| self.context.has_seals_in(peer))?;
-        recent.of(self.context.without(peer))
+        recent.paths_of(self.context.without(peer))
     }
 
     /// Returns the wrapping sum of the amounts that the [observers](Follow) reported for all live
@@ -114,17 +114,17 @@ impl DotStore {
         self.sum
     }
 
-    /// Recomputes the sum by reporting every live entry to `follow` as new.
-    pub fn sum_up(&mut self, follow: &mut dyn Follow) {
+    /// Recomputes the sum by reporting every live entry to `observer` as new.
+    pub fn sum_up(&mut self, observer: &mut dyn Follow) {
         let (root, mut sum) = (self.root.as_ref(), 0_u128);
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            place.each_entry(|entry| {
-                sum = sum.wrapping_add(follow.follow(to.names(), None, Some(entry)));
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            node.each_entry(|entry| {
+                sum = sum.wrapping_add(observer.follow(to.names(), None, Some(entry)));
             });
             ControlFlow::Continue(())
         };
-        let wants = |sum: &Sum| sum.live > 0;
-        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &wants, &mut each);
+        let filter = |summary: &Summary| summary.live > 0;
+        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &filter, &mut each);
         self.sum = sum;
     }
 
@@ -145,14 +145,14 @@ impl DotStore {
     }
 
     /// Returns the node at `path`, even if it holds only tombstones.
-    pub(super) fn any(&self, path: &[Name]) -> Option<NodeRef<'_>> {
-        self.root.as_ref().any(path)
+    pub(super) fn get_any(&self, path: &[Name]) -> Option<NodeRef<'_>> {
+        self.root.as_ref().get_any(path)
     }
 
     /// Returns the tombstones at `path`, in dot order.
     pub fn tombstones_at(&self, path: &[Name]) -> Vec<Tombstone> {
-        let place = self.any(path).into_iter();
-        place.flat_map(|place| place.tombstones(path)).collect()
+        let node = self.get_any(path).into_iter();
+        node.flat_map(|node| node.tombstones(path)).collect()
     }
 
     /// Iterates over all tombstones and their paths, in path order.
@@ -171,12 +171,12 @@ impl DotStore {
         from: &[Name],
         visit: &mut dyn FnMut(&[Name], Tombstone) -> ControlFlow<()>,
     ) {
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            if !Heads(place.events).any(|event| event.removes()) {
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            if !EventHeaders(node.events).any(|event| event.removes()) {
                 return ControlFlow::Continue(());
             }
             let path = to.names();
-            let mut tombstones = place.tombstones(path);
+            let mut tombstones = node.tombstones(path);
             tombstones.try_for_each(|tombstone| visit(path, tombstone))
         };
         let root = self.root.as_ref();
@@ -187,8 +187,8 @@ impl DotStore {
     /// Returns the first path that has tombstones, starting at the lower bound `from`.
     pub fn next_tombstone(&self, from: Bound<&[Name]>) -> Option<Path> {
         let mut next = None;
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            if Heads(place.events).any(|event| event.removes()) {
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            if EventHeaders(node.events).any(|event| event.removes()) {
                 next = Some(to.names().into());
                 return ControlFlow::Break(());
             }
@@ -201,21 +201,22 @@ impl DotStore {
 
     /// Returns the number of live dots, in O(1).
     pub fn dot_count(&self) -> usize {
-        let place = &self.root.place;
-        let here = Heads(&place.events).filter(Head::is_live);
-        place.below.sum.dots as usize + here.count()
+        let subtree = &self.root.subtree;
+        let here = EventHeaders(&subtree.events).filter(EventHeader::is_live);
+        subtree.below.summary.dots as usize + here.count()
     }
 
     /// Returns the number of tombstones, in O(1).
     pub fn tombstone_count(&self) -> usize {
-        let place = &self.root.place;
-        let here = Heads(&place.events).filter(Head::removes);
-        place.below.sum.dead as usize + here.count()
+        let subtree = &self.root.subtree;
+        let here = EventHeaders(&subtree.events).filter(EventHeader::removes);
+        subtree.below.summary.tombstones as usize + here.count()
     }
 
     pub(super) fn has_heirs(&self) -> bool {
-        let place = &self.root.place;
-        place.below.sum.heirs > 0 || Heads(&place.events).any(|event| event.is_heirs())
+        let subtree = &self.root.subtree;
+        subtree.below.summary.heirs > 0
+            || EventHeaders(&subtree.events).any(|event| event.is_heirs())
     }
 
     /// Iterates over the retained atomic groups, ordered by their last event.
@@ -233,23 +234,23 @@ impl DotStore {
         &'a self,
         peer: &'a Context,
     ) -> impl Iterator<Item = &'a AtomicGroup> {
-        self.atomic_groups.lacked_by(peer)
+        self.atomic_groups.missing_from(peer)
     }
 
     /// Returns the sorted paths at and below `path` that have a live dot or tombstone missing from
     /// the context `peer`.
     pub fn lacking_under(&self, path: &[Name], peer: &Context) -> Vec<Path> {
-        let mut lacking = Vec::new();
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            if Heads(place.events).any(|event| !peer.contains(event.dot(place.tables))) {
-                lacking.push(to.names().into());
+        let mut missing = Vec::new();
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            if EventHeaders(node.events).any(|event| !peer.contains(event.dot(node.tables))) {
+                missing.push(to.names().into());
             }
             ControlFlow::Continue(())
         };
-        if let Some(place) = self.any(path) {
-            let _ = place.walk(&mut path.to_vec(), Bound::Unbounded, &everything, &mut each);
+        if let Some(node) = self.get_any(path) {
+            let _ = node.walk(&mut path.to_vec(), Bound::Unbounded, &visit_all, &mut each);
         }
-        lacking
+        missing
     }
 
     /// Returns `true` if the context `peer` is missing an event at or below the floor. That event's
@@ -268,8 +269,8 @@ impl DotStore {
     }
 
     pub(super) fn is_below_floor(&self, peer: &Context) -> bool {
-        let mut lacking = self.context.without(peer);
-        lacking.any(|(origin, first, _)| first <= self.floor.get(origin))
+        let mut missing = self.context.without(peer);
+        missing.any(|(origin, first, _)| first <= self.floor.get(origin))
     }
 
     /// Returns the seen events at or below the floor. A peer needs all of them in order not to be
@@ -290,32 +291,32 @@ impl DotStore {
     pub(super) fn change(
         &mut self,
         path: &[Name],
-        follow: &mut dyn Follow,
+        observer: &mut dyn Follow,
         change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
-        self.change_all(path, false, follow, change);
+        self.change_all(path, false, observer, change);
     }
 
     /// Applies `change` to the events at `path`. If `clears` is set, also drops all descendants.
-    /// The caller must already have reported those to `follow`.
+    /// The caller must already have reported those to `observer`.
     pub(super) fn change_all(
         &mut self,
         path: &[Name],
         clears: bool,
-        follow: &mut dyn Follow,
+        observer: &mut dyn Follow,
         mut change: impl FnMut(&mut Rewrite<'_>, &[u8]) -> Range<usize>,
     ) {
-        let with = (&self.context, follow, &mut self.room);
+        let with = (&self.context, observer, &mut self.scratch);
         let more = self.root.change(path, clears, with, &mut change);
         self.sum = self.sum.wrapping_add(more);
     }
 
-    /// Takes a snapshot of the tree and its sum, for `go_back_to`.
-    pub(super) fn state(&self) -> (Node, u128) {
+    /// Takes a snapshot of the tree and its sum, for `restore`.
+    pub(super) fn snapshot(&self) -> (Node, u128) {
         (self.root.clone(), self.sum)
     }
 
-    pub(super) fn go_back_to(&mut self, (root, sum): (Node, u128)) {
+    pub(super) fn restore(&mut self, (root, sum): (Node, u128)) {
         (self.root, self.sum) = (root, sum);
     }
 
@@ -323,23 +324,23 @@ impl DotStore {
     ///
     /// If we have already seen all its events, the group is either stored already or has been
     /// collected, so it is ignored.
-    pub(super) fn keep_atomic_group(&mut self, group: &AtomicGroup) {
+    pub(super) fn insert_atomic_group(&mut self, group: &AtomicGroup) {
         if !group.is_in(&self.context) {
             self.atomic_groups.insert(group.clone());
         }
     }
 
     /// Applies `unit` atomically, skipping events that are already in the context.
-    pub fn apply(&mut self, unit: &Unit, follow: &mut dyn Follow) {
-        self.apply_events(unit, &unit.events(), follow);
+    pub fn apply(&mut self, unit: &Unit, observer: &mut dyn Follow) {
+        self.apply_events(unit, &unit.events(), observer);
     }
 
     /// Like [`apply`](Self::apply), for callers that have already computed [the unit's
     /// events](Unit::events).
-    pub fn apply_events(&mut self, unit: &Unit, events: &[Dot], follow: &mut dyn Follow) {
+    pub fn apply_events(&mut self, unit: &Unit, events: &[Dot], observer: &mut dyn Follow) {
         unit.atomic_groups
             .iter()
-            .for_each(|group| self.keep_atomic_group(group));
+            .for_each(|group| self.insert_atomic_group(group));
         if let Some(recent) = &mut self.recent {
             let adds = unit.adds.iter();
             let adds = adds.flat_map(|(path, all)| all.iter().map(move |entry| (entry.dot, path)));
@@ -347,7 +348,7 @@ impl DotStore {
                 .tombstones
                 .iter()
                 .map(|(path, tombstone)| (tombstone.dot, path));
-            recent.note(&self.context, |seen| seen, adds.chain(tombstones));
+            recent.record(&self.context, |seen| seen, adds.chain(tombstones));
         }
         let mut written = SmallVec::<[Dot; 4]>::new();
         for (path, tombstone, entry) in unit.tombstones_with_entries() {
@@ -355,11 +356,11 @@ impl DotStore {
                 continue;
             }
             if let Some(entry) = entry.filter(|_| tombstone.saw_all_before())
-                && self.write_over(path, entry, follow)
+                && self.write_over(path, entry, observer)
             {
                 written.push(entry.dot);
             } else {
-                self.bury(path, &Arrival::of(tombstone), follow);
+                self.apply_removal(path, &PendingRemoval::new(tombstone), observer);
             }
         }
         let mut written = written.into_iter().peekable();
@@ -367,7 +368,7 @@ impl DotStore {
             for entry in entries {
                 let is_written = written.next_if_eq(&entry.dot).is_some();
                 if !is_written && !self.context.contains(entry.dot) {
-                    self.arrive(path, entry, follow);
+                    self.add_entry(path, entry, observer);
                 }
             }
         }
@@ -378,7 +379,7 @@ impl DotStore {
         }
     }
 
-    pub(super) fn forget_recent_places(&mut self) {
+    pub(super) fn clear_recent_paths(&mut self) {
         if let Some(recent) = &mut self.recent {
             recent.clear();
         }
@@ -413,64 +414,64 @@ impl DotStore {
     ///
     /// Returns `false` without doing anything if the path has events above it, descendants, or any
     /// events other than earlier plain ones from the same origin.
-    fn write_over(&mut self, path: &Path, entry: &Entry, follow: &mut dyn Follow) -> bool {
+    fn write_over(&mut self, path: &Path, entry: &Entry, observer: &mut dyn Follow) -> bool {
         let event = Event {
-            origin: self.root.tables.learn(entry.dot.replica),
+            origin: self.root.tables.intern_origin(entry.dot.replica),
             seq: entry.dot.seq,
             value: Some(EntryRef::from(entry).value),
-            removal: Some(Removal::Own),
+            removal: Some(Removal::OwnOrigin),
         };
         let mut is_done = false;
-        self.change(path, follow, |rewrite, former| {
+        self.change(path, observer, |rewrite, previous| {
             let is_earlier = |other: Event<'_>| {
                 other.is_plain() && other.origin == event.origin && other.seq < event.seq
             };
-            is_done = rewrite.is_alone && event.is_plain() && Events(former).all(is_earlier);
-            match (is_done, former) {
+            is_done = rewrite.is_alone && event.is_plain() && Events(previous).all(is_earlier);
+            match (is_done, previous) {
                 (false, _) => 0..0,
-                (true, []) => rewrite.put(former, event),
-                (true, _) => rewrite.replace_all(former, event),
+                (true, []) => rewrite.put(previous, event),
+                (true, _) => rewrite.replace_all(previous, event),
             }
         });
         is_done
     }
 
     /// Adds an incoming `entry` whose dot is not in the context yet, unless a tombstone covers it.
-    pub(super) fn arrive(&mut self, path: &Path, entry: &Entry, follow: &mut dyn Follow) {
+    pub(super) fn add_entry(&mut self, path: &Path, entry: &Entry, observer: &mut dyn Follow) {
         if let Value::Run(run) = entry.value {
-            return self.join_run(path, entry.dot, run, follow);
+            return self.join_run(path, entry.dot, run, observer);
         }
         let dot = entry.dot;
         let is_dead = |other: &Tombstone| other.seen.contains(dot);
         // Usually all tombstones have been collected, so we can skip the lookup.
         if self.tombstone_count() > 0
             && holds!("incoming-dots-respect-tombstones")
-            && self.trace(path).above.iter().any(is_dead)
+            && self.lookup(path).above.iter().any(is_dead)
         {
             return;
         }
         let event = Event {
-            origin: self.root.tables.learn(dot.replica),
+            origin: self.root.tables.intern_origin(dot.replica),
             seq: dot.seq,
             value: Some(EntryRef::from(entry).value),
             removal: None,
         };
-        self.change(path, follow, |rewrite, former| {
+        self.change(path, observer, |rewrite, previous| {
             let is_dead = |other: Event<'_>| {
                 holds!("incoming-dots-respect-tombstones")
                     && other.has_seen(dot, rewrite.tables, path)
             };
-            if Events(former).any(is_dead) {
+            if Events(previous).any(is_dead) {
                 return 0..0;
             }
-            rewrite.put(former, event)
+            rewrite.put(previous, event)
         });
     }
 
     /// Merges an incoming counter run with the existing run from the same replica.
-    pub(super) fn join_run(&mut self, path: &Path, dot: Dot, run: Run, follow: &mut dyn Follow) {
+    pub(super) fn join_run(&mut self, path: &Path, dot: Dot, run: Run, observer: &mut dyn Follow) {
         let event = Event {
-            origin: self.root.tables.learn(dot.replica),
+            origin: self.root.tables.intern_origin(dot.replica),
             seq: dot.seq,
             value: None,
             removal: None,
@@ -478,15 +479,15 @@ impl DotStore {
         let mut removals = None;
         loop {
             let mut is_joined = true;
-            self.change(path, follow, |rewrite, former| {
+            self.change(path, observer, |rewrite, previous| {
                 // Usually there are no tombstones at or above the path, so we can skip the lookup.
-                let is_removed = || Heads(former).any(|other| other.removes());
+                let is_removed = || EventHeaders(previous).any(|other| other.removes());
                 is_joined = removals.is_some() || rewrite.is_alone && !is_removed();
                 if !is_joined {
                     return 0..0;
                 }
                 let (mut dot, mut run) = (dot, run);
-                let mut entries = EntryIter::new(rewrite.tables, former);
+                let mut entries = EntryIter::new(rewrite.tables, previous);
                 let mine = entries.find_map(|entry| entry.run_of(dot.replica));
                 if let Some((my_dot, my_run)) = mine {
                     (dot, run) = my_run.join(my_dot, &run, dot);
@@ -494,19 +495,19 @@ impl DotStore {
                         return 0..0;
                     }
                 }
-                cut_by(removals.as_deref().unwrap_or_default(), path, dot, &mut run);
+                apply_cuts(removals.as_deref().unwrap_or_default(), path, dot, &mut run);
                 let event = Event {
                     seq: dot.seq,
                     ..event
                 };
                 let value = (run.cut_seq < dot.seq).then_some(run);
-                rewrite.put_run(former, event, |_| value)
+                rewrite.put_run(previous, event, |_| value)
             });
             if is_joined {
                 return;
             }
-            let Trace { place, mut above } = self.trace(path);
-            above.extend(place.into_iter().flat_map(|place| place.tombstones(path)));
+            let PathLookup { node, mut above } = self.lookup(path);
+            above.extend(node.into_iter().flat_map(|node| node.tombstones(path)));
             removals = Some(above);
         }
     }

@@ -7,12 +7,12 @@ use crate::causality::version_vector::VersionVector;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
-use crate::kernel::delta::reader::{Leaves as TakesLeaves, UnitReader};
+use crate::kernel::delta::reader::{LeafSink, UnitReader};
 use crate::kernel::delta::sibling_codec::Group;
-use crate::kernel::delta::writer::{Leaves, Origins, Removals};
+use crate::kernel::delta::writer::{LeafEncoder, Origins, Removals};
 use crate::kernel::store::DotStore;
+use crate::kernel::tree::builder::TreeBuilder;
 use crate::kernel::tree::event::Event;
-use crate::kernel::tree::growing::GrowingTree;
 use crate::kernel::tree::node::Node;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{Entry, Value, ValueRef};
@@ -29,8 +29,8 @@ impl DotStore {
         tombstones().for_each(|(_, tombstone)| origins.add_tombstone(tombstone));
         let atomic_groups: Vec<&AtomicGroup> = self.atomic_groups().collect();
         origins.extend(atomic_groups.iter().map(|group| group.replica));
-        let tombstones = Removals::of_tree(tombstones(), self.root.as_ref());
-        let mut leaves = Leaves::begin(w, origins, tombstones, &atomic_groups);
+        let tombstones = Removals::from_tree(tombstones(), self.root.as_ref());
+        let mut leaves = LeafEncoder::begin(w, origins, tombstones, &atomic_groups);
         leaves.walk(&mut Vec::new(), self.root.as_ref());
         leaves.finish(w);
     }
@@ -51,7 +51,7 @@ impl DotStore {
     ) -> Result<Self, DecodeError> {
         let mut reader = UnitReader::new(r, limits, usize::MAX - 1)?;
         let atomic_groups = reader.heads()?;
-        let mut live = Live::of(&context);
+        let mut live = LiveTreeBuilder::new(&context);
         reader.leaves(&mut live)?;
         let mut store = Self::with(context, floor);
         store.root = live.finish();
@@ -68,17 +68,17 @@ impl DotStore {
 
 /// Builds the tree of live entries while a store is being decoded.
 #[derive(Debug)]
-pub(in crate::kernel) struct Live {
+pub(in crate::kernel) struct LiveTreeBuilder {
     context: Context,
-    tree: GrowingTree,
+    tree: TreeBuilder,
 }
 
-impl Live {
+impl LiveTreeBuilder {
     /// Creates a builder that rejects dots outside `context`.
-    pub(in crate::kernel) fn of(context: &Context) -> Self {
+    pub(in crate::kernel) fn new(context: &Context) -> Self {
         Self {
             context: context.clone(),
-            tree: GrowingTree::default(),
+            tree: TreeBuilder::default(),
         }
     }
 
@@ -95,7 +95,7 @@ impl Live {
     }
 }
 
-impl TakesLeaves for Live {
+impl LeafSink for LiveTreeBuilder {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError> {
         let runs = || entries.iter().filter(|e| matches!(e.value, Value::Run(_)));
         let owners = || runs().map(|entry| entry.dot.replica);
@@ -106,38 +106,38 @@ impl TakesLeaves for Live {
             return Err(DecodeError::Invalid("two runs of one replica"));
         }
         entries.iter().try_for_each(|entry| self.check(entry.dot))?;
-        let (place, tables) = self.tree.at(&path);
+        let (builder, tables) = self.tree.at(&path);
         for entry in &entries {
-            write_event(entry.dot, entry.value.as_ref(), tables, place.events());
+            write_event(entry.dot, entry.value.as_ref(), tables, builder.events());
         }
         Ok(())
     }
 
     fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError> {
         group.dots().try_for_each(|dot| self.check(dot))?;
-        let (place, tables) = self.tree.at(above);
+        let (builder, tables) = self.tree.at(above);
         let last = group.len() - 1;
         let first = group.member(0).1.replica;
-        let mut origin = (first, tables.learn(first));
+        let mut origin = (first, tables.intern_origin(first));
         for at in 0..last {
             let (name, dot) = group.member(at);
             if dot.replica != origin.0 {
-                origin = (dot.replica, tables.learn(dot.replica));
+                origin = (dot.replica, tables.intern_origin(dot.replica));
             }
-            place.push_unit(name, (origin.1, dot.seq), tables);
+            builder.push_unit(name, (origin.1, dot.seq), tables);
         }
         // Leave the last member open, because its descendants may follow.
         let (name, dot) = group.member(last);
         let path: Vec<Name> = above.iter().cloned().chain([Name::new(name)]).collect();
-        let (place, tables) = self.tree.at(&path);
-        write_event(dot, ValueRef::Unit, tables, place.events());
+        let (builder, tables) = self.tree.at(&path);
+        write_event(dot, ValueRef::Unit, tables, builder.events());
         Ok(())
     }
 }
 
 fn write_event(dot: Dot, value: ValueRef<'_>, tables: &mut Tables, w: &mut Writer) {
     let event = Event {
-        origin: tables.learn(dot.replica),
+        origin: tables.intern_origin(dot.replica),
         seq: dot.seq,
         value: Some(value),
         removal: None,

@@ -11,13 +11,13 @@ use crate::causality::version_vector::VersionVector;
 use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::encoding::name::{Name, Path};
 use crate::kernel::delta::atomic_group::AtomicGroup;
-use crate::kernel::delta::reader::{Leaves as TakesLeaves, UnitReader};
+use crate::kernel::delta::reader::{LeafSink, UnitReader};
 use crate::kernel::delta::sibling_codec::Group;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::delta::writer::{Leaves, Origins, Removals};
-use crate::kernel::removal::Arrival;
+use crate::kernel::delta::writer::{LeafEncoder, Origins, Removals};
+use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
-use crate::kernel::store_codec::Live;
+use crate::kernel::store_codec::LiveTreeBuilder;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::value::{Entry, ValueRef};
@@ -32,7 +32,7 @@ enum Position {
     #[default]
     Start,
     /// After this key.
-    Behind(Name),
+    After(Name),
     Groups,
 }
 
@@ -45,7 +45,7 @@ impl DotStore {
     pub fn encode_part(&self, next: &NextPart, weight: usize, w: &mut Writer) -> Option<NextPart> {
         let from = match &next.0 {
             Position::Start => None,
-            Position::Behind(key) => Some(key),
+            Position::After(key) => Some(key),
             Position::Groups => {
                 let unit = Unit {
                     atomic_groups: self.atomic_groups().cloned().collect(),
@@ -56,16 +56,19 @@ impl DotStore {
             }
         };
         let bound = from.map_or(Bound::Unbounded, |key| Bound::Excluded(key.as_bytes()));
-        let (mut keys, mut bytes, mut ends) = (Vec::new(), 0, true);
-        for (name, place) in self.root.as_ref().children().iter_from(bound) {
+        let (mut keys, mut bytes, mut is_last) = (Vec::new(), 0, true);
+        for (name, node) in self.root.as_ref().children().iter_from(bound) {
             if bytes >= weight && !keys.is_empty() {
-                ends = false;
+                is_last = false;
                 break;
             }
-            bytes += name.len() + size_of_place(place);
-            keys.push((Name::new(name), place));
+            bytes += name.len() + estimate_size(node);
+            keys.push((Name::new(name), node));
         }
-        let last = keys.last().map(|(name, _)| name.clone()).filter(|_| !ends);
+        let last = keys
+            .last()
+            .map(|(name, _)| name.clone())
+            .filter(|_| !is_last);
         let in_range = |path: &[Name]| match path.first() {
             None => from.is_none(),
             Some(key) => {
@@ -94,18 +97,18 @@ impl DotStore {
         if from.is_none() {
             origins.extend(self.root.as_ref().entries().map(|entry| entry.dot.replica));
         }
-        keys.iter().for_each(|(_, place)| origins.add_place(*place));
+        keys.iter().for_each(|(_, node)| origins.add_subtree(*node));
         tombstones().for_each(|(_, tombstone)| origins.add_tombstone(tombstone));
-        let tombstones = Removals::of_tree(tombstones(), self.root.as_ref());
-        let mut leaves = Leaves::begin(w, origins, tombstones, &[]);
+        let tombstones = Removals::from_tree(tombstones(), self.root.as_ref());
+        let mut leaves = LeafEncoder::begin(w, origins, tombstones, &[]);
         if from.is_none() && self.root.as_ref().has_entries() {
             leaves.push(&[], &mut self.root.as_ref().entries());
         }
-        for (name, place) in keys {
-            leaves.walk(&mut alloc::vec![name], place);
+        for (name, node) in keys {
+            leaves.walk(&mut alloc::vec![name], node);
         }
         leaves.finish(w);
-        Some(NextPart(last.map_or(Position::Groups, Position::Behind)))
+        Some(NextPart(last.map_or(Position::Groups, Position::After)))
     }
 
     /// Replays `unit`, a commit from the write-ahead log, skipping events that are already in the
@@ -117,7 +120,7 @@ impl DotStore {
     pub fn replay(&mut self, unit: &Unit, end: (&Context, &VersionVector)) {
         unit.atomic_groups
             .iter()
-            .for_each(|group| self.keep_atomic_group(group));
+            .for_each(|group| self.insert_atomic_group(group));
         for (path, tombstone) in &unit.tombstones {
             if self.context.contains(tombstone.dot) {
                 continue;
@@ -125,15 +128,15 @@ impl DotStore {
             let collected = tombstone.dot.seq <= end.1.get(tombstone.dot.replica)
                 && tombstone.cuts.is_empty()
                 && tombstone.seen.is_subset(end.0);
-            self.bury(path, &Arrival::of(tombstone), &mut ());
+            self.apply_removal(path, &PendingRemoval::new(tombstone), &mut ());
             if collected {
-                self.forget_one(path, tombstone.dot);
+                self.drop_tombstone(path, tombstone.dot);
             }
         }
         for (path, entries) in &unit.adds {
             for entry in entries {
                 if !self.context.contains(entry.dot) {
-                    self.arrive(path, entry, &mut ());
+                    self.add_entry(path, entry, &mut ());
                 }
             }
         }
@@ -143,14 +146,14 @@ impl DotStore {
     /// recorded with it.
     pub fn end_replay(&mut self, context: Context, floor: VersionVector) {
         (self.context, self.floor) = (context, floor);
-        self.forget_recent_places();
+        self.clear_recent_paths();
     }
 }
 
-/// Estimates the encoded size of the subtree `place`, in bytes.
-fn size_of_place(place: NodeRef<'_>) -> usize {
+/// Estimates the encoded size of the subtree `node`, in bytes.
+fn estimate_size(node: NodeRef<'_>) -> usize {
     let mut bytes = 0;
-    place.visit(&mut Vec::new(), &mut |path, entry| {
+    node.visit(&mut Vec::new(), &mut |path, entry| {
         let value = match entry.value {
             ValueRef::Unit => 0,
             ValueRef::Bytes(bytes) => bytes.len(),
@@ -165,7 +168,7 @@ fn size_of_place(place: NodeRef<'_>) -> usize {
 pub struct StoreParts {
     context: Context,
     floor: VersionVector,
-    live: Live,
+    live: LiveTreeBuilder,
     tombstones: Vec<(Path, Tombstone)>,
     atomic_groups: Vec<AtomicGroup>,
     /// The last key decoded so far.
@@ -176,7 +179,7 @@ impl StoreParts {
     /// Starts reassembling a store with the given `context` and `floor`.
     pub fn new(context: Context, floor: VersionVector) -> Self {
         Self {
-            live: Live::of(&context),
+            live: LiveTreeBuilder::new(&context),
             context,
             floor,
             tombstones: Vec::new(),
@@ -196,7 +199,7 @@ impl StoreParts {
         let mut reader = UnitReader::new(&mut r, limits, usize::MAX - 1)?;
         self.atomic_groups.extend(reader.heads()?);
         let mut leaves = InOrder {
-            behind: self.last.clone(),
+            previous_key: self.last.clone(),
             parts: self,
         };
         reader.leaves(&mut leaves)?;
@@ -234,12 +237,12 @@ impl core::fmt::Debug for StoreParts {
 /// Rejects keys that do not sort after the keys of the previous parts.
 struct InOrder<'p> {
     parts: &'p mut StoreParts,
-    behind: Option<Name>,
+    previous_key: Option<Name>,
 }
 
 impl InOrder<'_> {
     fn check(&mut self, key: Option<&Name>) -> Result<(), DecodeError> {
-        if self.behind.is_some() && key <= self.behind.as_ref() {
+        if self.previous_key.is_some() && key <= self.previous_key.as_ref() {
             return Err(DecodeError::NotCanonical);
         }
         self.parts.last = key.cloned();
@@ -247,7 +250,7 @@ impl InOrder<'_> {
     }
 }
 
-impl TakesLeaves for InOrder<'_> {
+impl LeafSink for InOrder<'_> {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError> {
         self.check(path.first())?;
         self.parts.live.leaf(path, entries)

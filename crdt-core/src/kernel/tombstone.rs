@@ -77,11 +77,11 @@ impl Cuts {
 
     /// Returns the cut of the run `key`.
     pub fn get(&self, key: &CutKey) -> Option<&Cut> {
-        self.of_run(&key.path, key.replica, key.start)
+        self.get_by_run(&key.path, key.replica, key.start)
     }
 
     /// Like [`get`](Self::get), but takes the fields of the key separately.
-    pub(in crate::kernel) fn of_run(
+    pub(in crate::kernel) fn get_by_run(
         &self,
         path: &[Name],
         replica: ReplicaId,
@@ -89,7 +89,8 @@ impl Cuts {
     ) -> Option<&Cut> {
         let all = self.all();
         let key = (path, replica, start);
-        let at = all.binary_search_by(|(own, _)| (&*own.path, own.replica, own.start).cmp(&key));
+        let at =
+            all.binary_search_by(|(other, _)| (&*other.path, other.replica, other.start).cmp(&key));
         Some(&all[at.ok()?].1)
     }
 }
@@ -112,14 +113,14 @@ pub(in crate::kernel) fn join_cuts(cuts: &mut Vec<(CutKey, Cut)>) {
 impl Tombstone {
     /// Creates the tombstone of an event that saw all earlier events from its origin and nothing
     /// else. `dot.seq` must be greater than 1.
-    pub(in crate::kernel) fn of_all_before(dot: Dot) -> Self {
+    pub(in crate::kernel) fn for_overwrite(dot: Dot) -> Self {
         let mut seen = Context::new();
         seen.set(dot.replica, Seqs::up_to(dot.seq - 1));
         let cuts = Cuts::default();
         Self { dot, seen, cuts }
     }
 
-    /// Returns `true` if this tombstone has the form that [`of_all_before`](Self::of_all_before)
+    /// Returns `true` if this tombstone has the form that [`for_overwrite`](Self::for_overwrite)
     /// creates.
     pub(in crate::kernel) fn saw_all_before(&self) -> bool {
         let seqs = self.seen.get(self.dot.replica);
@@ -133,7 +134,7 @@ impl Tombstone {
     ///
     /// It cuts the `inherited` runs. Its `seen` is a single sequence number that no event uses, so
     /// it can only be covered by a removal that has seen the heir's event.
-    pub(in crate::kernel) fn of_heir(dot: Dot, inherited: Cuts) -> Self {
+    pub(in crate::kernel) fn for_heir(dot: Dot, inherited: Cuts) -> Self {
         let mut seen = Context::new();
         seen.insert(Dot::new(dot.replica, dot.seq - 1));
         let cuts = inherited;
@@ -150,14 +151,14 @@ impl Tombstone {
             && self.seen.get(self.dot.replica).is_some_and(only)
     }
 
-    fn own_former(&self) -> Option<&CutKey> {
+    fn own_previous_run(&self) -> Option<&CutKey> {
         self.cuts.keys().find(|key| key.replica == self.dot.replica)
     }
 
     /// Returns the `start` that identifies the heir's run.
-    pub(in crate::kernel) fn heirs_start(&self) -> u64 {
-        let own = self.own_former();
-        own.map_or(self.dot.seq - 2, |own| own.start + 1)
+    pub(in crate::kernel) fn heir_run_start(&self) -> u64 {
+        let previous = self.own_previous_run();
+        previous.map_or(self.dot.seq - 2, |run| run.start + 1)
     }
 
     /// Carries the cuts that `removal` made in the inherited runs over to the heir's run. `self`
@@ -181,7 +182,7 @@ impl Tombstone {
                 total += whole.total;
             }
         }
-        let (path, start) = (&self.cuts.keys().next()?.path, self.heirs_start());
+        let (path, start) = (&self.cuts.keys().next()?.path, self.heir_run_start());
         let key = CutKey {
             path: path.clone(),
             replica: self.dot.replica,

@@ -11,8 +11,8 @@ use crate::kernel::cursor::Cursor;
 use crate::kernel::delta::atomic_group::{AtomicGroup, MAX_LINK_PATHS, TooManyKeys};
 use crate::kernel::delta::unit::Unit;
 use crate::kernel::edit_error::EditError;
-use crate::kernel::follow::Follow;
-use crate::kernel::removal::Arrival;
+use crate::kernel::observer::Follow;
+use crate::kernel::removal::PendingRemoval;
 use crate::kernel::store::DotStore;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::event::{Event, Removal};
@@ -26,10 +26,10 @@ use crate::{Context, Dot, ReplicaId, Timestamp};
 
 /// Maximum size in bytes of the events at one path to copy into the undo log. Above this, an O(1)
 /// snapshot of the store is cheaper.
-const MAX_COPIED: usize = 16 * 1024;
+const MAX_COPIED_BYTES: usize = 16 * 1024;
 /// Number of sequence numbers that must remain for a transaction to start. No single transaction
 /// can use this many.
-pub(super) const SPARE: u64 = 1 << 32;
+pub(super) const RESERVED_SEQS: u64 = 1 << 32;
 
 /// Maximum number of counter runs that one removal can cut, so that its tombstone fits in a unit.
 pub const MAX_CUTS: usize = crate::kernel::delta::codec::MAX_ITEMS / 2;
@@ -42,7 +42,7 @@ pub const MAX_CUT_NAMES: usize = 32 * 1024 * 1024;
 pub struct Transaction<'a> {
     pub(super) store: &'a mut DotStore,
     pub(super) state: &'a mut State,
-    pub(super) follow: &'a mut dyn Follow,
+    pub(super) observer: &'a mut dyn Follow,
 }
 
 /// The state of a transaction, including everything needed to roll it back.
@@ -53,9 +53,9 @@ pub(super) struct State {
     pub(super) limits: Limits,
     /// This replica's events before the transaction. No other origin's entry in the context changes
     /// while it runs.
-    pub(super) own: Seqs,
+    pub(super) local_seqs: Seqs,
     /// The first sequence number of this transaction.
-    pub(super) begun: u64,
+    pub(super) first_seq: u64,
     /// The first sequence number that has not been added to the context yet.
     pub(super) first: u64,
     /// The next sequence number to assign.
@@ -104,7 +104,7 @@ impl<R> Committed<R> {
 /// Rolls the transaction back on drop unless it has finished, including when the closure panics.
 pub(crate) struct Guard<'s> {
     store: &'s mut DotStore,
-    follow: &'s mut dyn Follow,
+    observer: &'s mut dyn Follow,
     state: State,
     finished: bool,
 }
@@ -114,14 +114,14 @@ impl Guard<'_> {
         Transaction {
             store: self.store,
             state: &mut self.state,
-            follow: self.follow,
+            observer: self.observer,
         }
     }
 
     /// Commits the transaction. This is the second half of [`transact`](DotStore::transact).
     pub(crate) fn commit(mut self) -> Result<Committed<()>, EditError> {
         let mut base = self.store.context.clone();
-        base.set(self.state.replica, self.state.own.clone());
+        base.set(self.state.replica, self.state.local_seqs.clone());
         self.finish()?;
         Ok(Committed {
             value: (),
@@ -137,17 +137,17 @@ impl Guard<'_> {
         }
         let group = self.state.group()?;
         self.finished = true;
-        self.tx().note_minted();
+        self.tx().add_allocated_to_context();
         if let Some(recent) = &mut self.store.recent
-            && self.state.next > self.state.begun
+            && self.state.next > self.state.first_seq
         {
             let seen = |mut seen: Context| {
-                seen.set(self.state.replica, self.state.own.clone());
+                seen.set(self.state.replica, self.state.local_seqs.clone());
                 seen
             };
             let last = Dot::new(self.state.replica, self.state.next - 1);
-            let places = self.state.undo.paths().map(|path| (last, path));
-            recent.note(&self.store.context, seen, places);
+            let paths = self.state.undo.paths().map(|path| (last, path));
+            recent.record(&self.store.context, seen, paths);
         }
         group
             .into_iter()
@@ -160,10 +160,10 @@ impl Drop for Guard<'_> {
     fn drop(&mut self) {
         let (store, state) = (&mut *self.store, &mut self.state);
         if !self.finished {
-            store.undo(&mut state.undo, 0, self.follow);
+            store.undo(&mut state.undo, 0, self.observer);
             store
                 .context
-                .set(state.replica, core::mem::take(&mut state.own));
+                .set(state.replica, core::mem::take(&mut state.local_seqs));
         }
         store.undo = core::mem::take(&mut state.undo);
         store.undo.clear();
@@ -192,14 +192,14 @@ impl DotStore {
         limits: Limits,
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<Committed<R>, E> {
-        let follow = &mut ();
-        let mut guard = self.begin(replica, clock, limits, follow)?;
+        let observer = &mut ();
+        let mut guard = self.begin(replica, clock, limits, observer)?;
         let value = update(&mut guard.tx())?;
         let Committed { paths, base, .. } = guard.commit()?;
         Ok(Committed { value, paths, base })
     }
 
-    /// Like [`transact`](Self::transact), but reports changes to `follow` and does not return the
+    /// Like [`transact`](Self::transact), but reports changes to `observer` and does not return the
     /// previous context, which avoids copying it.
     ///
     /// # Errors
@@ -212,9 +212,9 @@ impl DotStore {
         clock: Timestamp,
         limits: Limits,
         update: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-        follow: &mut dyn Follow,
+        observer: &mut dyn Follow,
     ) -> Result<R, E> {
-        let mut guard = self.begin(replica, clock, limits, follow)?;
+        let mut guard = self.begin(replica, clock, limits, observer)?;
         let value = update(&mut guard.tx())?;
         guard.finish()?;
         Ok(value)
@@ -226,18 +226,18 @@ impl DotStore {
         replica: ReplicaId,
         clock: Timestamp,
         limits: Limits,
-        follow: &'s mut dyn Follow,
+        observer: &'s mut dyn Follow,
     ) -> Result<Guard<'s>, EditError> {
-        let own = self.context.get(replica).cloned().unwrap_or_default();
-        let next = own.max() + 1;
-        if next > MAX_SEQ - SPARE {
+        let local_seqs = self.context.get(replica).cloned().unwrap_or_default();
+        let next = local_seqs.max() + 1;
+        if next > MAX_SEQ - RESERVED_SEQS {
             return Err(EditError::Exhausted);
         }
         let state = State {
-            begun: next,
+            first_seq: next,
             first: next,
             next,
-            own,
+            local_seqs,
             replica,
             clock,
             limits,
@@ -249,7 +249,7 @@ impl DotStore {
         };
         Ok(Guard {
             store: self,
-            follow,
+            observer,
             state,
             finished: false,
         })
@@ -283,7 +283,7 @@ impl State {
                 return Ok(None);
             }
         }
-        AtomicGroup::of(self.replica, (self.begun, self.next - 1), paths).map_err(
+        AtomicGroup::new(self.replica, (self.first_seq, self.next - 1), paths).map_err(
             |TooManyKeys(count)| {
                 let max = MAX_LINK_PATHS;
                 EditError::TooManyKeys { count, max }
@@ -321,7 +321,7 @@ impl Transaction<'_> {
         Transaction {
             store: self.store,
             state: self.state,
-            follow: self.follow,
+            observer: self.observer,
         }
     }
 
@@ -339,7 +339,7 @@ impl Transaction<'_> {
     /// Returns the number of events that this transaction has created so far.
     #[inline]
     pub fn events(&self) -> u64 {
-        self.state.next - self.state.begun
+        self.state.next - self.state.first_seq
     }
 
     /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
@@ -360,11 +360,11 @@ impl Transaction<'_> {
     /// Rolls back all changes made since the savepoint `to`, which must be from this transaction.
     pub fn go_back(&mut self, to: &Savepoint) {
         let (store, state) = (&mut *self.store, &mut *self.state);
-        store.undo(&mut state.undo, to.steps, self.follow);
-        store.context.set(state.replica, state.own.clone());
-        state.first = state.begun;
+        store.undo(&mut state.undo, to.steps, self.observer);
+        store.context.set(state.replica, state.local_seqs.clone());
+        state.first = state.first_seq;
         state.next = to.next;
-        self.note_minted();
+        self.add_allocated_to_context();
     }
 
     /// Runs `part` as a nested transaction. If it fails or exceeds a limit, only its own changes
@@ -415,19 +415,19 @@ impl Transaction<'_> {
     }
 
     /// Allocates the dot for a new event.
-    pub(super) fn mint(&mut self) -> Dot {
-        let dot = self.peek();
+    pub(super) fn allocate_dot(&mut self) -> Dot {
+        let dot = self.next_dot();
         self.state.next += 1;
         dot
     }
 
     /// Returns the dot that the next event will get.
-    pub(super) fn peek(&self) -> Dot {
+    pub(super) fn next_dot(&self) -> Dot {
         Dot::new(self.state.replica, self.state.next)
     }
 
     /// Adds the dots allocated so far to the store's context.
-    pub(super) fn note_minted(&mut self) {
+    pub(super) fn add_allocated_to_context(&mut self) {
         if self.state.first < self.state.next {
             let (first, last) = (self.state.first, self.state.next - 1);
             self.store
@@ -447,19 +447,19 @@ impl Transaction<'_> {
         let start = undo.events.len();
         undo.steps.push(Step::Events(path.clone(), start));
         let mut is_large = false;
-        self.store.change(path, self.follow, |rewrite, former| {
-            is_large = former.len() > MAX_COPIED;
+        self.store.change(path, self.observer, |rewrite, previous| {
+            is_large = previous.len() > MAX_COPIED_BYTES;
             if is_large {
                 return 0..0;
             }
-            undo.events.extend_from_slice(former);
-            change(rewrite, former)
+            undo.events.extend_from_slice(previous);
+            change(rewrite, previous)
         });
         if is_large {
             undo.steps.pop();
-            let state = Box::new(self.store.state());
+            let state = Box::new(self.store.snapshot());
             undo.steps.push(Step::All(path.clone(), state));
-            self.store.change(path, self.follow, change);
+            self.store.change(path, self.observer, change);
         }
     }
 
@@ -471,7 +471,7 @@ impl Transaction<'_> {
         removal: Option<Removal<'e>>,
     ) -> Event<'e> {
         Event {
-            origin: self.store.root.tables.learn(dot.replica),
+            origin: self.store.root.tables.intern_origin(dot.replica),
             seq: dot.seq,
             value,
             removal,
@@ -481,10 +481,10 @@ impl Transaction<'_> {
     /// Creates an event that removes everything at and below `path` and leaves a tombstone. If
     /// `value` is given, the same event also writes it.
     pub(super) fn supersede(&mut self, path: &Path, value: Option<ValueRef<'_>>) {
-        self.note_minted();
-        let dot = self.mint();
-        let trace = self.store.trace(path);
-        let (seen, cuts) = self.store.seen_at(path, &trace);
+        self.add_allocated_to_context();
+        let dot = self.allocate_dot();
+        let lookup = self.store.lookup(path);
+        let (seen, cuts) = self.store.seen_at(path, &lookup);
         let below = cuts.keys().flat_map(|cut| cut.path.iter().skip(path.len()));
         let bytes: usize = below.map(|name| name.len()).sum();
         if cuts.len() > MAX_CUTS {
@@ -497,19 +497,26 @@ impl Transaction<'_> {
             self.state.error.get_or_insert(error);
         }
         let tombstone = Tombstone { dot, seen, cuts };
-        self.state.undo.note_place(self.store, path, trace.place);
-        self.bury(path, &tombstone, value);
+        self.state
+            .undo
+            .record_subtree(self.store, path, lookup.node);
+        self.apply_removal(path, &tombstone, value);
     }
 
     /// Applies a local removal. The caller must already have recorded the old state in the undo
     /// log.
-    pub(super) fn bury(&mut self, path: &Path, tombstone: &Tombstone, value: Option<ValueRef<'_>>) {
-        let arrival = Arrival {
+    pub(super) fn apply_removal(
+        &mut self,
+        path: &Path,
+        tombstone: &Tombstone,
+        value: Option<ValueRef<'_>>,
+    ) {
+        let pending = PendingRemoval {
             tombstone,
             value,
             saw_all: !tombstone.is_heirs(),
         };
-        self.store.bury(path, &arrival, self.follow);
+        self.store.apply_removal(path, &pending, self.observer);
     }
 
     /// Checks the limits for a new event and records any violation. Returns `true` if the

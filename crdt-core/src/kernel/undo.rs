@@ -6,17 +6,17 @@ use alloc::vec::Vec;
 use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::{Name, Path};
-use crate::kernel::follow::Follow;
+use crate::kernel::observer::Follow;
 use crate::kernel::store::DotStore;
 use crate::kernel::tree::event::Events;
 use crate::kernel::tree::node::{Node, NodeRef};
-use crate::kernel::tree::walk::{PathTo, everything};
+use crate::kernel::tree::walk::{LazyPath, visit_all};
 
 /// Capacity of the undo log that is retained between transactions, in steps.
-pub(super) const STEPS: usize = 16;
+pub(super) const RETAINED_STEPS: usize = 16;
 
 /// Capacity of the event buffer that is retained between transactions, in bytes.
-pub(super) const EVENTS: usize = 1024;
+pub(super) const RETAINED_EVENT_BYTES: usize = 1024;
 
 /// The state of each changed path before the change.
 #[derive(Debug, Default)]
@@ -54,9 +54,9 @@ impl Undo {
             self.spare = Some(path);
         }
         self.steps.clear();
-        self.steps.shrink_to(STEPS);
+        self.steps.shrink_to(RETAINED_STEPS);
         self.events.clear();
-        self.events.shrink_to(EVENTS);
+        self.events.shrink_to(RETAINED_EVENT_BYTES);
     }
 
     /// Returns `path` with `name` appended, reusing the spare allocation if possible.
@@ -80,24 +80,29 @@ impl Undo {
         }
     }
 
-    /// Records the subtree `place` at `path`, which is about to be removed.
-    pub(super) fn note_place(&mut self, store: &DotStore, path: &Path, place: Option<NodeRef<'_>>) {
-        if place.is_some_and(|place| !place.is_small()) {
-            let state = Box::new(store.state());
+    /// Records the subtree `node` at `path`, which is about to be removed.
+    pub(super) fn record_subtree(
+        &mut self,
+        store: &DotStore,
+        path: &Path,
+        node: Option<NodeRef<'_>>,
+    ) {
+        if node.is_some_and(|node| !node.is_small()) {
+            let state = Box::new(store.snapshot());
             return self.steps.push(Step::All(path.clone(), state));
         }
         self.steps
             .push(Step::Events(path.clone(), self.events.len()));
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
             if !to.is_start() {
                 let at = to.names().into();
                 self.steps.push(Step::Below(at, self.events.len()));
             }
-            self.events.extend_from_slice(place.events);
+            self.events.extend_from_slice(node.events);
             ControlFlow::Continue(())
         };
-        if let Some(place) = place {
-            let _ = place.walk(&mut path.to_vec(), Bound::Unbounded, &everything, &mut each);
+        if let Some(node) = node {
+            let _ = node.walk(&mut path.to_vec(), Bound::Unbounded, &visit_all, &mut each);
         }
     }
 
@@ -111,16 +116,16 @@ impl Undo {
 }
 
 impl DotStore {
-    /// Rolls back steps in reverse order until only `left` of them remain.
-    pub(super) fn undo(&mut self, undo: &mut Undo, left: usize, follow: &mut dyn Follow) {
-        for step in undo.steps.drain(left..).rev() {
+    /// Rolls back steps in reverse order until only `keep` of them remain.
+    pub(super) fn undo(&mut self, undo: &mut Undo, keep: usize, observer: &mut dyn Follow) {
+        for step in undo.steps.drain(keep..).rev() {
             match step {
-                Step::All(_, state) => self.go_back_to(*state),
+                Step::All(_, state) => self.restore(*state),
                 Step::Events(path, start) | Step::Below(path, start) => {
-                    let former = &undo.events[start..];
-                    self.change(&path, follow, |rewrite, events| {
+                    let previous = &undo.events[start..];
+                    self.change(&path, observer, |rewrite, events| {
                         Events(events).for_each(|event| rewrite.replace(Some(&event), None));
-                        Events(former).for_each(|event| rewrite.replace(None, Some(&event)));
+                        Events(previous).for_each(|event| rewrite.replace(None, Some(&event)));
                         0..events.len()
                     });
                     undo.events.truncate(start);

@@ -68,52 +68,52 @@ impl<'a> UnitBuilder<'a> {
     /// Adds the piece for `path`. Returns `true` if the peer is missing anything there.
     pub fn piece(&mut self, path: &Path) -> bool {
         let mut above = Vec::new();
-        let mut place = Some(self.store.root().as_ref());
+        let mut node = Some(self.store.root().as_ref());
         for (depth, name) in path.iter().enumerate() {
-            let Some(here) = place else { break };
+            let Some(here) = node else { break };
             if holds!("piece-carries-ancestor-tombstones") && !here.events.is_empty() {
                 let is_new = |tombstone: &Tombstone| {
-                    let is_lacking =
+                    let is_missing =
                         self.known_tombstones_too || !self.peer.contains(tombstone.dot);
-                    is_lacking && !self.above.contains(&tombstone.dot)
+                    is_missing && !self.above.contains(&tombstone.dot)
                 };
                 let tombstones = here.tombstones(&path[..depth]).filter(is_new);
                 above.extend(tombstones.map(|tombstone| (depth, here, tombstone)));
             }
-            place = here.children().any(name);
+            node = here.children().get_any(name);
         }
-        let Some(place) = place else { return false };
+        let Some(node) = node else { return false };
         // Both lists end up in dot order.
-        let (mut own, mut adds) = (SmallVec::<[Tombstone; 2]>::new(), Vec::new());
-        let mut is_lacking = false;
-        for event in Events(place.events) {
-            let dot = event.dot(place.tables);
+        let (mut at_path, mut adds) = (SmallVec::<[Tombstone; 2]>::new(), Vec::new());
+        let mut is_missing = false;
+        for event in Events(node.events) {
+            let dot = event.dot(node.tables);
             let is_new = !self.peer.contains(dot);
-            is_lacking |= is_new;
+            is_missing |= is_new;
             if is_new || self.known_tombstones_too && event.removal.is_some() {
-                own.extend(event.tombstone(place.tables, path));
-                if let Some(entry) = event.entry(place.tables) {
+                at_path.extend(event.tombstone(node.tables, path));
+                if let Some(entry) = event.entry(node.tables) {
                     // Usually there is only one entry.
                     adds.reserve_exact(usize::from(adds.is_empty()));
                     adds.push(entry.to_entry());
                 }
             }
         }
-        if !is_lacking {
+        if !is_missing {
             return false;
         }
-        for (depth, place, tombstone) in above {
+        for (depth, node, tombstone) in above {
             // If the event also wrote a value at the ancestor path, include that entry too.
             let at: Path = path[..depth].into();
-            let entry = place.entry(tombstone.dot).map(|entry| entry.to_entry());
+            let entry = node.entry(tombstone.dot).map(|entry| entry.to_entry());
             self.above.insert(tombstone.dot);
             self.tombstone(&at, tombstone);
             if let Some(entry) = entry {
                 self.add(at, alloc::vec![entry]);
             }
         }
-        for tombstone in own {
-            if place.has_below() {
+        for tombstone in at_path {
+            if node.has_any_children() {
                 if self.above.insert(tombstone.dot) {
                     self.tombstone(path, tombstone);
                 }

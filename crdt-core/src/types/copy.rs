@@ -24,8 +24,8 @@ impl Cursor<'_> {
         if is_counter(from) {
             return write_amount(self, from);
         }
-        for (name, place) in from.children() {
-            self.child(Name::new(name)).copy(place);
+        for (name, child) in from.children() {
+            self.child(Name::new(name)).copy(child);
         }
     }
 }
@@ -33,7 +33,7 @@ impl Cursor<'_> {
 impl NodeRef<'_> {
     /// Returns `true` if both subtrees hold the same values, regardless of which events wrote them.
     pub fn has_same_values(self, other: NodeRef<'_>) -> bool {
-        if self.values_here() != other.values_here() {
+        if self.values_at_node() != other.values_at_node() {
             return false;
         }
         if is_counter(self) || is_counter(other) {
@@ -42,13 +42,13 @@ impl NodeRef<'_> {
         let (mine, others) = (self.children(), other.children());
         mine.len() == others.len()
             && mine.iter().zip(others.iter()).all(|(mine, others)| {
-                let ((name, place), (other_name, other)) = (mine, others);
-                name == other_name && place.has_same_values(other)
+                let ((name, child), (other_name, other)) = (mine, others);
+                name == other_name && child.has_same_values(other)
             })
     }
 
     /// Returns the distinct values at this node, excluding counter runs.
-    fn values_here(&self) -> BTreeSet<Option<&[u8]>> {
+    fn values_at_node(&self) -> BTreeSet<Option<&[u8]>> {
         let values = self.entries().filter_map(|entry| match entry.value {
             ValueRef::Unit => Some(None),
             ValueRef::Bytes(bytes) => Some(Some(bytes)),

@@ -12,7 +12,7 @@ use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{Cursor, NodeRef};
 use crate::types::Crdt;
 use crate::types::counter::sum;
-use crate::types::iter::{copies, shows_its_view};
+use crate::types::iter::{impl_copy, impl_debug_as_view};
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww_set_parts};
 
 /// A last-writer-wins value combined with a counter.
@@ -169,8 +169,8 @@ impl<V: Payload + fmt::Debug> fmt::Debug for CountedRegisterView<'_, V> {
     }
 }
 
-copies!(CountedRegisterView<'_, V>);
-shows_its_view!(CountedRegisterEdit<'_, V> where V: Payload + fmt::Debug);
+impl_copy!(CountedRegisterView<'_, V>);
+impl_debug_as_view!(CountedRegisterEdit<'_, V> where V: Payload + fmt::Debug);
 
 /// Compares the value and the sum, regardless of which replicas wrote them. A value that cannot be
 /// decoded is not equal to anything.

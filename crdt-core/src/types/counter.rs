@@ -14,7 +14,7 @@ use crate::Timestamp;
 use crate::encoding::name::Name;
 use crate::kernel::{Cursor, MAX_TOTAL, NodeRef, Value, ValueRef};
 use crate::types::Crdt;
-use crate::types::iter::{children, shows_its_view};
+use crate::types::iter::{children, impl_debug_as_view};
 use crate::types::register::{payloads, stamped, stamped_writes};
 
 /// Name of the child node that holds a total copied from another state.
@@ -188,8 +188,8 @@ pub(super) fn write_amount(counter: &mut Cursor<'_>, from: NodeRef<'_>) {
         .flat_map(|stamp| stamp.to_bits().to_be_bytes())
         .collect();
     bytes.extend(sum(Some(from)).to_be_bytes());
-    let place = &mut counter.child(Name::new(AMOUNT));
-    place.write(Value::Bytes(bytes.into()));
+    let child = &mut counter.child(Name::new(AMOUNT));
+    child.write(Value::Bytes(bytes.into()));
 }
 
 /// Returns the latest copied total, or 0. Ignores totals that belong to a register value that was
@@ -281,8 +281,8 @@ impl fmt::Debug for PnCounterView<'_> {
     }
 }
 
-shows_its_view!(GCounterEdit<'_>);
-shows_its_view!(PnCounterEdit<'_>);
+impl_debug_as_view!(GCounterEdit<'_>);
+impl_debug_as_view!(PnCounterEdit<'_>);
 
 /// Compares the values, regardless of which replicas contributed to them.
 impl PartialEq for GCounterView<'_> {

@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 
 use crate::kernel::{Cursor, NodeRef, Value};
 use crate::types::Crdt;
-use crate::types::iter::shows_its_view;
+use crate::types::iter::impl_debug_as_view;
 use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 
 /// An enable-wins flag.
@@ -201,8 +201,8 @@ impl fmt::Debug for DwFlagView<'_> {
     }
 }
 
-shows_its_view!(EwFlagEdit<'_>);
-shows_its_view!(DwFlagEdit<'_>);
+impl_debug_as_view!(EwFlagEdit<'_>);
+impl_debug_as_view!(DwFlagEdit<'_>);
 
 /// Compares the on/off state, regardless of which replica set it.
 impl PartialEq for EwFlagView<'_> {

@@ -12,16 +12,16 @@ pub(super) fn children(node: Option<NodeRef<'_>>) -> ChildrenRef<'_> {
 }
 
 /// An iterator over child nodes in name order, with an optional upper bound.
-pub(super) struct Places<'a> {
-    places: ChildrenIter<'a>,
+pub(super) struct ChildRange<'a> {
+    nodes: ChildrenIter<'a>,
     end: Bound<Vec<u8>>,
 }
 
-impl<'a> Places<'a> {
+impl<'a> ChildRange<'a> {
     /// Iterates over all children of `node`.
     pub(super) fn all(node: Option<NodeRef<'a>>) -> Self {
         Self {
-            places: children(node).iter(),
+            nodes: children(node).iter(),
             end: Bound::Unbounded,
         }
     }
@@ -39,7 +39,7 @@ impl<'a> Places<'a> {
             Bound::Unbounded => Bound::Unbounded,
         };
         Self {
-            places: children(node).iter_from(start),
+            nodes: children(node).iter_from(start),
             end: encoded::<E, Q>(range.end_bound()),
         }
     }
@@ -53,22 +53,22 @@ fn encoded<E, Q: EncodesAs<E> + ?Sized>(bound: Bound<&Q>) -> Bound<Vec<u8>> {
     })
 }
 
-impl<'a> Iterator for Places<'a> {
+impl<'a> Iterator for ChildRange<'a> {
     type Item = (&'a [u8], NodeRef<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (name, place) = self.places.next()?;
+        let (name, node) = self.nodes.next()?;
         let within = match &self.end {
             Bound::Unbounded => true,
             Bound::Included(end) => name <= &end[..],
             Bound::Excluded(end) => name < &end[..],
         };
-        within.then_some((name, place))
+        within.then_some((name, node))
     }
 }
 
 /// Implements `IntoIterator` for a collection view and for references to it.
-macro_rules! iterates {
+macro_rules! impl_into_iterator {
     ($view:ident<'a, $($param:ident: $bound:ident),+> as $iter:ident) => {
         impl<'a, $($param: $bound),+> IntoIterator for $view<'a, $($param),+> {
             type Item = <$iter<'a, $($param),+> as Iterator>::Item;
@@ -92,7 +92,7 @@ macro_rules! iterates {
 
 /// Implements `Clone` and `Copy` for views, without the bounds that deriving would put on their
 /// type parameters.
-macro_rules! copies {
+macro_rules! impl_copy {
     ($($view:ident<'_, $($param:ident),+>),+) => {$(
         impl<$($param),+> Clone for $view<'_, $($param),+> {
             fn clone(&self) -> Self {
@@ -105,7 +105,7 @@ macro_rules! copies {
 }
 
 /// Implements `Debug` for an edit by formatting its view.
-macro_rules! shows_its_view {
+macro_rules! impl_debug_as_view {
     ($edit:ident<'_ $(, $param:ident)*> $(where $($bounds:tt)+)?) => {
         impl<$($param),*> fmt::Debug for $edit<'_ $(, $param)*> $(where $($bounds)+)? {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,4 +115,4 @@ macro_rules! shows_its_view {
     };
 }
 
-pub(super) use {copies, iterates, shows_its_view};
+pub(super) use {impl_copy, impl_debug_as_view, impl_into_iterator};

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use crate::encoding::payload::{self, Bytes, Payload, PayloadError};
 use crate::kernel::{Cursor, NodeRef};
 use crate::types::Crdt;
-use crate::types::iter::{copies, shows_its_view};
+use crate::types::iter::{impl_copy, impl_debug_as_view};
 use crate::types::register::payloads;
 
 /// A join-semilattice: a type whose `join` is commutative, associative and idempotent, and whose
@@ -189,8 +189,8 @@ impl<L: Lattice + fmt::Debug> fmt::Debug for JoinedView<'_, L> {
     }
 }
 
-copies!(JoinedView<'_, L>);
-shows_its_view!(JoinedEdit<'_, L> where L: Lattice + fmt::Debug);
+impl_copy!(JoinedView<'_, L>);
+impl_debug_as_view!(JoinedEdit<'_, L> where L: Lattice + fmt::Debug);
 
 /// Compares the joined values, regardless of which replicas contributed. A value that cannot be
 /// decoded is not equal to anything.

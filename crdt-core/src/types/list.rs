@@ -16,7 +16,7 @@ use crate::encoding::name::Name;
 use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{ChildrenIter, ChildrenRef, Cursor, NodeRef};
 use crate::types::Crdt;
-use crate::types::iter::{children, copies, iterates, shows_its_view};
+use crate::types::iter::{children, impl_copy, impl_debug_as_view, impl_into_iterator};
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set, lww_values_differ};
 
 /// An ordered list of values, such as a queue, log or playlist.
@@ -85,7 +85,7 @@ pub struct ListView<'a, V> {
 
 /// An iterator over the elements of a [`List`]. Each element is decoded separately, and can fail.
 pub struct ListIter<'a, V> {
-    places: ChildrenIter<'a>,
+    elements: ChildrenIter<'a>,
     left: usize,
     value: PhantomData<V>,
 }
@@ -120,8 +120,8 @@ impl<V: Payload> Crdt for List<V> {
 }
 
 /// Decodes the value of a list element.
-fn value<V: Payload>((_, place): (&[u8], NodeRef<'_>)) -> Result<V, PayloadError> {
-    lww_get(Some(place))?.ok_or(PayloadError::Header)
+fn value<V: Payload>((_, node): (&[u8], NodeRef<'_>)) -> Result<V, PayloadError> {
+    lww_get(Some(node))?.ok_or(PayloadError::Header)
 }
 
 /// Converts `range` to a half-open range, clamped to `len`.
@@ -141,13 +141,13 @@ fn indexes(range: &impl RangeBounds<usize>, len: usize) -> Range<usize> {
 }
 
 impl<'a, V: Payload> ListView<'a, V> {
-    fn places(&self) -> ChildrenRef<'a> {
+    fn elements(&self) -> ChildrenRef<'a> {
         children(self.node)
     }
 
     /// Returns the number of elements. O(1).
     pub fn len(&self) -> usize {
-        self.places().len()
+        self.elements().len()
     }
 
     /// Returns `true` if the list is empty. O(1).
@@ -161,7 +161,7 @@ impl<'a, V: Payload> ListView<'a, V> {
     ///
     /// Returns [`PayloadError`] if the element cannot be decoded as a `V`.
     pub fn get(&self, index: usize) -> Result<Option<V>, PayloadError> {
-        self.places().nth(index).map(value).transpose()
+        self.elements().nth(index).map(value).transpose()
     }
 
     /// Returns the first element, or `None` if the list is empty. O(log n).
@@ -179,13 +179,13 @@ impl<'a, V: Payload> ListView<'a, V> {
     ///
     /// Returns [`PayloadError`] if the element cannot be decoded as a `V`.
     pub fn last(&self) -> Result<Option<V>, PayloadError> {
-        self.places().last().map(value).transpose()
+        self.elements().last().map(value).transpose()
     }
 
     /// Returns the element at `index` as a register, which gives access to its timestamp and the
     /// losing writes. O(log n).
     pub fn register(&self, index: usize) -> LwwRegisterView<'a, V> {
-        LwwRegister::view(self.places().nth(index).map(|(_, place)| place))
+        LwwRegister::view(self.elements().nth(index).map(|(_, node)| node))
     }
 
     /// Iterates over the elements in order. Each element is decoded separately, and can fail.
@@ -204,12 +204,12 @@ impl<'a, V: Payload> ListView<'a, V> {
     /// # Ok::<(), crdt_core::EditError>(())
     /// ```
     pub fn range(&self, range: impl RangeBounds<usize>) -> ListIter<'a, V> {
-        let places = self.places();
-        let indexes = indexes(&range, places.len());
-        let first = places.nth(indexes.start).filter(|_| indexes.start > 0);
+        let elements = self.elements();
+        let indexes = indexes(&range, elements.len());
+        let first = elements.nth(indexes.start).filter(|_| indexes.start > 0);
         let from = first.map_or(Bound::Unbounded, |(name, _)| Bound::Included(name));
         ListIter {
-            places: places.iter_from(from),
+            elements: elements.iter_from(from),
             left: indexes.len(),
             value: PhantomData,
         }
@@ -229,8 +229,8 @@ impl<'a, V: Payload> ListView<'a, V> {
             Option<LwwRegisterView<'a, V>>,
         ),
     > + use<'a, V> {
-        let view = |place: NodeRef<'a>| LwwRegister::view(Some(place));
-        let differences = self.places().differences(other.places());
+        let view = |node: NodeRef<'a>| LwwRegister::view(Some(node));
+        let differences = self.elements().differences(other.elements());
         differences
             .filter(|(_, here, there)| lww_values_differ(*here, *there))
             .map(move |(_, here, there)| (here.map(view), there.map(view)))
@@ -242,7 +242,7 @@ impl<V: Payload> Iterator for ListIter<'_, V> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        self.places.next().map(value)
+        self.elements.next().map(value)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -368,15 +368,15 @@ impl<V: Payload> ListEdit<'_, V> {
     ///
     /// Generates one event per element, or a single event if the range covers the whole list.
     pub fn remove_range(&mut self, range: impl RangeBounds<usize>) -> usize {
-        let places = children(self.cursor.node());
-        let indexes = indexes(&range, places.len());
-        if indexes.len() > 1 && indexes.len() == places.len() {
+        let elements = children(self.cursor.node());
+        let indexes = indexes(&range, elements.len());
+        if indexes.len() > 1 && indexes.len() == elements.len() {
             self.clear();
             return indexes.len();
         }
-        let first = places.nth(indexes.start).map(|(name, _)| name);
+        let first = elements.nth(indexes.start).map(|(name, _)| name);
         let from = first.map_or(Bound::Unbounded, Bound::Included);
-        let names = places.iter_from(from).take(indexes.len());
+        let names = elements.iter_from(from).take(indexes.len());
         let names: Vec<Name> = names.map(|(name, _)| Name::new(name)).collect();
         self.remove_all(names);
         indexes.len()
@@ -396,9 +396,10 @@ impl<V: Payload> ListEdit<'_, V> {
     /// Removes the elements for which `keep` returns `false`. Elements that cannot be decoded as a
     /// `V` are kept.
     pub fn retain(&mut self, mut keep: impl FnMut(&V) -> bool) {
-        let places = children(self.cursor.node()).iter();
-        let goes = |place: &(&[u8], NodeRef<'_>)| value(*place).is_ok_and(|value| !keep(&value));
-        let names = places.filter(goes).map(|(name, _)| Name::new(name));
+        let elements = children(self.cursor.node()).iter();
+        let is_removed =
+            |node: &(&[u8], NodeRef<'_>)| value(*node).is_ok_and(|value| !keep(&value));
+        let names = elements.filter(is_removed).map(|(name, _)| Name::new(name));
         let names = names.collect();
         self.remove_all(names);
     }
@@ -434,9 +435,9 @@ impl<V: Payload + fmt::Debug> fmt::Debug for ListView<'_, V> {
     }
 }
 
-copies!(ListView<'_, V>);
-iterates!(ListView<'a, V: Payload> as ListIter);
-shows_its_view!(ListEdit<'_, V> where V: Payload + fmt::Debug);
+impl_copy!(ListView<'_, V>);
+impl_into_iterator!(ListView<'a, V: Payload> as ListIter);
+impl_debug_as_view!(ListEdit<'_, V> where V: Payload + fmt::Debug);
 
 /// Compares the values in order, regardless of which replicas wrote them. A value that cannot be
 /// decoded is not equal to anything.

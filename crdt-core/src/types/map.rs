@@ -16,7 +16,7 @@ use crate::encoding::element::{Element, EncodesAs};
 use crate::encoding::payload::{Payload, PayloadError, WrittenFrom};
 use crate::kernel::{Cursor, NodeRef};
 use crate::types::counter::{GCounter, PnCounter};
-use crate::types::iter::{Places, children, copies, iterates, shows_its_view};
+use crate::types::iter::{ChildRange, children, impl_copy, impl_debug_as_view, impl_into_iterator};
 use crate::types::register::{LwwRegister, LwwRegisterView, lww_get, lww_set};
 use crate::types::set::OrSet;
 use crate::types::{Crdt, name_of};
@@ -159,13 +159,13 @@ pub struct LwwMapView<'a, K, V> {
 
 /// An iterator over the entries of an [`OrMap`], in key order.
 pub struct OrMapIter<'a, K, V> {
-    places: Places<'a>,
+    nodes: ChildRange<'a>,
     types: PhantomData<(K, V)>,
 }
 
 /// An iterator over the entries of an [`LwwMap`], in key order.
 pub struct LwwMapIter<'a, K, V> {
-    places: Places<'a>,
+    nodes: ChildRange<'a>,
     types: PhantomData<(K, V)>,
 }
 
@@ -240,15 +240,15 @@ fn child<'a, K: Element, Q: EncodesAs<K> + ?Sized>(
     key.with_encoded_as(|name| children(node).get(name))
 }
 
-/// Decodes the names of `places` as keys, skipping invalid ones.
-fn keys<K: Element>(places: Places<'_>) -> impl Iterator<Item = K> {
-    places.filter_map(|(name, _)| K::decode(name))
+/// Decodes the names of `nodes` as keys, skipping invalid ones.
+fn keys<K: Element>(nodes: ChildRange<'_>) -> impl Iterator<Item = K> {
+    nodes.filter_map(|(name, _)| K::decode(name))
 }
 
 impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
     /// Returns a view of the value for `key`, or `None` if the key is absent. O(log n).
     pub fn get<Q: EncodesAs<K> + ?Sized>(&self, key: &Q) -> Option<V::View<'a>> {
-        child::<K, Q>(self.node, key).map(|place| V::view(Some(place)))
+        child::<K, Q>(self.node, key).map(|node| V::view(Some(node)))
     }
 
     /// Returns `true` if the map contains `key`. O(log n).
@@ -268,7 +268,7 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
 
     /// Iterates over the entries in key order, skipping keys that cannot be decoded.
     pub fn iter(&self) -> OrMapIter<'a, K, V> {
-        OrMapIter::over(Places::all(self.node))
+        OrMapIter::over(ChildRange::all(self.node))
     }
 
     /// Iterates over the entries whose keys are in `range`, in key order.
@@ -292,12 +292,12 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
         &self,
         range: impl RangeBounds<Q>,
     ) -> OrMapIter<'a, K, V> {
-        OrMapIter::over(Places::range::<K, Q>(self.node, &range))
+        OrMapIter::over(ChildRange::range::<K, Q>(self.node, &range))
     }
 
     /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = K> + use<'a, K, V> {
-        keys(Places::all(self.node))
+        keys(ChildRange::all(self.node))
     }
 
     /// Iterates over the values in key order.
@@ -312,9 +312,9 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
 
     /// Returns the entry with the largest key. O(log n).
     pub fn last_key_value(&self) -> Option<(K, V::View<'a>)> {
-        let (name, place) = children(self.node).last()?;
+        let (name, node) = children(self.node).last()?;
         match K::decode(name) {
-            Some(key) => Some((key, V::view(Some(place)))),
+            Some(key) => Some((key, V::view(Some(node)))),
             None => self.iter().last(),
         }
     }
@@ -359,7 +359,7 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
     /// Iterates over the entries in key order, skipping keys that cannot be decoded. Each value is
     /// decoded separately, and can fail.
     pub fn iter(&self) -> LwwMapIter<'a, K, V> {
-        LwwMapIter::over(Places::all(self.node))
+        LwwMapIter::over(ChildRange::all(self.node))
     }
 
     /// Iterates over the entries whose keys are in `range`, in key order.
@@ -369,12 +369,12 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
         &self,
         range: impl RangeBounds<Q>,
     ) -> LwwMapIter<'a, K, V> {
-        LwwMapIter::over(Places::range::<K, Q>(self.node, &range))
+        LwwMapIter::over(ChildRange::range::<K, Q>(self.node, &range))
     }
 
     /// Iterates over the keys in order.
     pub fn keys(&self) -> impl Iterator<Item = K> + use<'a, K, V> {
-        keys(Places::all(self.node))
+        keys(ChildRange::all(self.node))
     }
 
     /// Iterates over the values in key order. Each value is decoded separately, and can fail.
@@ -389,32 +389,32 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
 
     /// Returns the entry with the largest key. O(log n).
     pub fn last_key_value(&self) -> Option<(K, Result<V, PayloadError>)> {
-        let (name, place) = children(self.node).last()?;
-        lww_entry(name, place).or_else(|| self.iter().last())
+        let (name, node) = children(self.node).last()?;
+        lww_entry(name, node).or_else(|| self.iter().last())
     }
 }
 
 fn lww_entry<K: Element, V: Payload>(
     name: &[u8],
-    place: NodeRef<'_>,
+    node: NodeRef<'_>,
 ) -> Option<(K, Result<V, PayloadError>)> {
-    let value = lww_get(Some(place)).transpose()?;
+    let value = lww_get(Some(node)).transpose()?;
     Some((K::decode(name)?, value))
 }
 
 impl<'a, K, V> OrMapIter<'a, K, V> {
-    fn over(places: Places<'a>) -> Self {
+    fn over(nodes: ChildRange<'a>) -> Self {
         Self {
-            places,
+            nodes,
             types: PhantomData,
         }
     }
 }
 
 impl<'a, K, V> LwwMapIter<'a, K, V> {
-    fn over(places: Places<'a>) -> Self {
+    fn over(nodes: ChildRange<'a>) -> Self {
         Self {
-            places,
+            nodes,
             types: PhantomData,
         }
     }
@@ -424,8 +424,8 @@ impl<'a, K: Element, V: Crdt> Iterator for OrMapIter<'a, K, V> {
     type Item = (K, V::View<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.places
-            .find_map(|(name, place)| Some((K::decode(name)?, V::view(Some(place)))))
+        self.nodes
+            .find_map(|(name, node)| Some((K::decode(name)?, V::view(Some(node)))))
     }
 }
 
@@ -433,7 +433,7 @@ impl<K: Element, V: Payload> Iterator for LwwMapIter<'_, K, V> {
     type Item = (K, Result<V, PayloadError>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.places.find_map(|(name, place)| lww_entry(name, place))
+        self.nodes.find_map(|(name, node)| lww_entry(name, node))
     }
 }
 
@@ -504,11 +504,11 @@ impl<K: Element + fmt::Debug, V: Payload + fmt::Debug> fmt::Debug for LwwMapView
     }
 }
 
-copies!(OrMapView<'_, K, V>, LwwMapView<'_, K, V>);
-iterates!(OrMapView<'a, K: Element, V: Crdt> as OrMapIter);
-iterates!(LwwMapView<'a, K: Element, V: Payload> as LwwMapIter);
-shows_its_view!(OrMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Crdt, for<'v> V::View<'v>: fmt::Debug);
-shows_its_view!(LwwMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Payload + fmt::Debug);
+impl_copy!(OrMapView<'_, K, V>, LwwMapView<'_, K, V>);
+impl_into_iterator!(OrMapView<'a, K: Element, V: Crdt> as OrMapIter);
+impl_into_iterator!(LwwMapView<'a, K: Element, V: Payload> as LwwMapIter);
+impl_debug_as_view!(OrMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Crdt, for<'v> V::View<'v>: fmt::Debug);
+impl_debug_as_view!(LwwMapEdit<'_, K, V> where K: Element + fmt::Debug, V: Payload + fmt::Debug);
 
 /// Compares the keys and values.
 impl<'a, K: Element, V: Crdt> PartialEq for OrMapView<'a, K, V>

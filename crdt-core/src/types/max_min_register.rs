@@ -17,7 +17,7 @@ use serde::{Serialize, Serializer};
 use crate::encoding::element::{Element, EncodesAs};
 use crate::encoding::name::Name;
 use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
-use crate::types::iter::{copies, shows_its_view};
+use crate::types::iter::{impl_copy, impl_debug_as_view};
 use crate::types::{Crdt, name_of};
 
 /// A register that holds the largest value written to it, in [`Element`] order. Initially empty.
@@ -138,8 +138,8 @@ macro_rules! extreme {
             }
         }
 
-        copies!($view<'_, V>);
-        shows_its_view!($edit<'_, V> where V: Element + fmt::Debug);
+        impl_copy!($view<'_, V>);
+        impl_debug_as_view!($edit<'_, V> where V: Element + fmt::Debug);
 
         /// Compares the current values, ignoring any other stored values.
         impl<V: Element> PartialEq for $view<'_, V> {

@@ -16,12 +16,12 @@ use crate::encoding::codec::Writer;
 use crate::encoding::payload::{self, Bytes, Payload, PayloadError, WrittenFrom};
 use crate::kernel::{Cursor, NodeRef, ValueRef};
 use crate::types::Crdt;
-use crate::types::iter::{copies, shows_its_view};
+use crate::types::iter::{impl_copy, impl_debug_as_view};
 use crate::{Dot, Timestamp};
 
-const STAMP: usize = size_of::<u64>();
+const TIMESTAMP_LEN: usize = size_of::<u64>();
 /// Initial buffer capacity in bytes, enough for the timestamp and most payloads.
-const USUAL: usize = 64;
+const INITIAL_CAPACITY: usize = 64;
 
 /// A last-writer-wins register.
 ///
@@ -199,7 +199,7 @@ pub(super) fn payloads(node: Option<NodeRef<'_>>) -> impl Iterator<Item = (Dot, 
 
 /// Splits a last-writer-wins write into its timestamp and payload.
 pub(super) fn stamped(bytes: &[u8]) -> Option<(Timestamp, &[u8])> {
-    let (stamp, rest) = bytes.split_first_chunk::<STAMP>()?;
+    let (stamp, rest) = bytes.split_first_chunk::<TIMESTAMP_LEN>()?;
     Some((Timestamp::from_bits(u64::from_be_bytes(*stamp)), rest))
 }
 
@@ -240,10 +240,10 @@ pub(super) fn lww_get<V: Payload>(node: Option<NodeRef<'_>>) -> Result<Option<V>
 /// once.
 pub(super) fn lww_set_parts(cursor: &mut Cursor<'_>, parts: &[&[u8]]) {
     let clock = cursor.clock();
-    cursor.write_bytes_over(|place| {
+    cursor.write_bytes_over(|replaced| {
         let len = parts.iter().map(|part| part.len()).sum();
-        let mut bytes = Writer::from(Vec::with_capacity(STAMP + 10 + len));
-        bytes.raw(&stamp_over(place, clock));
+        let mut bytes = Writer::from(Vec::with_capacity(TIMESTAMP_LEN + 10 + len));
+        bytes.raw(&timestamp_after(replaced, clock));
         // Postcard uses the same length prefix as our codec.
         bytes.count(len);
         parts.iter().for_each(|part| bytes.raw(part));
@@ -254,16 +254,16 @@ pub(super) fn lww_set_parts(cursor: &mut Cursor<'_>, parts: &[&[u8]]) {
 /// Writes `value` with a timestamp, replacing all writes seen at the cursor.
 pub(super) fn lww_set<V: Payload + WrittenFrom<Q>, Q: ?Sized>(cursor: &mut Cursor<'_>, value: &Q) {
     let clock = cursor.clock();
-    cursor.write_bytes_over(|place| {
-        let mut head = Vec::with_capacity(USUAL);
-        head.extend_from_slice(&stamp_over(place, clock));
+    cursor.write_bytes_over(|replaced| {
+        let mut head = Vec::with_capacity(INITIAL_CAPACITY);
+        head.extend_from_slice(&timestamp_after(replaced, clock));
         Ok(payload::encode::<V, Q>(value, head, Bytes::Readable)?)
     });
 }
 
 /// Returns the encoded timestamp for a new write: `clock`, advanced if necessary to be later than
 /// all the writes it replaces.
-fn stamp_over(replaced: Option<NodeRef<'_>>, clock: Timestamp) -> [u8; STAMP] {
+fn timestamp_after(replaced: Option<NodeRef<'_>>, clock: Timestamp) -> [u8; TIMESTAMP_LEN] {
     let latest = stamped_writes(replaced).map(|(stamp, ..)| stamp).max();
     let stamp = latest.map_or(clock, |latest| clock.max(latest.next()));
     stamp.to_bits().to_be_bytes()
@@ -325,16 +325,19 @@ impl<V: Payload> MvRegisterView<'_, V> {
     ///
     /// Returns [`PayloadError`] if any of them cannot be decoded as a `V`.
     pub fn values(&self) -> Result<Vec<V>, PayloadError> {
-        self.different().into_iter().map(payload::decode).collect()
+        self.distinct_payloads()
+            .into_iter()
+            .map(payload::decode)
+            .collect()
     }
 
     /// Returns the number of distinct values beyond the first, which is 0 unless there is a
     /// conflict. Concurrent writes of the same value do not conflict.
     pub fn conflicts(&self) -> usize {
-        self.different().len().saturating_sub(1)
+        self.distinct_payloads().len().saturating_sub(1)
     }
 
-    fn different(&self) -> BTreeSet<&[u8]> {
+    fn distinct_payloads(&self) -> BTreeSet<&[u8]> {
         payloads(self.node).map(|(_, bytes)| bytes).collect()
     }
 
@@ -395,9 +398,9 @@ impl<V: Payload + fmt::Debug> fmt::Debug for MvRegisterView<'_, V> {
     }
 }
 
-copies!(LwwRegisterView<'_, V>, MvRegisterView<'_, V>);
-shows_its_view!(LwwRegisterEdit<'_, V> where V: Payload + fmt::Debug);
-shows_its_view!(MvRegisterEdit<'_, V> where V: Payload + fmt::Debug);
+impl_copy!(LwwRegisterView<'_, V>, MvRegisterView<'_, V>);
+impl_debug_as_view!(LwwRegisterEdit<'_, V> where V: Payload + fmt::Debug);
+impl_debug_as_view!(MvRegisterEdit<'_, V> where V: Payload + fmt::Debug);
 
 /// Compares the winning values, regardless of which replicas wrote them. A value that cannot be
 /// decoded is not equal to anything.
@@ -410,7 +413,7 @@ impl<V: Payload + PartialEq> PartialEq for LwwRegisterView<'_, V> {
 /// Compares the sets of values, regardless of which replicas wrote them.
 impl<V: Payload> PartialEq for MvRegisterView<'_, V> {
     fn eq(&self, other: &Self) -> bool {
-        self.different() == other.different()
+        self.distinct_payloads() == other.distinct_payloads()
     }
 }
 

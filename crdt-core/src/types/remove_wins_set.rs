@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 
 use crate::encoding::element::{Element, EncodesAs};
 use crate::kernel::{Cursor, NodeRef};
-use crate::types::iter::{Places, children, copies, iterates, shows_its_view};
+use crate::types::iter::{ChildRange, children, impl_copy, impl_debug_as_view, impl_into_iterator};
 use crate::types::signed_leaf::{is_on, write_minus, write_plus};
 use crate::types::{Crdt, name_of};
 
@@ -73,7 +73,7 @@ pub struct RemoveWinsSetView<'a, E> {
 
 /// An iterator over the elements of a [`RemoveWinsSet`], in ascending order.
 pub struct RemoveWinsSetIter<'a, E> {
-    places: Places<'a>,
+    nodes: ChildRange<'a>,
     element: PhantomData<E>,
 }
 
@@ -127,7 +127,7 @@ impl<'a, E: Element> RemoveWinsSetView<'a, E> {
 
     /// Iterates over the elements in ascending order, skipping any that cannot be decoded.
     pub fn iter(&self) -> RemoveWinsSetIter<'a, E> {
-        RemoveWinsSetIter::over(Places::all(self.node))
+        RemoveWinsSetIter::over(ChildRange::all(self.node))
     }
 
     /// Iterates over the elements in `range`, in ascending order.
@@ -137,7 +137,7 @@ impl<'a, E: Element> RemoveWinsSetView<'a, E> {
         &self,
         range: impl RangeBounds<Q>,
     ) -> RemoveWinsSetIter<'a, E> {
-        RemoveWinsSetIter::over(Places::range::<E, Q>(self.node, &range))
+        RemoveWinsSetIter::over(ChildRange::range::<E, Q>(self.node, &range))
     }
 
     /// Returns the smallest element. O(markers before it).
@@ -152,15 +152,15 @@ impl<'a, E: Element> RemoveWinsSetView<'a, E> {
 
     /// Returns the number of removal markers. O(n + markers).
     pub fn marks(&self) -> usize {
-        let places = Places::all(self.node);
-        places.filter(|(_, place)| !is_on(*place)).count()
+        let nodes = ChildRange::all(self.node);
+        nodes.filter(|(_, node)| !is_on(*node)).count()
     }
 }
 
 impl<'a, E> RemoveWinsSetIter<'a, E> {
-    fn over(places: Places<'a>) -> Self {
+    fn over(nodes: ChildRange<'a>) -> Self {
         Self {
-            places,
+            nodes,
             element: PhantomData,
         }
     }
@@ -170,8 +170,8 @@ impl<E: Element> Iterator for RemoveWinsSetIter<'_, E> {
     type Item = E;
 
     fn next(&mut self) -> Option<E> {
-        self.places.find_map(|(name, place)| {
-            let element = is_on(place).then(|| E::decode(name));
+        self.nodes.find_map(|(name, node)| {
+            let element = is_on(node).then(|| E::decode(name));
             element.flatten()
         })
     }
@@ -205,9 +205,9 @@ impl<E: Element> RemoveWinsSetEdit<'_, E> {
     }
 }
 
-copies!(RemoveWinsSetView<'_, E>);
-iterates!(RemoveWinsSetView<'a, E: Element> as RemoveWinsSetIter);
-shows_its_view!(RemoveWinsSetEdit<'_, E> where E: Element + fmt::Debug);
+impl_copy!(RemoveWinsSetView<'_, E>);
+impl_into_iterator!(RemoveWinsSetView<'a, E: Element> as RemoveWinsSetIter);
+impl_debug_as_view!(RemoveWinsSetEdit<'_, E> where E: Element + fmt::Debug);
 
 impl<E: Element + fmt::Debug> fmt::Debug for RemoveWinsSetView<'_, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 
 use crate::encoding::element::{Element, EncodesAs};
 use crate::kernel::{Cursor, NodeRef, Value};
-use crate::types::iter::{Places, children, copies, iterates, shows_its_view};
+use crate::types::iter::{ChildRange, children, impl_copy, impl_debug_as_view, impl_into_iterator};
 use crate::types::{Crdt, name_of};
 
 /// A grow-only set. It can only be emptied by removing the key that holds it.
@@ -104,7 +104,7 @@ pub struct SetView<'a, E> {
 
 /// An iterator over the elements of a set, in ascending order.
 pub struct SetIter<'a, E> {
-    places: Places<'a>,
+    nodes: ChildRange<'a>,
     element: PhantomData<E>,
 }
 
@@ -192,7 +192,7 @@ impl<'a, E: Element> SetView<'a, E> {
     /// Skips entries that cannot be decoded, which only a faulty peer writes.
     /// [`malformed`](Self::malformed) counts them.
     pub fn iter(&self) -> SetIter<'a, E> {
-        SetIter::over(Places::all(self.node))
+        SetIter::over(ChildRange::all(self.node))
     }
 
     /// Iterates over the elements in `range`, in ascending order.
@@ -207,7 +207,7 @@ impl<'a, E: Element> SetView<'a, E> {
     /// # Ok::<(), crdt_core::EditError>(())
     /// ```
     pub fn range<Q: EncodesAs<E> + ?Sized>(&self, range: impl RangeBounds<Q>) -> SetIter<'a, E> {
-        SetIter::over(Places::range::<E, Q>(self.node, &range))
+        SetIter::over(ChildRange::range::<E, Q>(self.node, &range))
     }
 
     /// Returns the smallest element. O(log n).
@@ -242,9 +242,9 @@ impl<'a, E: Element> SetView<'a, E> {
 }
 
 impl<'a, E> SetIter<'a, E> {
-    fn over(places: Places<'a>) -> Self {
+    fn over(nodes: ChildRange<'a>) -> Self {
         Self {
-            places,
+            nodes,
             element: PhantomData,
         }
     }
@@ -254,7 +254,7 @@ impl<E: Element> Iterator for SetIter<'_, E> {
     type Item = E;
 
     fn next(&mut self) -> Option<E> {
-        self.places.find_map(|(name, _)| E::decode(name))
+        self.nodes.find_map(|(name, _)| E::decode(name))
     }
 }
 
@@ -262,8 +262,8 @@ impl<E: Element> Iterator for SetIter<'_, E> {
 /// element survives a concurrent removal.
 fn insert<E: Element, Q: EncodesAs<E> + ?Sized>(cursor: &mut Cursor<'_>, element: &Q) -> bool {
     let mut fresh = false;
-    let mut place = cursor.child(name_of::<E, Q>(element));
-    place.write_over(|live| {
+    let mut child = cursor.child(name_of::<E, Q>(element));
+    child.write_over(|live| {
         fresh = live.is_none();
         Ok(Value::Unit)
     });
@@ -333,10 +333,10 @@ impl<E: Element> OrSetEdit<'_, E> {
     }
 }
 
-copies!(SetView<'_, E>);
-iterates!(SetView<'a, E: Element> as SetIter);
-shows_its_view!(GSetEdit<'_, E> where E: Element + fmt::Debug);
-shows_its_view!(OrSetEdit<'_, E> where E: Element + fmt::Debug);
+impl_copy!(SetView<'_, E>);
+impl_into_iterator!(SetView<'a, E: Element> as SetIter);
+impl_debug_as_view!(GSetEdit<'_, E> where E: Element + fmt::Debug);
+impl_debug_as_view!(OrSetEdit<'_, E> where E: Element + fmt::Debug);
 
 impl<E: Element + fmt::Debug> fmt::Debug for SetView<'_, E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -8,10 +8,10 @@ use crate::kernel::{Cursor, NodeRef, Value, ValueRef};
 
 const MINUS: &[u8] = b"-";
 
-/// Returns `true` if `place` has at least one live plus and no live minus.
-pub(super) fn is_on(place: NodeRef<'_>) -> bool {
-    let mut signs = place.entries().map(|entry| entry.value == ValueRef::Unit);
-    place.has_entries() && signs.all(|plus| plus)
+/// Returns `true` if `node` has at least one live plus and no live minus.
+pub(super) fn is_on(node: NodeRef<'_>) -> bool {
+    let mut signs = node.entries().map(|entry| entry.value == ValueRef::Unit);
+    node.has_entries() && signs.all(|plus| plus)
 }
 
 pub(super) fn write_plus(cursor: &mut Cursor<'_>) {

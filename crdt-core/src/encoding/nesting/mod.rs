@@ -8,8 +8,8 @@ use core::cell::Cell;
 mod read;
 mod write;
 
-pub(crate) use read::Reading;
-pub(crate) use write::Writing;
+pub(crate) use read::DepthLimitedReader;
+pub(crate) use write::DepthLimitedWriter;
 
 /// Maximum nesting depth of a payload. Deeper payloads can be neither written nor read.
 ///
@@ -36,7 +36,7 @@ impl Levels {
     }
 
     /// Returns `true` if the limit was exceeded at any point.
-    pub(crate) fn are_exceeded(&self) -> bool {
+    pub(crate) fn is_exceeded(&self) -> bool {
         self.exceeded.get()
     }
 

@@ -9,7 +9,7 @@ use serde::de::{
 use crate::encoding::nesting::Levels;
 
 /// Wraps a deserializer, seed, visitor or access type to track the nesting depth.
-pub(crate) struct Reading<'l, T>(pub(crate) T, pub(crate) &'l Levels);
+pub(crate) struct DepthLimitedReader<'l, T>(pub(crate) T, pub(crate) &'l Levels);
 
 /// Forwards the methods for scalar values, which do not count as a level.
 macro_rules! plain {
@@ -27,12 +27,12 @@ macro_rules! nested {
         fn $read<V: Visitor<'de>>(self, $($arg: $type,)* visitor: V) -> Result<V::Value, D::Error> {
             let Self(inner, levels) = self;
             let _level = levels.enter().ok_or_else(|| D::Error::custom("nested too deeply"))?;
-            inner.$read($($arg,)* Reading(visitor, levels))
+            inner.$read($($arg,)* DepthLimitedReader(visitor, levels))
         }
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for Reading<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for DepthLimitedReader<'_, D> {
     type Error = D::Error;
 
     plain! {
@@ -66,18 +66,18 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Reading<'_, D> {
     }
 }
 
-impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Reading<'_, S> {
+impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for DepthLimitedReader<'_, S> {
     type Value = S::Value;
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
-        self.0.deserialize(Reading(inner, self.1))
+        self.0.deserialize(DepthLimitedReader(inner, self.1))
     }
 }
 
 /// Only the methods for compound values are forwarded. Postcard never calls the rest on this
 /// wrapper.
-impl<'de, V: Visitor<'de>> Visitor<'de> for Reading<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for DepthLimitedReader<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -89,27 +89,28 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Reading<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.0.visit_some(Reading(inner, self.1))
+        self.0.visit_some(DepthLimitedReader(inner, self.1))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.0.visit_newtype_struct(Reading(inner, self.1))
+        self.0
+            .visit_newtype_struct(DepthLimitedReader(inner, self.1))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.0.visit_seq(Reading(inner, self.1))
+        self.0.visit_seq(DepthLimitedReader(inner, self.1))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.0.visit_map(Reading(inner, self.1))
+        self.0.visit_map(DepthLimitedReader(inner, self.1))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.0.visit_enum(Reading(inner, self.1))
+        self.0.visit_enum(DepthLimitedReader(inner, self.1))
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Reading<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for DepthLimitedReader<'_, A> {
     type Error = A::Error;
 
     #[inline]
@@ -117,7 +118,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Reading<'_, A> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_element_seed(Reading(seed, self.1))
+        self.0.next_element_seed(DepthLimitedReader(seed, self.1))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -125,7 +126,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Reading<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for Reading<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for DepthLimitedReader<'_, A> {
     type Error = A::Error;
 
     #[inline]
@@ -133,12 +134,12 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Reading<'_, A> {
         &mut self,
         seed: S,
     ) -> Result<Option<S::Value>, A::Error> {
-        self.0.next_key_seed(Reading(seed, self.1))
+        self.0.next_key_seed(DepthLimitedReader(seed, self.1))
     }
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.next_value_seed(Reading(seed, self.1))
+        self.0.next_value_seed(DepthLimitedReader(seed, self.1))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -146,20 +147,20 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Reading<'_, A> {
     }
 }
 
-impl<'de, 'l, A: EnumAccess<'de>> EnumAccess<'de> for Reading<'l, A> {
+impl<'de, 'l, A: EnumAccess<'de>> EnumAccess<'de> for DepthLimitedReader<'l, A> {
     type Error = A::Error;
-    type Variant = Reading<'l, A::Variant>;
+    type Variant = DepthLimitedReader<'l, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(
         self,
         seed: S,
     ) -> Result<(S::Value, Self::Variant), A::Error> {
         let (value, variant) = self.0.variant_seed(seed)?;
-        Ok((value, Reading(variant, self.1)))
+        Ok((value, DepthLimitedReader(variant, self.1)))
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Reading<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for DepthLimitedReader<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {
@@ -167,11 +168,13 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Reading<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.0.newtype_variant_seed(Reading(seed, self.1))
+        self.0
+            .newtype_variant_seed(DepthLimitedReader(seed, self.1))
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, A::Error> {
-        self.0.tuple_variant(len, Reading(visitor, self.1))
+        self.0
+            .tuple_variant(len, DepthLimitedReader(visitor, self.1))
     }
 
     fn struct_variant<V: Visitor<'de>>(
@@ -179,6 +182,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Reading<'_, A> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, A::Error> {
-        self.0.struct_variant(fields, Reading(visitor, self.1))
+        self.0
+            .struct_variant(fields, DepthLimitedReader(visitor, self.1))
     }
 }

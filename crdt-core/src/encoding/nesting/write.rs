@@ -11,7 +11,7 @@ use serde::ser::{
 use crate::encoding::nesting::{Level, Levels};
 
 /// Wraps a serializer, or a value to be serialized, to track the nesting depth.
-pub(crate) struct Writing<'l, T>(pub(crate) T, pub(crate) &'l Levels);
+pub(crate) struct DepthLimitedWriter<'l, T>(pub(crate) T, pub(crate) &'l Levels);
 
 /// A compound value that is being serialized. Holds its nesting level until it is finished.
 pub(crate) struct Open<'l, T> {
@@ -24,10 +24,10 @@ fn enter<E: Error>(levels: &Levels) -> Result<Level<'_>, E> {
     levels.enter().ok_or_else(|| E::custom("nested too deeply"))
 }
 
-impl<T: Serialize + ?Sized> Serialize for Writing<'_, &T> {
+impl<T: Serialize + ?Sized> Serialize for DepthLimitedWriter<'_, &T> {
     #[inline]
     fn serialize<S: Serializer>(&self, inner: S) -> Result<S::Ok, S::Error> {
-        self.0.serialize(Writing(inner, self.1))
+        self.0.serialize(DepthLimitedWriter(inner, self.1))
     }
 }
 
@@ -52,7 +52,7 @@ macro_rules! open {
     )*};
 }
 
-impl<'l, S: Serializer> Serializer for Writing<'l, S> {
+impl<'l, S: Serializer> Serializer for DepthLimitedWriter<'l, S> {
     type Ok = S::Ok;
     type Error = S::Error;
     type SerializeSeq = Open<'l, S::SerializeSeq>;
@@ -98,7 +98,7 @@ impl<'l, S: Serializer> Serializer for Writing<'l, S> {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
         let _level = enter(self.1)?;
-        self.0.serialize_some(&Writing(value, self.1))
+        self.0.serialize_some(&DepthLimitedWriter(value, self.1))
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(
@@ -107,7 +107,7 @@ impl<'l, S: Serializer> Serializer for Writing<'l, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         let _level = enter(self.1)?;
-        let value = Writing(value, self.1);
+        let value = DepthLimitedWriter(value, self.1);
         self.0.serialize_newtype_struct(name, &value)
     }
 
@@ -119,7 +119,7 @@ impl<'l, S: Serializer> Serializer for Writing<'l, S> {
         value: &T,
     ) -> Result<S::Ok, S::Error> {
         let _level = enter(self.1)?;
-        let value = Writing(value, self.1);
+        let value = DepthLimitedWriter(value, self.1);
         self.0
             .serialize_newtype_variant(name, index, variant, &value)
     }
@@ -142,7 +142,7 @@ macro_rules! list {
 
             #[inline]
             fn $write<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), S::Error> {
-                self.inner.$write(&Writing(value, self.levels))
+                self.inner.$write(&DepthLimitedWriter(value, self.levels))
             }
 
             fn end(self) -> Result<S::Ok, S::Error> {
@@ -167,7 +167,7 @@ macro_rules! fields {
             type Error = S::Error;
 
             fn serialize_field<T: Serialize + ?Sized>(&mut self, key: &'static str, value: &T) -> Result<(), S::Error> {
-                self.inner.serialize_field(key, &Writing(value, self.levels))
+                self.inner.serialize_field(key, &DepthLimitedWriter(value, self.levels))
             }
 
             fn skip_field(&mut self, key: &'static str) -> Result<(), S::Error> {
@@ -188,11 +188,13 @@ impl<S: SerializeMap> SerializeMap for Open<'_, S> {
     type Error = S::Error;
 
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), S::Error> {
-        self.inner.serialize_key(&Writing(key, self.levels))
+        self.inner
+            .serialize_key(&DepthLimitedWriter(key, self.levels))
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), S::Error> {
-        self.inner.serialize_value(&Writing(value, self.levels))
+        self.inner
+            .serialize_value(&DepthLimitedWriter(value, self.levels))
     }
 
     fn end(self) -> Result<S::Ok, S::Error> {

@@ -41,7 +41,7 @@ impl AtomicGroup {
     ///
     /// Returns `None` if all events are at one path, because changes to a single path always become
     /// visible atomically.
-    pub(in crate::kernel) fn of(
+    pub(in crate::kernel) fn new(
         replica: ReplicaId,
         (first, last): (u64, u64),
         mut paths: Vec<Path>,

@@ -46,7 +46,7 @@ impl AtomicGroups {
     ///
     /// Takes O(log n) per result, regardless of how many groups the context has seen. Groups never
     /// share events, so we can skip all that end before the next missing event.
-    pub(in crate::kernel) fn lacked_by<'a>(
+    pub(in crate::kernel) fn missing_from<'a>(
         &'a self,
         context: &'a Context,
     ) -> impl Iterator<Item = &'a AtomicGroup> {
@@ -56,9 +56,9 @@ impl AtomicGroups {
                 let (end, group) = self.by_end.iter_from(Bound::Included(&from)).next()?;
                 let seqs = context.get(end.replica);
                 let missing = seqs.map_or(group.first, |seqs| seqs.next_missing(group.first));
-                let lacking = missing <= end.seq;
-                from = Dot::new(end.replica, if lacking { end.seq + 1 } else { missing });
-                if lacking {
+                let is_missing = missing <= end.seq;
+                from = Dot::new(end.replica, if is_missing { end.seq + 1 } else { missing });
+                if is_missing {
                     return Some(group);
                 }
             }

@@ -31,7 +31,7 @@ use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::kernel::delta::atomic_group::AtomicGroup;
 use crate::kernel::delta::reader::UnitReader;
 use crate::kernel::delta::unit::Unit;
-use crate::kernel::delta::writer::{Leaves, Origins, Removals};
+use crate::kernel::delta::writer::{LeafEncoder, Origins, Removals};
 use crate::kernel::value::EntryRef;
 use crate::limits::Limits;
 
@@ -60,7 +60,7 @@ impl Unit {
         let tombstones =
             tombstones.map(|(path, tombstone, entry)| (path, tombstone, entry.is_some()));
         let tombstones = Removals::split(tombstones);
-        let mut leaves = Leaves::begin(w, origins, tombstones, &atomic_groups);
+        let mut leaves = LeafEncoder::begin(w, origins, tombstones, &atomic_groups);
         for (path, entries) in &self.adds {
             leaves.push(path, &mut entries.iter().map(EntryRef::from));
         }

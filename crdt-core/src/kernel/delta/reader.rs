@@ -27,7 +27,7 @@ use crate::{Context, Dot, ReplicaId};
 pub const MAX_ITEMS: usize = 1 << 20;
 
 /// Maximum number of entries to preallocate for one path, whatever count the input claims.
-const USUAL: usize = 8;
+const MAX_PREALLOCATED_ENTRIES: usize = 8;
 
 pub(in crate::kernel) struct UnitReader<'r, 'a> {
     r: &'r mut Reader<'a>,
@@ -36,13 +36,13 @@ pub(in crate::kernel) struct UnitReader<'r, 'a> {
     last: SmallVec<[u64; 4]>,
     used: SmallVec<[bool; 4]>,
     /// The previously decoded path.
-    former: SmallVec<[Name; 4]>,
+    previous: SmallVec<[Name; 4]>,
     items: usize,
-    most: usize,
+    max_items: usize,
     members: Group,
     tombstones: Vec<(Path, Tombstone)>,
     /// The dots of the standalone tombstones, which are not encoded inside an entry.
-    alone: BTreeSet<Dot>,
+    standalone: BTreeSet<Dot>,
 }
 
 /// Checks that siblings are encoded as a group wherever possible, as the canonical form requires.
@@ -84,13 +84,13 @@ impl Siblings {
 }
 
 /// A consumer of a unit's leaves, which arrive in path order.
-pub(in crate::kernel) trait Leaves {
+pub(in crate::kernel) trait LeafSink {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError>;
     /// Receives a group of children of `above` that each hold a single unit value.
     fn group(&mut self, above: &[Name], group: &Group) -> Result<(), DecodeError>;
 }
 
-impl Leaves for Vec<(Path, Vec<Entry>)> {
+impl LeafSink for Vec<(Path, Vec<Entry>)> {
     fn leaf(&mut self, path: Path, entries: Vec<Entry>) -> Result<(), DecodeError> {
         self.push((path, entries));
         Ok(())
@@ -108,11 +108,11 @@ impl Leaves for Vec<(Path, Vec<Entry>)> {
 }
 
 impl<'r, 'a> UnitReader<'r, 'a> {
-    /// Starts decoding a unit of up to `most` paths by reading its origin list.
+    /// Starts decoding a unit of up to `max_items` paths by reading its origin list.
     pub(in crate::kernel) fn new(
         r: &'r mut Reader<'a>,
         limits: &'r Limits,
-        most: usize,
+        max_items: usize,
     ) -> Result<Self, DecodeError> {
         let mut origins = SmallVec::new();
         for _ in 0..r.count()? {
@@ -128,12 +128,12 @@ impl<'r, 'a> UnitReader<'r, 'a> {
             last: smallvec![0; origins.len()],
             used: smallvec![false; origins.len()],
             origins,
-            former: SmallVec::new(),
+            previous: SmallVec::new(),
             items: 0,
-            most,
+            max_items,
             members: Group::default(),
             tombstones: Vec::new(),
-            alone: BTreeSet::new(),
+            standalone: BTreeSet::new(),
         })
     }
 
@@ -147,7 +147,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         } else {
             Vec::new()
         };
-        self.former.clear();
+        self.previous.clear();
         Ok(atomic_groups)
     }
 
@@ -160,16 +160,16 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     }
 
     fn read_tombstones(&mut self, count: u64) -> Result<(), DecodeError> {
-        let mut former: Option<(Path, Dot)> = None;
+        let mut previous: Option<(Path, Dot)> = None;
         for _ in 0..count {
             let path = self.path()?;
             let tombstone = self.tombstone(&path)?;
             let key = (path.clone(), tombstone.dot);
-            if former.as_ref() >= Some(&key) {
+            if previous.as_ref() >= Some(&key) {
                 return Err(DecodeError::NotCanonical);
             }
-            former = Some(key);
-            self.alone.insert(tombstone.dot);
+            previous = Some(key);
+            self.standalone.insert(tombstone.dot);
             self.tombstones.push((path, tombstone));
         }
         Ok(())
@@ -202,7 +202,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         if !(1..=MAX_LINK_PATHS).contains(&count) {
             return Err(DecodeError::Limit("paths of a transaction"));
         }
-        self.former.clear();
+        self.previous.clear();
         let mut paths: Vec<Path> = Vec::new();
         for _ in 0..count {
             let path = self.path()?;
@@ -222,19 +222,19 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     }
 
     /// Reads all leaves, which end the unit, and passes them to `out`.
-    pub(in crate::kernel) fn leaves(&mut self, out: &mut impl Leaves) -> Result<(), DecodeError> {
-        let mut former: Option<Path> = None;
+    pub(in crate::kernel) fn leaves(&mut self, out: &mut impl LeafSink) -> Result<(), DecodeError> {
+        let mut previous: Option<Path> = None;
         let mut siblings = Siblings::default();
         for _ in 0..self.r.count()? {
             let path = self.path()?;
-            if former.as_ref() >= Some(&path) {
+            if previous.as_ref() >= Some(&path) {
                 return Err(DecodeError::NotCanonical);
             }
             let count = self.r.count()?;
             if count == 0 {
                 siblings.group(&path)?;
                 self.group(&path, out)?;
-                former = Some(self.former.as_slice().into());
+                previous = Some(self.previous.as_slice().into());
                 continue;
             }
             let before = self.tombstones.len();
@@ -242,7 +242,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
             let removes = self.tombstones.len() > before;
             let plain = entries.len() == 1 && entries[0].value == Value::Unit && !removes;
             siblings.leaf(&path, plain)?;
-            former = Some(path.clone());
+            previous = Some(path.clone());
             out.leaf(path, entries)?;
         }
         if self.used.contains(&false) {
@@ -253,7 +253,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
 
     fn entries(&mut self, path: &Path, count: usize) -> Result<Vec<Entry>, DecodeError> {
         // Usually there is only one entry.
-        let mut entries: Vec<Entry> = Vec::with_capacity(count.min(USUAL));
+        let mut entries: Vec<Entry> = Vec::with_capacity(count.min(MAX_PREALLOCATED_ENTRIES));
         for _ in 0..count {
             let entry = self.entry(path)?;
             if entries.last().is_some_and(|last| last.dot >= entry.dot) {
@@ -287,22 +287,22 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     }
 
     /// Reads a sibling group whose first member is at `path`.
-    fn group(&mut self, path: &Path, out: &mut impl Leaves) -> Result<(), DecodeError> {
+    fn group(&mut self, path: &Path, out: &mut impl LeafSink) -> Result<(), DecodeError> {
         let (first, above) = path.split_last().ok_or(DecodeError::NotCanonical)?;
         let mut group = core::mem::take(&mut self.members);
-        let most = (self.most - self.items + 1, self.limits.element);
+        let max_items = (self.max_items - self.items + 1, self.limits.element);
         let (origins, used) = (&self.origins, &mut self.used);
-        group.decode(self.r, first, most, |place| {
-            let place = usize::try_from(place).unwrap_or(usize::MAX);
-            let origin = origins.get(place).ok_or(DecodeError::Invalid("origin"))?;
-            used[place] = true;
+        group.decode(self.r, first, max_items, |index| {
+            let index = usize::try_from(index).unwrap_or(usize::MAX);
+            let origin = origins.get(index).ok_or(DecodeError::Invalid("origin"))?;
+            used[index] = true;
             Ok(*origin)
         })?;
         self.items += group.len() - 1;
         out.group(above, &group)?;
         let (last, _) = group.member(group.len() - 1);
-        self.former.truncate(above.len());
-        self.former.push(Name::new(last));
+        self.previous.truncate(above.len());
+        self.previous.push(Name::new(last));
         self.members = group;
         Ok(())
     }
@@ -311,7 +311,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     /// describe a deep path.
     fn item(&mut self) -> Result<(), DecodeError> {
         self.items += 1;
-        if self.items <= self.most {
+        if self.items <= self.max_items {
             Ok(())
         } else {
             Err(DecodeError::Limit("paths in a unit"))
@@ -322,7 +322,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     fn path(&mut self) -> Result<Path, DecodeError> {
         self.item()?;
         let shared = usize::try_from(self.r.varint()?).unwrap_or(usize::MAX);
-        if shared > self.former.len() {
+        if shared > self.previous.len() {
             return Err(DecodeError::Invalid("shared path"));
         }
         let count = self.r.count()?;
@@ -331,16 +331,18 @@ impl<'r, 'a> UnitReader<'r, 'a> {
         }
         for depth in shared..shared + count {
             let name = self.component(depth)?;
-            match (self.former.get_mut(depth), name) {
+            match (self.previous.get_mut(depth), name) {
                 (Some(_), None) if depth > shared => {}
-                (Some(former), Some(name)) if depth > shared || name > *former => *former = name,
+                (Some(previous), Some(name)) if depth > shared || name > *previous => {
+                    *previous = name
+                }
                 (Some(_), _) => return Err(DecodeError::NotCanonical),
-                (None, Some(name)) => self.former.push(name),
+                (None, Some(name)) => self.previous.push(name),
                 (None, None) => return Err(DecodeError::Invalid("repeated component")),
             }
         }
-        self.former.truncate(shared + count);
-        Ok(self.former.as_slice().into())
+        self.previous.truncate(shared + count);
+        Ok(self.previous.as_slice().into())
     }
 
     /// Reads one name of a path. Returns `None` if it repeats the previous path's name at `depth`.
@@ -353,7 +355,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
             return Err(DecodeError::Limit("length of a path component"));
         }
         let name = Name::new(self.r.raw(length)?);
-        if self.former.get(depth) == Some(&name) {
+        if self.previous.get(depth) == Some(&name) {
             return Err(DecodeError::NotCanonical);
         }
         Ok(Some(name))
@@ -426,7 +428,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
     fn entry(&mut self, path: &Path) -> Result<Entry, DecodeError> {
         let dot = self.dot()?;
         // In the canonical form, this event's tombstone would be encoded inside the entry.
-        if self.alone.contains(&dot) {
+        if self.standalone.contains(&dot) {
             return Err(DecodeError::NotCanonical);
         }
         let kind = self.r.byte()?;
@@ -439,7 +441,7 @@ impl<'r, 'a> UnitReader<'r, 'a> {
                 }
                 Some(tombstone)
             }
-            WITH_OWN if dot.seq > 1 => Some(Tombstone::of_all_before(dot)),
+            WITH_OWN if dot.seq > 1 => Some(Tombstone::for_overwrite(dot)),
             _ => return Err(DecodeError::Invalid("kind of an entry")),
         };
         if let Some(tombstone) = tombstone {

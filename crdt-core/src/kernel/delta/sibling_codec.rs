@@ -71,31 +71,31 @@ impl Group {
             (1..self.len()).for_each(|at| w.bytes(self.member(at).0));
         }
         self.encode_origins(w, origin);
-        let (least, most) = self.bounds();
-        w.varint(least);
-        let width = bits(most - least);
+        let (min_seq, max) = self.bounds();
+        w.varint(min_seq);
+        let width = bits(max - min_seq);
         w.byte(width as u8);
-        pack(w, width, self.dots.iter().map(|dot| dot.seq - least));
+        pack(w, width, self.dots.iter().map(|dot| dot.seq - min_seq));
     }
 
     fn encode_origins(&self, w: &mut Writer, origin: impl Fn(Dot) -> usize) {
         let mut last = (self.dots[0].replica, origin(self.dots[0]));
-        let places = self.dots.iter().map(|dot| {
+        let indices = self.dots.iter().map(|dot| {
             if dot.replica != last.0 {
                 last = (dot.replica, origin(*dot));
             }
             last.1
         });
-        let places: Vec<usize> = places.collect();
-        let mut used = places.clone();
+        let indices: Vec<usize> = indices.collect();
+        let mut used = indices.clone();
         used.sort_unstable();
         used.dedup();
         w.count(used.len());
-        used.iter().for_each(|place| w.count(*place));
+        used.iter().for_each(|index| w.count(*index));
         if used.len() > 1 {
-            let local = places
+            let local = indices
                 .iter()
-                .map(|place| used.partition_point(|p| p < place) as u64);
+                .map(|index| used.partition_point(|p| p < index) as u64);
             pack(w, bits(used.len() as u64 - 1), local);
         }
     }
@@ -105,13 +105,13 @@ impl Group {
         (seqs().min().unwrap_or(0), seqs().max().unwrap_or(0))
     }
 
-    /// Decodes a group whose first name is `first`, allowing up to `most` members and names of up
-    /// to `longest` bytes. `origin` resolves an index in the unit's origin list.
+    /// Decodes a group whose first name is `first`, allowing up to `max` members and names of up
+    /// to `max_name_len` bytes. `origin` resolves an index in the unit's origin list.
     pub(in crate::kernel) fn decode(
         &mut self,
         r: &mut Reader<'_>,
         first: &[u8],
-        (most, longest): (usize, usize),
+        (max, max_name_len): (usize, usize),
         mut origin: impl FnMut(u64) -> Result<crate::ReplicaId, DecodeError>,
     ) -> Result<(), DecodeError> {
         self.clear();
@@ -121,7 +121,7 @@ impl Group {
         if count < MIN_GROUP {
             return Err(DecodeError::NotCanonical);
         }
-        if count > most {
+        if count > max {
             return Err(DecodeError::Limit("paths in a unit"));
         }
         if count > r.remaining() {
@@ -129,7 +129,7 @@ impl Group {
         }
         let zero = Dot::new(crate::ReplicaId::from_bytes([0; 16]), 0);
         self.push(first, zero);
-        self.decode_names(r, count, longest)?;
+        self.decode_names(r, count, max_name_len)?;
         let distinct = r.count()?;
         if distinct > count {
             return Err(DecodeError::NotCanonical);
@@ -142,7 +142,7 @@ impl Group {
         }
         let replicas = used
             .iter()
-            .map(|place| origin(*place))
+            .map(|index| origin(*index))
             .collect::<Result<Vec<_>, _>>()?;
         let mut seen = alloc::vec![used.len() == 1; used.len()];
         for (dot, replica) in self.dots.iter_mut().zip(core::iter::repeat(replicas[0])) {
@@ -167,7 +167,7 @@ impl Group {
         &mut self,
         r: &mut Reader<'_>,
         count: usize,
-        longest: usize,
+        max_name_len: usize,
     ) -> Result<(), DecodeError> {
         let zero = self.dots[0];
         let first = self.ends[0];
@@ -182,7 +182,7 @@ impl Group {
             } else {
                 r.raw(first)?
             };
-            if name.len() > longest {
+            if name.len() > max_name_len {
                 return Err(DecodeError::Limit("length of a path component"));
             }
             equal &= name.len() == first;
@@ -198,21 +198,21 @@ impl Group {
     }
 
     fn decode_numbers(&mut self, r: &mut Reader<'_>) -> Result<(), DecodeError> {
-        let least = r.varint()?;
+        let min_seq = r.varint()?;
         let width = u32::from(r.byte()?);
-        if least == 0 || least > MAX_SEQ || width > bits(MAX_SEQ) {
+        if min_seq == 0 || min_seq > MAX_SEQ || width > bits(MAX_SEQ) {
             return Err(DecodeError::Limit("sequence number"));
         }
         let mut packed = Packed::new(r, width, self.dots.len())?;
         for dot in &mut self.dots {
-            dot.seq = least + packed.next();
+            dot.seq = min_seq + packed.next();
             if dot.seq > MAX_SEQ {
                 return Err(DecodeError::Limit("sequence number"));
             }
         }
         packed.finish()?;
         let (min, max) = self.bounds();
-        if min == least && bits(max - min) == width {
+        if min == min_seq && bits(max - min) == width {
             Ok(())
         } else {
             Err(DecodeError::NotCanonical)
@@ -226,17 +226,17 @@ fn bits(n: u64) -> u32 {
 }
 
 fn pack(w: &mut Writer, width: u32, numbers: impl Iterator<Item = u64>) {
-    let (mut buffer, mut held) = (0u128, 0);
+    let (mut buffer, mut buffered_bits) = (0u128, 0);
     for n in numbers {
-        buffer |= u128::from(n) << held;
-        held += width;
-        while held >= 8 {
+        buffer |= u128::from(n) << buffered_bits;
+        buffered_bits += width;
+        while buffered_bits >= 8 {
             w.byte(buffer as u8);
             buffer >>= 8;
-            held -= 8;
+            buffered_bits -= 8;
         }
     }
-    if held > 0 {
+    if buffered_bits > 0 {
         w.byte(buffer as u8);
     }
 }
@@ -244,7 +244,7 @@ fn pack(w: &mut Writer, width: u32, numbers: impl Iterator<Item = u64>) {
 struct Packed<'a> {
     bytes: core::slice::Iter<'a, u8>,
     buffer: u128,
-    held: u32,
+    buffered_bits: u32,
     width: u32,
 }
 
@@ -254,20 +254,20 @@ impl<'a> Packed<'a> {
         Ok(Self {
             bytes: r.raw(len)?.iter(),
             buffer: 0,
-            held: 0,
+            buffered_bits: 0,
             width,
         })
     }
 
     fn next(&mut self) -> u64 {
-        while self.held < self.width {
+        while self.buffered_bits < self.width {
             let byte = self.bytes.next().copied().unwrap_or(0);
-            self.buffer |= u128::from(byte) << self.held;
-            self.held += 8;
+            self.buffer |= u128::from(byte) << self.buffered_bits;
+            self.buffered_bits += 8;
         }
         let n = self.buffer & ((1 << self.width) - 1);
         self.buffer >>= self.width;
-        self.held -= self.width;
+        self.buffered_bits -= self.width;
         n as u64
     }
 

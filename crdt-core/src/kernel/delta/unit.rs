@@ -132,18 +132,18 @@ impl Unit {
             weight,
         };
         for (path, tombstone) in self.tombstones {
-            let part = parts.with_room(tombstone_weight(&path, &tombstone));
+            let part = parts.part_for(tombstone_weight(&path, &tombstone));
             part.tombstones.push((path, tombstone));
         }
         for group in self.atomic_groups {
             parts
-                .with_room(group_weight(&group))
+                .part_for(group_weight(&group))
                 .atomic_groups
                 .push(group);
         }
         for (path, entries) in self.adds {
             for entry in entries {
-                let part = parts.with_room(path_weight(&path) + entry_weight(&entry));
+                let part = parts.part_for(path_weight(&path) + entry_weight(&entry));
                 match part.adds.last_mut() {
                     Some((last, entries)) if *last == path => entries.push(entry),
                     _ => part.adds.push((path.clone(), alloc::vec![entry])),
@@ -188,7 +188,7 @@ struct Parts {
 
 impl Parts {
     /// Returns the part to add an item of size `bytes` to, starting a new one if necessary.
-    fn with_room(&mut self, bytes: usize) -> &mut Unit {
+    fn part_for(&mut self, bytes: usize) -> &mut Unit {
         if bytes > self.left && !self.last.is_empty() {
             self.done.push_back(core::mem::take(&mut self.last));
             self.left = self.weight;
@@ -276,9 +276,9 @@ mod tests {
             let mut again = Unit::default();
             for part in parts {
                 let entries = part.adds.iter().map(|(_, entries)| entries.len());
-                let things =
+                let items =
                     part.tombstones.len() + part.atomic_groups.len() + entries.sum::<usize>();
-                assert!(part.weight() <= weight || things == 1, "{weight}: {part:?}");
+                assert!(part.weight() <= weight || items == 1, "{weight}: {part:?}");
                 assert!(!part.is_empty(), "{weight}");
                 again.extend(part);
             }

@@ -15,7 +15,7 @@ use crate::kernel::value::{EntryRef, ValueRef};
 use crate::{Dot, ReplicaId};
 
 /// Initial capacity of the buffer for leaves, in bytes. Most units have only a few leaves.
-const ROOM: usize = 128;
+const INITIAL_CAPACITY: usize = 128;
 
 /// The sorted origins that a unit refers to, each with the sequence number last encoded for it.
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(in crate::kernel) struct Origins(SmallVec<[(ReplicaId, u64); 4]>);
 
 impl Origins {
     fn find(&self, origin: ReplicaId) -> Result<usize, usize> {
-        self.0.binary_search_by_key(&origin, |(own, _)| *own)
+        self.0.binary_search_by_key(&origin, |(other, _)| *other)
     }
 
     fn insert(&mut self, origin: ReplicaId) {
@@ -53,18 +53,18 @@ impl Origins {
     }
 
     /// Like `add_all`, with a fast path for a subtree that has a single entry.
-    pub(in crate::kernel) fn add_place(&mut self, place: NodeRef<'_>) {
-        match place.single() {
+    pub(in crate::kernel) fn add_subtree(&mut self, node: NodeRef<'_>) {
+        match node.single() {
             Some(entry) => self.insert(entry.dot.replica),
-            None => self.add_all(place),
+            None => self.add_all(node),
         }
     }
 
-    /// Adds the origins of all live entries in the subtree `place`.
-    pub(in crate::kernel) fn add_all(&mut self, place: NodeRef<'_>) {
-        self.extend(place.entries().map(|entry| entry.dot.replica));
+    /// Adds the origins of all live entries in the subtree `node`.
+    pub(in crate::kernel) fn add_all(&mut self, node: NodeRef<'_>) {
+        self.extend(node.entries().map(|entry| entry.dot.replica));
         let mut last = None;
-        for (_, child) in place.children() {
+        for (_, child) in node.children() {
             match child.single() {
                 Some(entry) if last == Some(entry.dot.replica) => {}
                 Some(entry) => {
@@ -80,19 +80,19 @@ impl Origins {
 /// A unit's tombstones, split into standalone ones and those whose event also has an entry at the
 /// same path.
 pub(in crate::kernel) struct Removals<'a> {
-    alone: Vec<(&'a Path, &'a Tombstone)>,
+    standalone: Vec<(&'a Path, &'a Tombstone)>,
     /// Sorted by dot.
     with_leaves: SmallVec<[&'a Tombstone; 4]>,
 }
 
 impl<'a> Removals<'a> {
     /// Splits `tombstones` by looking up their entries in the tree `root`.
-    pub(in crate::kernel) fn of_tree(
+    pub(in crate::kernel) fn from_tree(
         tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone)>,
         root: NodeRef<'_>,
     ) -> Self {
         Self::split(tombstones.map(|(path, tombstone)| {
-            let entry = root.get(path).and_then(|place| place.entry(tombstone.dot));
+            let entry = root.get(path).and_then(|node| node.entry(tombstone.dot));
             (path, tombstone, entry.is_some())
         }))
     }
@@ -101,31 +101,34 @@ impl<'a> Removals<'a> {
     pub(in crate::kernel) fn split(
         tombstones: impl Iterator<Item = (&'a Path, &'a Tombstone, bool)>,
     ) -> Self {
-        let (mut alone, mut with_leaves) = (Vec::new(), SmallVec::new());
-        for (path, tombstone, stands) in tombstones {
-            if stands {
+        let (mut standalone, mut with_leaves) = (Vec::new(), SmallVec::new());
+        for (path, tombstone, has_entry) in tombstones {
+            if has_entry {
                 with_leaves.push(tombstone);
             } else {
-                alone.push((path, tombstone));
+                standalone.push((path, tombstone));
             }
         }
         with_leaves.sort_unstable_by_key(|tombstone: &&Tombstone| tombstone.dot);
-        Self { alone, with_leaves }
+        Self {
+            standalone,
+            with_leaves,
+        }
     }
 }
 
 /// Encodes leaves in path order, combining siblings into groups. The output is buffered, because
 /// the number of leaves comes first but is only known at the end.
-pub(in crate::kernel) struct Leaves<'a> {
+pub(in crate::kernel) struct LeafEncoder<'a> {
     encoder: Encoder<'a>,
     out: Writer,
     count: usize,
-    /// The parent path of the siblings buffered in `held`.
+    /// The parent path of the siblings buffered in `siblings`.
     above: Vec<Name>,
-    held: Group,
+    siblings: Group,
 }
 
-impl<'a> Leaves<'a> {
+impl<'a> LeafEncoder<'a> {
     /// Starts a unit by writing the origins, the standalone tombstones and the atomic groups.
     pub(in crate::kernel) fn begin(
         w: &mut Writer,
@@ -135,15 +138,15 @@ impl<'a> Leaves<'a> {
     ) -> Self {
         let mut encoder = Encoder {
             origins,
-            former: SmallVec::new(),
+            previous: SmallVec::new(),
             removals: tombstones.with_leaves,
         };
         w.count(encoder.origins.0.len());
         for (origin, _) in &encoder.origins.0 {
             w.raw(&origin.to_bytes());
         }
-        w.count(2 * tombstones.alone.len() + usize::from(!atomic_groups.is_empty()));
-        for (path, tombstone) in tombstones.alone {
+        w.count(2 * tombstones.standalone.len() + usize::from(!atomic_groups.is_empty()));
+        for (path, tombstone) in tombstones.standalone {
             encoder.tombstone(w, path, tombstone);
         }
         if !atomic_groups.is_empty() {
@@ -152,13 +155,13 @@ impl<'a> Leaves<'a> {
         for group in atomic_groups {
             encoder.group(w, group);
         }
-        encoder.former.clear();
+        encoder.previous.clear();
         Self {
             encoder,
-            out: Writer::with_room(ROOM),
+            out: Writer::with_room(INITIAL_CAPACITY),
             count: 0,
             above: Vec::new(),
-            held: Group::default(),
+            siblings: Group::default(),
         }
     }
 
@@ -172,9 +175,9 @@ impl<'a> Leaves<'a> {
                 dot,
                 value: ValueRef::Unit,
             }) = child.single()
-                && self.encoder.removal_by(dot).is_none()
+                && self.encoder.removal_of(dot).is_none()
             {
-                self.hold(path, name, dot);
+                self.buffer_sibling(path, name, dot);
                 continue;
             }
             path.push(Name::new(name));
@@ -192,11 +195,11 @@ impl<'a> Leaves<'a> {
         let (first, second) = (entries.next(), entries.next());
         if let (Some((name, above)), Some(entry), None) = (path.split_last(), first, second)
             && entry.value == ValueRef::Unit
-            && self.encoder.removal_by(entry.dot).is_none()
+            && self.encoder.removal_of(entry.dot).is_none()
         {
-            return self.hold(above, name, entry.dot);
+            return self.buffer_sibling(above, name, entry.dot);
         }
-        self.release();
+        self.flush_siblings();
         self.encoder.path(&mut self.out, path);
         if let (Some(only), None) = (first, second) {
             self.out.count(1);
@@ -211,26 +214,26 @@ impl<'a> Leaves<'a> {
         self.count += 1;
     }
 
-    fn hold(&mut self, above: &[Name], name: &[u8], dot: Dot) {
-        if self.held.len() > 0 && self.above != above {
-            self.release();
+    fn buffer_sibling(&mut self, above: &[Name], name: &[u8], dot: Dot) {
+        if self.siblings.len() > 0 && self.above != above {
+            self.flush_siblings();
         }
-        if self.held.len() == 0 {
+        if self.siblings.len() == 0 {
             self.above = above.to_vec();
         }
-        self.held.push(name, dot);
+        self.siblings.push(name, dot);
     }
 
-    fn release(&mut self) {
-        if self.held.len() == 0 {
+    fn flush_siblings(&mut self) {
+        if self.siblings.len() == 0 {
             return;
         }
-        let held = core::mem::take(&mut self.held);
-        let grouped = held.len() >= MIN_GROUP;
+        let siblings = core::mem::take(&mut self.siblings);
+        let grouped = siblings.len() >= MIN_GROUP;
         let at = self.above.len();
         let path = &mut self.above;
-        for member in 0..if grouped { 1 } else { held.len() } {
-            let (name, dot) = held.member(member);
+        for member in 0..if grouped { 1 } else { siblings.len() } {
+            let (name, dot) = siblings.member(member);
             path.truncate(at);
             path.push(Name::new(name));
             self.encoder.path(&mut self.out, path);
@@ -243,20 +246,20 @@ impl<'a> Leaves<'a> {
         if grouped {
             self.out.count(0);
             let encoder = &self.encoder;
-            held.encode(&mut self.out, |dot| encoder.place(dot.replica));
+            siblings.encode(&mut self.out, |dot| encoder.origin_index(dot.replica));
             // The next path is encoded relative to the group's last member.
-            let (last, _) = held.member(held.len() - 1);
+            let (last, _) = siblings.member(siblings.len() - 1);
             path.truncate(at);
             path.push(Name::new(last));
-            self.encoder.former = path[..].into();
+            self.encoder.previous = path[..].into();
         }
         self.above.clear();
-        self.held = held;
-        self.held.clear();
+        self.siblings = siblings;
+        self.siblings.clear();
     }
 
     pub(in crate::kernel) fn finish(mut self, w: &mut Writer) {
-        self.release();
+        self.flush_siblings();
         w.count(self.count);
         w.raw(&self.out.finish());
     }
@@ -265,23 +268,25 @@ impl<'a> Leaves<'a> {
 struct Encoder<'a> {
     origins: Origins,
     /// The previously encoded path.
-    former: SmallVec<[Name; 4]>,
+    previous: SmallVec<[Name; 4]>,
     /// The tombstones to encode inside their entries, sorted by dot.
     removals: SmallVec<[&'a Tombstone; 4]>,
 }
 
 impl<'a> Encoder<'a> {
-    fn removal_by(&self, event: Dot) -> Option<&'a Tombstone> {
-        let at = self.removals.binary_search_by_key(&event, |own| own.dot);
+    fn removal_of(&self, event: Dot) -> Option<&'a Tombstone> {
+        let at = self
+            .removals
+            .binary_search_by_key(&event, |other| other.dot);
         Some(self.removals[at.ok()?])
     }
 
-    fn place(&self, origin: ReplicaId) -> usize {
+    fn origin_index(&self, origin: ReplicaId) -> usize {
         self.origins.find(origin).unwrap_or(0)
     }
 
     fn origin(&self, w: &mut Writer, origin: ReplicaId) {
-        w.count(self.place(origin));
+        w.count(self.origin_index(origin));
     }
 
     fn dot(&mut self, w: &mut Writer, dot: Dot) {
@@ -294,19 +299,19 @@ impl<'a> Encoder<'a> {
     }
 
     fn path(&mut self, w: &mut Writer, path: &[Name]) {
-        let both = path.iter().zip(self.former.iter());
+        let both = path.iter().zip(self.previous.iter());
         let shared = both.take_while(|(a, b)| a == b).count();
         w.count(shared);
         w.count(path.len() - shared);
-        self.former.truncate(path.len());
+        self.previous.truncate(path.len());
         for (depth, name) in path.iter().enumerate().skip(shared) {
-            match self.former.get_mut(depth) {
-                Some(former) if former == name => {
+            match self.previous.get_mut(depth) {
+                Some(previous) if previous == name => {
                     w.count(0);
                     continue;
                 }
-                Some(former) => former.clone_from(name),
-                None => self.former.push(name.clone()),
+                Some(previous) => previous.clone_from(name),
+                None => self.previous.push(name.clone()),
             }
             w.count(name.len() + 1);
             w.raw(name);
@@ -339,7 +344,7 @@ impl<'a> Encoder<'a> {
         self.dot(w, group.end());
         w.varint(group.last - group.first);
         w.count(group.paths.len());
-        self.former.clear();
+        self.previous.clear();
         for path in group.paths.iter() {
             self.path(w, path);
         }
@@ -352,12 +357,12 @@ impl<'a> Encoder<'a> {
             ValueRef::Bytes(_) => KIND_BYTES,
             ValueRef::Run(_) => KIND_RUN,
         };
-        match self.removal_by(entry.dot) {
+        match self.removal_of(entry.dot) {
             None => w.byte(kind),
             Some(tombstone) if tombstone.saw_all_before() => w.byte(kind | WITH_OWN),
             Some(tombstone) => {
                 w.byte(kind | WITH_REMOVAL);
-                self.removal(w, self.former.len(), tombstone);
+                self.removal(w, self.previous.len(), tombstone);
             }
         }
         match entry.value {

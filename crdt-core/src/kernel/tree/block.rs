@@ -7,14 +7,14 @@ use core::ops::Range;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::edit::Edit;
-use crate::kernel::tree::event::are_live;
+use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::hint::Hint;
-use crate::kernel::tree::names::{self, Names, step};
+use crate::kernel::tree::names::{self, Names, growth_step};
 use crate::kernel::tree::packed::{
-    Found, MAX_PACKED, Packed, PackedChildren, add_below, find, repack, write_unit,
+    Found, MAX_PACKED, Packed, PackedChildren, find, repack, summarize_children, write_unit,
 };
-use crate::kernel::tree::place::Place;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::subtree::Subtree;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::sweep::Sweep;
 use crate::kernel::tree::tables::Tables;
 
@@ -24,7 +24,7 @@ const CAPACITY: usize = 64;
 /// to a block with a single subtree.
 const MAX_BYTES: usize = 8 * 1024;
 /// Minimum length in bytes of a name worth interning. Shorter names would save little.
-const MIN_WORD: usize = 4;
+const MIN_INTERNED_LEN: usize = 4;
 
 /// Sibling subtrees, sorted by name.
 #[derive(Clone, Debug, Default)]
@@ -35,7 +35,7 @@ pub(in crate::kernel) struct Block {
     ends: Vec<End>,
     /// The out-of-line subtrees, each with its index in the block. Their range in `packed` is
     /// empty.
-    apart: Vec<(u8, Arc<Place>)>,
+    out_of_line: Vec<(u8, Arc<Subtree>)>,
     /// The index of the last insertion. `ascending` counts how many insertions in a row went
     /// directly after the previous one.
     inserted: u8,
@@ -53,22 +53,22 @@ struct End {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::kernel) enum Cell<'a> {
     Packed(&'a [u8]),
-    Apart(&'a Arc<Place>),
+    OutOfLine(&'a Arc<Subtree>),
 }
 
 impl Cell<'_> {
     #[inline]
     pub(in crate::kernel) fn is_live(&self) -> bool {
         match self {
-            Self::Packed(place) => Packed::new(place).is_live,
-            Self::Apart(place) => place.is_live(),
+            Self::Packed(subtree) => Packed::new(subtree).is_live,
+            Self::OutOfLine(subtree) => subtree.is_live(),
         }
     }
 
     fn hint(&self) -> Hint {
         match self {
-            Self::Packed(place) => Hint::of(place),
-            Self::Apart(_) => Hint::ANY,
+            Self::Packed(subtree) => Hint::from_packed(subtree),
+            Self::OutOfLine(_) => Hint::ANY,
         }
     }
 }
@@ -95,53 +95,53 @@ impl Block {
     /// Drops removals in place from this block's subtrees, starting at the path `from`. See
     /// [`Sweep`].
     pub(in crate::kernel) fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
-        for at in self.start_of(from)..self.len() {
+        for at in self.start_index(from)..self.len() {
             if !self.ends[at].hint.has_tombstones() {
                 continue;
             }
-            if let Ok(apart) = self.place_apart(at) {
+            if let Ok(out_of_line) = self.find_out_of_line(at) {
                 let is_start = from.first().is_some_and(|name| **name == *self.name(at));
                 let from = if is_start { &from[1..] } else { &[] };
-                let place = &mut self.apart[apart].1;
-                if place.below.sum.dead > 0 || !place.events.is_empty() {
-                    Arc::make_mut(place).sweep(from, sweep);
+                let subtree = &mut self.out_of_line[out_of_line].1;
+                if subtree.below.summary.tombstones > 0 || !subtree.events.is_empty() {
+                    Arc::make_mut(subtree).sweep(from, sweep);
                 }
-                if let Some(stopped) = &mut sweep.stopped {
-                    stopped.push(Name::new(self.name(at)));
+                if let Some(stopped_at) = &mut sweep.stopped_at {
+                    stopped_at.push(Name::new(self.name(at)));
                     return;
                 }
             } else {
                 let range = self.range(at);
-                let place = &mut self.packed[range];
-                if sweep.place(place) {
-                    self.ends[at].hint = Hint::of(place);
+                let subtree = &mut self.packed[range];
+                if sweep.sweep_packed(subtree) {
+                    self.ends[at].hint = Hint::from_packed(subtree);
                 }
             }
         }
     }
 
     /// Returns the index of the first subtree whose name is not less than the first name in `from`.
-    pub(in crate::kernel) fn start_of(&self, from: &[Name]) -> usize {
+    pub(in crate::kernel) fn start_index(&self, from: &[Name]) -> usize {
         let first = from.first().map(|name| self.search(name));
         first.map_or(0, |found| found.unwrap_or_else(|at| at))
     }
 
-    /// Returns the first index in `places` whose hint satisfies `hints`, and whose subtree is
-    /// either out of line or satisfies `is`. Returns `places.end` if there is none.
+    /// Returns the first index in `indices` whose hint satisfies `hints`, and whose subtree is
+    /// either out of line or satisfies `is`. Returns `indices.end` if there is none.
     #[inline]
     pub(in crate::kernel) fn find(
         &self,
-        places: Range<usize>,
+        indices: Range<usize>,
         hints: impl Fn(Hint) -> bool,
         is: impl Fn(&[u8]) -> bool,
     ) -> usize {
-        let Range { start, end } = places;
+        let Range { start, end } = indices;
         let is = |at: usize| match self.cell(at) {
-            Cell::Packed(place) => is(place),
-            Cell::Apart(_) => true,
+            Cell::Packed(subtree) => is(subtree),
+            Cell::OutOfLine(_) => true,
         };
-        let mut places = (start..end).zip(&self.ends[start..]);
-        let found = places.find(|(at, place)| hints(place.hint) && is(*at));
+        let mut indices = (start..end).zip(&self.ends[start..]);
+        let found = indices.find(|(at, subtree)| hints(subtree.hint) && is(*at));
         found.map_or(end, |(at, _)| at)
     }
 
@@ -149,16 +149,16 @@ impl Block {
     pub(in crate::kernel) fn cell(&self, at: usize) -> Cell<'_> {
         let range = self.range(at);
         if range.is_empty()
-            && let Ok(apart) = self.place_apart(at)
+            && let Ok(out_of_line) = self.find_out_of_line(at)
         {
-            return Cell::Apart(&self.apart[apart].1);
+            return Cell::OutOfLine(&self.out_of_line[out_of_line].1);
         }
         Cell::Packed(&self.packed[range])
     }
 
-    fn place_apart(&self, at: usize) -> Result<usize, usize> {
-        self.apart
-            .binary_search_by_key(&at, |(own, _)| usize::from(*own))
+    fn find_out_of_line(&self, at: usize) -> Result<usize, usize> {
+        self.out_of_line
+            .binary_search_by_key(&at, |(index, _)| usize::from(*index))
     }
 
     pub(in crate::kernel) fn is_too_full(&self) -> bool {
@@ -205,13 +205,13 @@ impl Block {
     ) -> i32 {
         let found = self.search(name);
         let (Ok(at) | Err(at)) = found;
-        let former = match found {
+        let previous = match found {
             Ok(at) => self.cell(at),
             Err(_) => Cell::Packed(&[]),
         };
-        let was_live = former.is_live();
-        let Cell::Packed(place) = former else {
-            return self.change_apart(at, path, edit);
+        let was_live = previous.is_live();
+        let Cell::Packed(subtree) = previous else {
+            return self.change_out_of_line(at, path, edit);
         };
         let edit_tables = edit.tables();
         let is_alone = &mut edit.rewrite.is_alone;
@@ -219,66 +219,66 @@ impl Block {
             events,
             below,
             is_only,
-        } = find(edit_tables, place, path, is_alone).unwrap_or(Found {
-            is_only: place.is_empty(),
+        } = find(edit_tables, subtree, path, is_alone).unwrap_or(Found {
+            is_only: subtree.is_empty(),
             ..Found::default()
         });
         edit.rewrite.is_only &= is_only;
-        let replaced = edit.make(&place[events.clone()], || {
-            let mut sum = Sum::default();
-            add_below(&mut sum, edit_tables, &place[below.clone()]);
-            sum
+        let replaced = edit.run(&subtree[events.clone()], || {
+            let mut summary = Summary::default();
+            summarize_children(&mut summary, edit_tables, &subtree[below.clone()]);
+            summary
         });
         let replaced = events.start + replaced.start..events.start + replaced.end;
-        let news = edit.events();
-        let keeps_form = replaced.len() == news.len() && (below.is_empty() || !edit.clears);
-        if keeps_form && are_live(&place[replaced.clone()]) == are_live(news) {
+        let new_events = edit.events();
+        let same_layout = replaced.len() == new_events.len() && (below.is_empty() || !edit.clears);
+        if same_layout && any_live(&subtree[replaced.clone()]) == any_live(new_events) {
             // Fast path: usually an event is replaced by one of the same size, in place.
             let start = found.map_or(0, |at| self.range(at).start);
             let replaced = start + replaced.start..start + replaced.end;
-            self.packed[replaced].copy_from_slice(news);
+            self.packed[replaced].copy_from_slice(new_events);
             if let Ok(at) = found {
                 self.ends[at].hint =
-                    if edit.rewrite.is_alone && is_only && events.len() == news.len() {
-                        Hint::of_events(news)
+                    if edit.rewrite.is_alone && is_only && events.len() == new_events.len() {
+                        Hint::from_events(new_events)
                     } else {
-                        Hint::of(&self.packed[self.range(at)])
+                        Hint::from_packed(&self.packed[self.range(at)])
                     };
             }
             return 0;
         }
-        let are_many = news.len() > MAX_PACKED;
-        let mut room = core::mem::take(&mut edit.rewrite.room.place);
-        room.clear();
-        if !are_many {
-            repack(place, path, edit, &mut room);
+        let is_too_large = new_events.len() > MAX_PACKED;
+        let mut buffer = core::mem::take(&mut edit.rewrite.scratch.subtree);
+        buffer.clear();
+        if !is_too_large {
+            repack(subtree, path, edit, &mut buffer);
         }
-        let is_live = if are_many || room.len() > MAX_PACKED {
-            let mut place = Place::unpacked(edit.tables(), place);
-            place.change(path, edit);
-            let is_live = place.is_live();
-            self.put(found, name, Cell::Apart(&Arc::new(place)));
+        let is_live = if is_too_large || buffer.len() > MAX_PACKED {
+            let mut subtree = Subtree::unpacked(edit.tables(), subtree);
+            subtree.change(path, edit);
+            let is_live = subtree.is_live();
+            self.put(found, name, Cell::OutOfLine(&Arc::new(subtree)));
             is_live
         } else {
-            let place = room.written();
-            self.put(found, name, Cell::Packed(place));
-            Packed::new(place).is_live
+            let subtree = buffer.written();
+            self.put(found, name, Cell::Packed(subtree));
+            Packed::new(subtree).is_live
         };
-        edit.rewrite.room.place = room;
+        edit.rewrite.scratch.subtree = buffer;
         i32::from(is_live) - i32::from(was_live)
     }
 
-    fn change_apart(&mut self, at: usize, path: &[Name], edit: &mut Edit<'_>) -> i32 {
-        let Ok(apart) = self.place_apart(at) else {
+    fn change_out_of_line(&mut self, at: usize, path: &[Name], edit: &mut Edit<'_>) -> i32 {
+        let Ok(out_of_line) = self.find_out_of_line(at) else {
             return 0;
         };
         edit.rewrite.is_only = false;
-        let place = Arc::make_mut(&mut self.apart[apart].1);
-        let was_live = place.is_live();
-        place.change(path, edit);
-        let is_live = place.is_live();
+        let subtree = Arc::make_mut(&mut self.out_of_line[out_of_line].1);
+        let was_live = subtree.is_live();
+        subtree.change(path, edit);
+        let is_live = subtree.is_live();
         if edit.resizes
-            && let Some(packed) = place.to_packed(edit.tables())
+            && let Some(packed) = subtree.to_packed(edit.tables())
         {
             let name = Name::new(self.name(at));
             self.put(Ok(at), &name, Cell::Packed(&packed));
@@ -289,16 +289,16 @@ impl Block {
     /// Stores `cell` under `name`, or removes `name` if `cell` is empty. `found` is the result of
     /// searching for `name`.
     fn put(&mut self, found: Result<usize, usize>, name: &[u8], cell: Cell<'_>) {
-        let is_nothing = matches!(cell, Cell::Packed([]));
+        let is_empty = matches!(cell, Cell::Packed([]));
         match found {
-            Ok(at) if is_nothing => self.remove(at),
+            Ok(at) if is_empty => self.remove(at),
             Ok(at) => {
-                if let Ok(apart) = self.place_apart(at) {
-                    self.apart.remove(apart);
+                if let Ok(out_of_line) = self.find_out_of_line(at) {
+                    self.out_of_line.remove(out_of_line);
                 }
                 self.fill(at, cell);
             }
-            Err(_) if is_nothing => {}
+            Err(_) if is_empty => {}
             Err(at) => self.insert(at, name, cell),
         }
     }
@@ -309,15 +309,17 @@ impl Block {
         self.inserted = at as u8;
         self.names.insert(at, name);
         if self.ends.len() == self.ends.capacity() {
-            self.ends.reserve_exact(step(self.ends.len()));
+            self.ends.reserve_exact(growth_step(self.ends.len()));
         }
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before].at);
         let hint = Hint::default();
         self.ends.insert(at, End { at: start, hint });
-        let behind = self.place_apart(at).unwrap_or_else(|apart| apart);
-        self.apart[behind..]
+        let first_after = self
+            .find_out_of_line(at)
+            .unwrap_or_else(|out_of_line| out_of_line);
+        self.out_of_line[first_after..]
             .iter_mut()
-            .for_each(|(own, _)| *own += 1);
+            .for_each(|(index, _)| *index += 1);
         self.fill(at, cell);
     }
 
@@ -325,8 +327,10 @@ impl Block {
     /// after the last one.
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>) {
         match cell {
-            Cell::Packed(place) => self.packed.extend_from_slice(place),
-            Cell::Apart(place) => self.apart.push((self.len() as u8, Arc::clone(place))),
+            Cell::Packed(subtree) => self.packed.extend_from_slice(subtree),
+            Cell::OutOfLine(subtree) => self
+                .out_of_line
+                .push((self.len() as u8, Arc::clone(subtree))),
         }
         self.end(name, cell.hint());
     }
@@ -336,7 +340,7 @@ impl Block {
         let mut packed = Writer::from(core::mem::take(&mut self.packed));
         write_unit(origin, seq, &mut packed);
         self.packed = packed.finish();
-        self.end(name, Hint::of_event(seq));
+        self.end(name, Hint::from_seq(seq));
     }
 
     /// Records the name, end offset and hint of the subtree that was just appended.
@@ -355,96 +359,105 @@ impl Block {
         self.names.index();
         self.packed.shrink_to_fit();
         self.ends.shrink_to_fit();
-        self.apart.shrink_to_fit();
+        self.out_of_line.shrink_to_fit();
     }
 
     /// Stores `cell` at index `at`, which must not currently hold an out-of-line subtree.
     fn fill(&mut self, at: usize, cell: Cell<'_>) {
         self.ends[at].hint = cell.hint();
         match cell {
-            Cell::Packed(place) => self.splice(at, place),
-            Cell::Apart(place) => {
+            Cell::Packed(subtree) => self.splice(at, subtree),
+            Cell::OutOfLine(subtree) => {
                 self.splice(at, &[]);
-                let apart = self.place_apart(at).unwrap_or_else(|apart| apart);
-                self.apart.reserve_exact(1);
-                self.apart.insert(apart, (at as u8, Arc::clone(place)));
+                let out_of_line = self
+                    .find_out_of_line(at)
+                    .unwrap_or_else(|out_of_line| out_of_line);
+                self.out_of_line.reserve_exact(1);
+                self.out_of_line
+                    .insert(out_of_line, (at as u8, Arc::clone(subtree)));
             }
         }
     }
 
-    fn splice(&mut self, at: usize, place: &[u8]) {
-        let (former, len) = (self.range(at), self.packed.len());
-        let more = place.len() as isize - former.len() as isize;
-        if more > 0 {
-            let more = more as usize;
-            if self.packed.capacity() < len + more {
-                let room = (place.len() * step(self.len())).min(names::USUAL);
-                self.packed.reserve_exact(more.max(room));
+    fn splice(&mut self, at: usize, subtree: &[u8]) {
+        let (previous, len) = (self.range(at), self.packed.len());
+        let growth = subtree.len() as isize - previous.len() as isize;
+        if growth > 0 {
+            let growth = growth as usize;
+            if self.packed.capacity() < len + growth {
+                let spare =
+                    (subtree.len() * growth_step(self.len())).min(names::MAX_RESERVED_BYTES);
+                self.packed.reserve_exact(growth.max(spare));
             }
-            self.packed.resize(len + more, 0);
+            self.packed.resize(len + growth, 0);
         }
-        let end = former.start + place.len();
-        self.packed.copy_within(former.end..len, end);
-        self.packed[former.start..end].copy_from_slice(place);
-        self.packed.truncate(len.wrapping_add_signed(more));
+        let end = previous.start + subtree.len();
+        self.packed.copy_within(previous.end..len, end);
+        self.packed[previous.start..end].copy_from_slice(subtree);
+        self.packed.truncate(len.wrapping_add_signed(growth));
         let ends = self.ends[at..].iter_mut();
-        ends.for_each(|end| end.at = end.at.wrapping_add_signed(more as i16));
+        ends.for_each(|end| end.at = end.at.wrapping_add_signed(growth as i16));
     }
 
     pub(in crate::kernel) fn remove(&mut self, at: usize) {
         self.splice(at, &[]);
         self.ends.remove(at);
         self.names.remove(at);
-        let behind = match self.place_apart(at) {
-            Ok(apart) => {
-                self.apart.remove(apart);
-                apart
+        let first_after = match self.find_out_of_line(at) {
+            Ok(out_of_line) => {
+                self.out_of_line.remove(out_of_line);
+                out_of_line
             }
-            Err(behind) => behind,
+            Err(first_after) => first_after,
         };
-        self.apart[behind..]
+        self.out_of_line[first_after..]
             .iter_mut()
-            .for_each(|(own, _)| *own -= 1);
+            .for_each(|(index, _)| *index -= 1);
     }
 
     /// Splits the block and returns the right part. If recent insertions were ascending, the next
     /// ones will go to the right part, so the left part is kept full.
     pub(in crate::kernel) fn split(&mut self, edit: &mut Edit<'_>) -> Self {
-        edit.word = self.frequent(edit.tables());
+        edit.name_to_intern = self.frequent_name(edit.tables());
         let ascends = usize::from(self.ascending) > self.len() / 4;
-        let (at, room) = if ascends {
+        let (at, spare) = if ascends {
             (usize::from(self.inserted).min(self.len() - 1), 0)
         } else {
-            (self.len() / 2, step(self.len() / 2))
+            (self.len() / 2, growth_step(self.len() / 2))
         };
         let start = self.range(at).start;
-        let apart = self.place_apart(at).unwrap_or_else(|apart| apart);
+        let out_of_line = self
+            .find_out_of_line(at)
+            .unwrap_or_else(|out_of_line| out_of_line);
         let mut right = Self {
             names: self.names.split_off(at),
             packed: self.packed.split_off(start),
             ends: self.ends.split_off(at),
-            apart: self.apart.split_off(apart),
+            out_of_line: self.out_of_line.split_off(out_of_line),
             ..Self::default()
         };
         let ends = right.ends.iter_mut();
         ends.for_each(|end| end.at -= start as u16);
-        right.apart.iter_mut().for_each(|(own, _)| *own -= at as u8);
+        right
+            .out_of_line
+            .iter_mut()
+            .for_each(|(index, _)| *index -= at as u8);
         self.ascending = 0;
-        self.ends.shrink_to(at + room);
-        self.packed.shrink_to(start + start / at.max(1) * room);
+        self.ends.shrink_to(at + spare);
+        self.packed.shrink_to(start + start / at.max(1) * spare);
         right
     }
 
     /// Looks for a name worth interning, such as the shape of a value. Samples three subtrees, and
     /// returns a name that is the first child of at least two and is not interned yet.
-    pub(in crate::kernel) fn frequent(&self, tables: &Tables) -> Option<Name> {
+    pub(in crate::kernel) fn frequent_name(&self, tables: &Tables) -> Option<Name> {
         let first = |at: usize| {
-            let Cell::Packed(place) = self.cell(at) else {
+            let Cell::Packed(subtree) = self.cell(at) else {
                 return None;
             };
-            let below = Packed::new(place).below;
+            let below = Packed::new(subtree).below;
             let (name, _) = PackedChildren::new(tables, below).next()?;
-            (name.len() >= MIN_WORD && tables.number_of_word(name).is_none()).then_some(name)
+            (name.len() >= MIN_INTERNED_LEN && tables.name_index(name).is_none()).then_some(name)
         };
         let [a, b, c] = [0, self.len() / 2, self.len() - 1].map(first);
         let name = if a == b || a == c {
@@ -456,9 +469,9 @@ impl Block {
     }
 
     /// Computes the summary of all subtrees in this block.
-    pub(in crate::kernel) fn sum(&self, tables: &Tables) -> Sum {
-        let mut sum = Sum::default();
-        (0..self.len()).for_each(|at| sum.add_cell(self.cell(at), tables));
-        sum
+    pub(in crate::kernel) fn summary(&self, tables: &Tables) -> Summary {
+        let mut summary = Summary::default();
+        (0..self.len()).for_each(|at| summary.add_cell(self.cell(at), tables));
+        summary
     }
 }

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::{Block, Cell};
 use crate::kernel::tree::edit::Edit;
-use crate::kernel::tree::names::{Names, step};
+use crate::kernel::tree::names::{Names, growth_step};
 use crate::kernel::tree::packed::MAX_PACKED;
-use crate::kernel::tree::place::Place;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::subtree::Subtree;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 
 /// Maximum number of children of an inner B+tree node.
@@ -19,9 +19,9 @@ const CAPACITY: usize = 64;
 
 /// A B+tree, or one branch of it, with a summary of its contents.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kernel) struct Tree {
+pub(in crate::kernel) struct BTree {
     pub(in crate::kernel) root: Option<Arc<Branch>>,
-    pub(in crate::kernel) sum: Sum,
+    pub(in crate::kernel) summary: Summary,
 }
 
 #[derive(Clone, Debug)]
@@ -32,19 +32,19 @@ pub(in crate::kernel) enum Branch {
 
 impl Branch {
     /// Recomputes the summary of this branch.
-    fn sum(&self, tables: &Tables) -> Sum {
-        let sum = match self {
-            Self::Block(block) => block.sum(tables),
+    fn summary(&self, tables: &Tables) -> Summary {
+        let summary = match self {
+            Self::Block(block) => block.summary(tables),
             Self::Inner(inner) => {
-                let mut sum = Sum::default();
+                let mut summary = Summary::default();
                 for tree in &inner.trees {
-                    sum.live += tree.sum.live;
-                    sum.add(&tree.sum);
+                    summary.live += tree.summary.live;
+                    summary.add(&tree.summary);
                 }
-                sum
+                summary
             }
         };
-        sum.into_exact()
+        summary.into_exact()
     }
 }
 
@@ -54,13 +54,13 @@ pub(in crate::kernel) struct Inner {
     /// One separator for each child except the first. It is greater than all names in the previous
     /// child, and no greater than the first name in its own.
     separators: Names,
-    pub(in crate::kernel) trees: Vec<Tree>,
+    pub(in crate::kernel) trees: Vec<BTree>,
 }
 
 impl Inner {
     /// Returns the index of the child whose range includes `name`.
     #[inline]
-    pub(in crate::kernel) fn tree_of(&self, name: &[u8]) -> usize {
+    pub(in crate::kernel) fn child_index(&self, name: &[u8]) -> usize {
         match self.separators.search(name) {
             Ok(at) => at + 1,
             Err(at) => at,
@@ -68,7 +68,7 @@ impl Inner {
     }
 
     /// Removes the child at `at`. A neighbour takes over its range of names.
-    fn remove(&mut self, at: usize) -> Tree {
+    fn remove(&mut self, at: usize) -> BTree {
         if self.trees.len() > 1 {
             self.separators.remove(at.saturating_sub(1));
         }
@@ -76,33 +76,33 @@ impl Inner {
     }
 
     /// Inserts `tree` at `at`. `separator` separates it from the previous child.
-    fn insert(&mut self, at: usize, separator: &[u8], tree: Tree) {
+    fn insert(&mut self, at: usize, separator: &[u8], tree: BTree) {
         if at > 0 {
             self.separators.insert(at - 1, separator);
         }
         if self.trees.len() == self.trees.capacity() {
-            self.trees.reserve_exact(step(self.trees.len()));
+            self.trees.reserve_exact(growth_step(self.trees.len()));
         }
         self.trees.insert(at, tree);
     }
 
     /// Rebalances the child at `at`: removes it if empty, splits it if overfull, and tries to merge
     /// it with a neighbour if sparse.
-    fn settle(&mut self, at: usize, edit: &mut Edit<'_>) {
+    fn rebalance(&mut self, at: usize, edit: &mut Edit<'_>) {
         let tree = &mut self.trees[at];
-        if tree.is_nothing() {
+        if tree.is_empty() {
             self.remove(at);
         } else if tree.is_too_full() {
             let (name, right) = tree.split(edit);
             self.insert(at + 1, &name, right);
             edit.inserted = at + 1;
         } else if tree.is_sparse() {
-            self.join(at, edit.tables());
+            self.merge_blocks(at, edit.tables());
         }
     }
 
     /// Merges the child at `at` with a neighbour, if both are blocks and fit into one.
-    fn join(&mut self, at: usize, tables: &Tables) {
+    fn merge_blocks(&mut self, at: usize, tables: &Tables) {
         let left = at.min(self.trees.len().saturating_sub(2));
         let Some([one, other]) = self.trees.get(left..left + 2) else {
             return;
@@ -113,48 +113,48 @@ impl Inner {
             let mut both = one.clone();
             (0..other.len()).for_each(|at| both.push(other.name(at), other.cell(at)));
             both.close();
-            self.trees[left] = Tree::of(Branch::Block(both), tables);
+            self.trees[left] = BTree::new(Branch::Block(both), tables);
             self.remove(left + 1);
         }
     }
 
     /// Appends `tree` as the last child.
-    fn push(&mut self, tree: Tree, tables: &Tables) {
+    fn push(&mut self, tree: BTree, tables: &Tables) {
         let name = match self.trees.last() {
             None => Name::new(&[]),
             Some(last) => tree.separator_after(last),
         };
         self.insert(self.trees.len(), &name, tree);
-        if self.trees.last().is_some_and(Tree::is_sparse) {
-            self.join(self.trees.len() - 1, tables);
+        if self.trees.last().is_some_and(BTree::is_sparse) {
+            self.merge_blocks(self.trees.len() - 1, tables);
         }
     }
 }
 
-impl Tree {
-    pub(in crate::kernel) fn of(root: Branch, tables: &Tables) -> Self {
-        let sum = root.sum(tables);
+impl BTree {
+    pub(in crate::kernel) fn new(root: Branch, tables: &Tables) -> Self {
+        let summary = root.summary(tables);
         let root = Some(Arc::new(root));
-        Self { root, sum }
+        Self { root, summary }
     }
 
     /// Builds a B+tree from `(name, packed subtree)` pairs, which must be sorted by name.
     pub(in crate::kernel) fn unpacked<'a>(
         tables: &Tables,
-        places: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+        subtrees: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     ) -> Self {
-        let mut places = places.peekable();
-        if places.peek().is_none() {
+        let mut subtrees = subtrees.peekable();
+        if subtrees.peek().is_none() {
             // Fast path, taken by every read of a counter or register.
             return Self::default();
         }
-        let mut all = Builder::default();
-        for (name, place) in places {
-            if place.len() > MAX_PACKED {
-                let place = Arc::new(Place::unpacked(tables, place));
-                all.push(name, Cell::Apart(&place), tables);
+        let mut all = BTreeBuilder::default();
+        for (name, subtree) in subtrees {
+            if subtree.len() > MAX_PACKED {
+                let subtree = Arc::new(Subtree::unpacked(tables, subtree));
+                all.push(name, Cell::OutOfLine(&subtree), tables);
             } else {
-                all.push(name, Cell::Packed(place), tables);
+                all.push(name, Cell::Packed(subtree), tables);
             }
         }
         all.finish(tables)
@@ -168,22 +168,22 @@ impl Tree {
         }
     }
 
-    /// Returns the root if it is a block with at most `most` subtrees, or `Some(None)` if the tree
+    /// Returns the root if it is a block with at most `max` subtrees, or `Some(None)` if the tree
     /// is empty.
     #[allow(
         clippy::option_option,
         reason = "`Some(None)` means that the tree is empty"
     )]
-    pub(in crate::kernel) fn only_block(&self, most: usize) -> Option<Option<&Block>> {
-        if self.is_nothing() {
+    pub(in crate::kernel) fn only_block(&self, max: usize) -> Option<Option<&Block>> {
+        if self.is_empty() {
             return Some(None);
         }
         let block = self.block()?;
-        (block.len() <= most).then_some(Some(block))
+        (block.len() <= max).then_some(Some(block))
     }
 
     /// Returns `true` if there are no subtrees at all, not even ones that hold only tombstones.
-    pub(in crate::kernel) fn is_nothing(&self) -> bool {
+    pub(in crate::kernel) fn is_empty(&self) -> bool {
         match self.root.as_deref() {
             None => true,
             Some(Branch::Block(block)) => block.len() == 0,
@@ -230,7 +230,7 @@ impl Tree {
         loop {
             match tree.root.as_deref()? {
                 Branch::Block(block) => return Some(block.cell(block.search(name).ok()?)),
-                Branch::Inner(inner) => tree = &inner.trees[inner.tree_of(name)],
+                Branch::Inner(inner) => tree = &inner.trees[inner.child_index(name)],
             }
         }
     }
@@ -252,19 +252,19 @@ impl Tree {
             let mut inner = Inner::default();
             inner.insert(0, &[], core::mem::take(self));
             inner.insert(1, &name, right);
-            *self = Self::of(Branch::Inner(inner), edit.tables());
+            *self = Self::new(Branch::Inner(inner), edit.tables());
         }
-        self.lower();
+        self.collapse_root();
     }
 
     /// Removes root levels that have a single child.
-    fn lower(&mut self) {
+    fn collapse_root(&mut self) {
         while let Some(Branch::Inner(inner)) = self.root.as_deref()
             && let [only] = &inner.trees[..]
         {
             *self = only.clone();
         }
-        if self.is_nothing() {
+        if self.is_empty() {
             *self = Self::default();
         }
     }
@@ -274,23 +274,23 @@ impl Tree {
         let root = self
             .root
             .get_or_insert_with(|| Arc::new(Branch::Block(Block::default())));
-        let more = match Arc::make_mut(root) {
+        let live_change = match Arc::make_mut(root) {
             Branch::Block(block) => block.change(name, path, edit),
             Branch::Inner(inner) => {
-                let at = inner.tree_of(name);
-                let more = inner.trees[at].change(name, path, edit);
+                let at = inner.child_index(name);
+                let live_change = inner.trees[at].change(name, path, edit);
                 if edit.resizes {
-                    inner.settle(at, edit);
+                    inner.rebalance(at, edit);
                 }
-                more
+                live_change
             }
         };
-        self.sum.live = self.sum.live.wrapping_add_signed(more);
-        edit.rewrite.add_to(&mut self.sum);
-        if self.sum.is_stale() {
-            self.sum = root.sum(edit.tables());
+        self.summary.live = self.summary.live.wrapping_add_signed(live_change);
+        edit.rewrite.add_to(&mut self.summary);
+        if self.summary.is_stale() {
+            self.summary = root.summary(edit.tables());
         }
-        more
+        live_change
     }
 
     /// Splits this B+tree node. Returns the separator and the right part.
@@ -320,27 +320,27 @@ impl Tree {
                 (name, Branch::Inner(right))
             }
         };
-        let right = Self::of(right, edit.tables());
-        self.sum.subtract(&right.sum);
+        let right = Self::new(right, edit.tables());
+        self.summary.subtract(&right.summary);
         (name, right)
     }
 }
 
 /// Bulk-builds a B+tree from subtrees that are pushed in name order.
 #[derive(Debug, Default)]
-pub(in crate::kernel) struct Builder {
+pub(in crate::kernel) struct BTreeBuilder {
     block: Block,
     /// The summary of `block`.
-    sum: Sum,
+    summary: Summary,
     inner: Inner,
     /// A frequent name that should be interned.
-    word: Option<Name>,
+    name_to_intern: Option<Name>,
 }
 
-impl Builder {
+impl BTreeBuilder {
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>, tables: &Tables) {
         self.block.push(name, cell);
-        self.sum.add_cell(cell, tables);
+        self.summary.add_cell(cell, tables);
         if self.block.is_full() {
             self.close(tables);
         }
@@ -354,30 +354,30 @@ impl Builder {
         tables: &Tables,
     ) {
         self.block.push_unit(name, origin, seq);
-        self.sum.add_unit(origin, seq);
+        self.summary.add_unit(origin, seq);
         if self.block.is_full() {
             self.close(tables);
         }
     }
 
-    pub(in crate::kernel) fn take_word(&mut self) -> Option<Name> {
-        self.word.take()
+    pub(in crate::kernel) fn take_name_to_intern(&mut self) -> Option<Name> {
+        self.name_to_intern.take()
     }
 
     fn close(&mut self, tables: &Tables) {
         if self.block.len() > 0 {
             let mut block = core::mem::take(&mut self.block);
-            self.word = block.frequent(tables);
+            self.name_to_intern = block.frequent_name(tables);
             block.close();
-            let tree = Tree {
+            let tree = BTree {
                 root: Some(Arc::new(Branch::Block(block))),
-                sum: core::mem::take(&mut self.sum).into_exact(),
+                summary: core::mem::take(&mut self.summary).into_exact(),
             };
             self.inner.push(tree, tables);
         }
     }
 
-    pub(in crate::kernel) fn finish(mut self, tables: &Tables) -> Tree {
+    pub(in crate::kernel) fn finish(mut self, tables: &Tables) -> BTree {
         self.close(tables);
         let mut level = self.inner;
         while level.trees.len() > CAPACITY {
@@ -388,12 +388,12 @@ impl Builder {
                 for tree in trees.by_ref().take(CAPACITY) {
                     inner.push(tree, tables);
                 }
-                above.push(Tree::of(Branch::Inner(inner), tables), tables);
+                above.push(BTree::new(Branch::Inner(inner), tables), tables);
             }
             level = above;
         }
-        let mut tree = Tree::of(Branch::Inner(level), tables);
-        tree.lower();
+        let mut tree = BTree::new(Branch::Inner(level), tables);
+        tree.collapse_root();
         tree
     }
 }

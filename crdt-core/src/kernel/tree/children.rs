@@ -6,25 +6,25 @@ use core::cmp::Ordering;
 use core::ops::Bound;
 
 use crate::kernel::tree::block::{Block, Cell};
-use crate::kernel::tree::btree::{Branch, Tree};
+use crate::kernel::tree::btree::{BTree, Branch};
 use crate::kernel::tree::differences::Differences;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::packed::{Packed, PackedChildren};
-use crate::kernel::tree::place::Place;
+use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::tables::Tables;
 
 /// The storage of a node's children.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kernel) enum Below<'a> {
+pub(in crate::kernel) enum ChildStorage<'a> {
     Packed(&'a [u8]),
-    Apart(&'a Place),
+    OutOfLine(&'a Subtree),
 }
 
 /// A borrowed view of a node's live children, sorted by name.
 #[derive(Clone, Copy, Debug)]
 pub struct ChildrenRef<'a> {
     pub(in crate::kernel) tables: &'a Tables,
-    pub(in crate::kernel) below: Below<'a>,
+    pub(in crate::kernel) below: ChildStorage<'a>,
 }
 
 static NO_TABLES: Tables = Tables::EMPTY;
@@ -34,39 +34,41 @@ impl<'a> ChildrenRef<'a> {
     pub const fn none() -> Self {
         Self {
             tables: &NO_TABLES,
-            below: Below::Packed(&[]),
+            below: ChildStorage::Packed(&[]),
         }
     }
 
     fn packed(self, below: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
         let all = PackedChildren::new(self.tables, below);
-        all.filter(|(_, place)| Packed::new(place).is_live)
+        all.filter(|(_, subtree)| Packed::new(subtree).is_live)
     }
 
     /// Returns the number of live children, in O(1).
     pub fn len(self) -> usize {
         match self.below {
-            Below::Packed(below) => self.packed(below).count(),
-            Below::Apart(place) => place.below.sum.live as usize,
+            ChildStorage::Packed(below) => self.packed(below).count(),
+            ChildStorage::OutOfLine(subtree) => subtree.below.summary.live as usize,
         }
     }
 
     /// Returns `true` if there are no live children.
     pub fn is_empty(self) -> bool {
         match self.below {
-            Below::Packed(below) => self.packed(below).next().is_none(),
-            Below::Apart(place) => place.below.sum.live == 0,
+            ChildStorage::Packed(below) => self.packed(below).next().is_none(),
+            ChildStorage::OutOfLine(subtree) => subtree.below.summary.live == 0,
         }
     }
 
     /// Returns the child `name`, even if it holds only tombstones.
-    pub(in crate::kernel) fn any(self, name: &[u8]) -> Option<NodeRef<'a>> {
+    pub(in crate::kernel) fn get_any(self, name: &[u8]) -> Option<NodeRef<'a>> {
         match self.below {
-            Below::Apart(place) => Some(NodeRef::of(self.tables, place.below.cell(name)?)),
-            Below::Packed(below) => {
+            ChildStorage::OutOfLine(subtree) => {
+                Some(NodeRef::from_cell(self.tables, subtree.below.cell(name)?))
+            }
+            ChildStorage::Packed(below) => {
                 let mut all = PackedChildren::new(self.tables, below);
-                let (_, place) = all.find(|(other, _)| *other == name)?;
-                Some(NodeRef::of_packed(self.tables, place))
+                let (_, subtree) = all.find(|(other, _)| *other == name)?;
+                Some(NodeRef::from_packed(self.tables, subtree))
             }
         }
     }
@@ -74,13 +76,14 @@ impl<'a> ChildrenRef<'a> {
     /// Returns the live child `name`, in O(log n).
     pub fn get(self, name: &[u8]) -> Option<NodeRef<'a>> {
         let cell = match self.below {
-            Below::Apart(place) => place.below.cell(name)?,
-            Below::Packed(below) => {
+            ChildStorage::OutOfLine(subtree) => subtree.below.cell(name)?,
+            ChildStorage::Packed(below) => {
                 let mut all = PackedChildren::new(self.tables, below);
                 Cell::Packed(all.find(|(other, _)| *other == name)?.1)
             }
         };
-        cell.is_live().then(|| NodeRef::of(self.tables, cell))
+        cell.is_live()
+            .then(|| NodeRef::from_cell(self.tables, cell))
     }
 
     /// Returns `true` if there is a live child called `name`. Takes O(log n).
@@ -91,10 +94,12 @@ impl<'a> ChildrenRef<'a> {
     /// Iterates over the live children and their names, in name order.
     pub fn iter(self) -> Iter<'a> {
         let at = match self.below {
-            Below::Packed(below) => At::Packed(PackedChildren::new(self.tables, below)),
-            Below::Apart(place) => At::Tree {
+            ChildStorage::Packed(below) => {
+                Position::Packed(PackedChildren::new(self.tables, below))
+            }
+            ChildStorage::OutOfLine(subtree) => Position::BTree {
                 block: None,
-                behind: alloc::vec![core::slice::from_ref(&place.below)],
+                stack: alloc::vec![core::slice::from_ref(&subtree.below)],
             },
         };
         Iter {
@@ -124,22 +129,22 @@ impl<'a> ChildrenRef<'a> {
         };
         let mut iter = self.iter();
         match &mut iter.at {
-            At::Packed(all) => {
+            Position::Packed(all) => {
                 let mut next = all.clone();
                 while next.next().is_some_and(|(other, _)| is_before(other)) {
                     all.clone_from(&next);
                 }
             }
-            At::Tree { block, behind } => {
-                while let Some([tree, rest @ ..]) = behind.pop() {
+            Position::BTree { block, stack } => {
+                while let Some([tree, rest @ ..]) = stack.pop() {
                     if !rest.is_empty() {
-                        behind.push(rest);
+                        stack.push(rest);
                     }
                     match &tree.root {
                         None => break,
                         Some(root) => match &**root {
                             Branch::Inner(inner) => {
-                                behind.push(&inner.trees[inner.tree_of(name)..]);
+                                stack.push(&inner.trees[inner.child_index(name)..]);
                             }
                             Branch::Block(here) => {
                                 let at = match here.search(name) {
@@ -159,15 +164,15 @@ impl<'a> ChildrenRef<'a> {
 
     /// Returns the live child at index `n`, counting from 0, in O(log n).
     pub fn nth(self, mut n: usize) -> Option<(&'a [u8], NodeRef<'a>)> {
-        let Below::Apart(place) = self.below else {
+        let ChildStorage::OutOfLine(subtree) = self.below else {
             return self.iter().nth(n);
         };
-        let mut tree = &place.below;
+        let mut tree = &subtree.below;
         loop {
             match tree.root.as_deref()? {
                 Branch::Inner(inner) => {
                     tree = inner.trees.iter().find(|tree| {
-                        let live = tree.sum.live as usize;
+                        let live = tree.summary.live as usize;
                         let is_here = n < live;
                         n -= if is_here { 0 } else { live };
                         is_here
@@ -175,30 +180,33 @@ impl<'a> ChildrenRef<'a> {
                 }
                 Branch::Block(block) => {
                     let mut live = (0..block.len()).filter(|at| block.cell(*at).is_live());
-                    return Some(self.place(block, live.nth(n)?));
+                    return Some(self.child_at(block, live.nth(n)?));
                 }
             }
         }
     }
 
-    fn place(self, block: &'a Block, at: usize) -> (&'a [u8], NodeRef<'a>) {
-        (block.name(at), NodeRef::of(self.tables, block.cell(at)))
+    fn child_at(self, block: &'a Block, at: usize) -> (&'a [u8], NodeRef<'a>) {
+        (
+            block.name(at),
+            NodeRef::from_cell(self.tables, block.cell(at)),
+        )
     }
 
     /// Returns the live child with the greatest name.
     pub fn last(self) -> Option<(&'a [u8], NodeRef<'a>)> {
-        let Below::Apart(place) = self.below else {
+        let ChildStorage::OutOfLine(subtree) = self.below else {
             return self.iter().last();
         };
-        let mut tree = &place.below;
+        let mut tree = &subtree.below;
         loop {
             match tree.root.as_deref()? {
                 Branch::Inner(inner) => {
-                    tree = inner.trees.iter().rfind(|tree| tree.sum.live > 0)?;
+                    tree = inner.trees.iter().rfind(|tree| tree.summary.live > 0)?;
                 }
                 Branch::Block(block) => {
                     let at = (0..block.len()).rfind(|at| block.cell(*at).is_live())?;
-                    return Some(self.place(block, at));
+                    return Some(self.child_at(block, at));
                 }
             }
         }
@@ -226,19 +234,19 @@ impl Eq for ChildrenRef<'_> {}
 #[derive(Clone, Debug)]
 pub struct Iter<'a> {
     tables: &'a Tables,
-    at: At<'a>,
+    at: Position<'a>,
     /// Whether to include children that hold only tombstones.
     any: bool,
 }
 
 #[derive(Clone, Debug)]
-enum At<'a> {
+enum Position<'a> {
     Packed(PackedChildren<'a>),
-    Tree {
+    BTree {
         /// The current block and the index of its next child.
         block: Option<(&'a Block, usize)>,
         /// A stack of the B+tree branches that remain to be visited, with the next ones on top.
-        behind: Vec<&'a [Tree]>,
+        stack: Vec<&'a [BTree]>,
     },
 }
 
@@ -247,33 +255,34 @@ impl<'a> Iter<'a> {
     pub(in crate::kernel) fn peek(&mut self) -> Option<(&'a [u8], NodeRef<'a>)> {
         let any = self.any;
         match &mut self.at {
-            At::Packed(all) => loop {
+            Position::Packed(all) => loop {
                 let mut next = all.clone();
-                let (name, place) = next.next()?;
-                let (is_live, place) = NodeRef::with_life(self.tables, Cell::Packed(place));
+                let (name, subtree) = next.next()?;
+                let (is_live, subtree) = NodeRef::with_liveness(self.tables, Cell::Packed(subtree));
                 if any || is_live {
-                    return Some((name, place));
+                    return Some((name, subtree));
                 }
                 *all = next;
             },
-            At::Tree { block, behind } => loop {
+            Position::BTree { block, stack } => loop {
                 if let Some((here, at)) = block {
                     while *at < here.len() {
-                        let (is_live, place) = NodeRef::with_life(self.tables, here.cell(*at));
+                        let (is_live, subtree) =
+                            NodeRef::with_liveness(self.tables, here.cell(*at));
                         if any || is_live {
-                            return Some((here.name(*at), place));
+                            return Some((here.name(*at), subtree));
                         }
                         *at += 1;
                     }
                     *block = None;
                 }
-                let (tree, rest) = behind.pop()?.split_first()?;
+                let (tree, rest) = stack.pop()?.split_first()?;
                 if !rest.is_empty() {
-                    behind.push(rest);
+                    stack.push(rest);
                 }
                 match tree.root.as_deref() {
-                    Some(_) if !any && tree.sum.live == 0 => {}
-                    Some(Branch::Inner(inner)) => behind.push(&inner.trees),
+                    Some(_) if !any && tree.summary.live == 0 => {}
+                    Some(Branch::Inner(inner)) => stack.push(&inner.trees),
                     Some(Branch::Block(here)) => *block = Some((here, 0)),
                     None => {}
                 }
@@ -283,8 +292,8 @@ impl<'a> Iter<'a> {
 
     fn step(&mut self) {
         match &mut self.at {
-            At::Packed(all) => _ = all.next(),
-            At::Tree { block, .. } => {
+            Position::Packed(all) => _ = all.next(),
+            Position::BTree { block, .. } => {
                 if let Some((_, at)) = block {
                     *at += 1;
                 }
@@ -294,7 +303,7 @@ impl<'a> Iter<'a> {
 
     /// Leaves the current block if it is exhausted, so that the next item is a whole branch.
     fn leave_block(&mut self) {
-        if let At::Tree { block, .. } = &mut self.at
+        if let Position::BTree { block, .. } = &mut self.at
             && let Some((here, at)) = *block
             && !(at..here.len()).any(|at| self.any || here.cell(at).is_live())
         {
@@ -308,13 +317,13 @@ impl<'a> Iter<'a> {
         other.leave_block();
         let (here, there) = match (&mut self.at, &mut other.at) {
             (
-                At::Tree {
+                Position::BTree {
                     block: None,
-                    behind: here,
+                    stack: here,
                 },
-                At::Tree {
+                Position::BTree {
                     block: None,
-                    behind: there,
+                    stack: there,
                 },
             ) => (here, there),
             _ => return false,
@@ -327,10 +336,10 @@ impl<'a> Iter<'a> {
             _ => false,
         };
         if is_same {
-            for (behind, rest) in [(here, ones), (there, twos)] {
-                behind.pop();
+            for (stack, rest) in [(here, ones), (there, twos)] {
+                stack.pop();
                 if !rest.is_empty() {
-                    behind.push(rest);
+                    stack.push(rest);
                 }
             }
         }
@@ -379,7 +388,7 @@ mod tests {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             (state >> 8) % below
         };
-        let mut former: Option<(Node, BTreeMap<Name, u32>)> = None;
+        let mut previous: Option<(Node, BTreeMap<Name, u32>)> = None;
         for round in 0..12_u32 {
             let change = |tx: &mut Transaction<'_>| {
                 for _ in 0..3_000 {
@@ -416,7 +425,7 @@ mod tests {
                 let n = random(model.len() as u32 + 2) as usize;
                 assert_eq!(children.nth(n).map(|(name, _)| name), names().nth(n));
             }
-            if let Some((node, before)) = former.replace((store.root().clone(), model.clone())) {
+            if let Some((node, before)) = previous.replace((store.root().clone(), model.clone())) {
                 let differ = children.differences(node.children());
                 let differ: Vec<&[u8]> = differ.map(|(name, ..)| name).collect();
                 let all = model.keys().chain(before.keys());
@@ -442,9 +451,9 @@ mod tests {
             let change = |tx: &mut Transaction<'_>| {
                 for n in names {
                     let value = Value::Bytes([value].as_slice().into());
-                    let mut place = tx.at(&[name(n)]);
-                    place.remove();
-                    place.write(value);
+                    let mut subtree = tx.at(&[name(n)]);
+                    subtree.remove();
+                    subtree.write(value);
                 }
                 Ok::<_, EditError>(())
             };

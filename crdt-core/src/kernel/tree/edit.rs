@@ -6,7 +6,7 @@ use core::ops::Range;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::rewrite::Rewrite;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 
 /// A callback that receives the packed events at a path, writes replacements for some of them, and
@@ -15,15 +15,15 @@ pub(in crate::kernel) type Change<'c> = dyn FnMut(&mut Rewrite<'_>, &[u8]) -> Ra
 
 /// Reusable scratch buffers.
 #[derive(Debug, Default)]
-pub(in crate::kernel) struct Room {
+pub(in crate::kernel) struct Scratch {
     pub(in crate::kernel) events: Writer,
     /// The `(origin index, seq)` of each newly written event.
-    pub(in crate::kernel) news: Vec<(u64, u64)>,
-    pub(in crate::kernel) place: Writer,
+    pub(in crate::kernel) new_dots: Vec<(u64, u64)>,
+    pub(in crate::kernel) subtree: Writer,
 }
 
 /// A clone starts with its own empty buffers.
-impl Clone for Room {
+impl Clone for Scratch {
     fn clone(&self) -> Self {
         Self::default()
     }
@@ -44,7 +44,7 @@ pub(in crate::kernel) struct Edit<'e> {
     /// child, a split keeps the left part full.
     pub(in crate::kernel) inserted: usize,
     /// A frequent name that should be interned.
-    pub(in crate::kernel) word: Option<Name>,
+    pub(in crate::kernel) name_to_intern: Option<Name>,
 }
 
 impl<'e> Edit<'e> {
@@ -60,7 +60,7 @@ impl<'e> Edit<'e> {
             replaced: None,
             resizes: true,
             inserted: 0,
-            word: None,
+            name_to_intern: None,
         }
     }
 
@@ -68,17 +68,17 @@ impl<'e> Edit<'e> {
         self.rewrite.tables
     }
 
-    /// Runs the change on the events `former`, unless it has already run, and returns the replaced
+    /// Runs the change on the events `previous`, unless it has already run, and returns the replaced
     /// byte range. `below` computes the summary of the path's descendants.
-    pub(in crate::kernel) fn make(
+    pub(in crate::kernel) fn run(
         &mut self,
-        former: &[u8],
-        below: impl FnOnce() -> Sum,
+        previous: &[u8],
+        below: impl FnOnce() -> Summary,
     ) -> Range<usize> {
         if let Some(replaced) = &self.replaced {
             return replaced.clone();
         }
-        let replaced = (self.change)(&mut self.rewrite, former);
+        let replaced = (self.change)(&mut self.rewrite, previous);
         if self.clears {
             self.rewrite.clear_below(&below());
         }
@@ -93,14 +93,14 @@ impl<'e> Edit<'e> {
         self.rewrite.written()
     }
 
-    /// Returns the result of applying the change to `former` as three slices: the unchanged prefix,
+    /// Returns the result of applying the change to `previous` as three slices: the unchanged prefix,
     /// the new events and the unchanged suffix.
-    pub(in crate::kernel) fn outcome<'s>(&'s self, former: &'s [u8]) -> [&'s [u8]; 3] {
+    pub(in crate::kernel) fn outcome<'s>(&'s self, previous: &'s [u8]) -> [&'s [u8]; 3] {
         let replaced = self.replaced.clone().unwrap_or_default();
         [
-            &former[..replaced.start],
+            &previous[..replaced.start],
             self.events(),
-            &former[replaced.end..],
+            &previous[replaced.end..],
         ]
     }
 }

@@ -32,7 +32,7 @@ const BYTES: u8 = 2;
 const RUN: u8 = 3;
 const REMOVES: u8 = 4;
 const REMOVES_OWN: u8 = 8;
-const HEIRS: u8 = 16;
+const HEIR: u8 = 16;
 const CUT: u8 = 32;
 
 /// A decoded event, borrowing from the packed bytes.
@@ -50,22 +50,22 @@ pub(in crate::kernel) struct Event<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kernel) enum Removal<'a> {
     /// All earlier events from the same origin, and nothing else.
-    Own,
+    OwnOrigin,
     Packed(&'a [u8]),
     /// Like `Packed`, for an event that started an heir's run.
-    Heirs(&'a [u8]),
+    Heir(&'a [u8]),
 }
 
 impl Removal<'_> {
     /// Returns `true` if the event started an heir's run.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
-        matches!(self, Self::Heirs(_))
+        matches!(self, Self::Heir(_))
     }
 }
 
 impl<'a> Event<'a> {
     /// Returns `true` if the event has a live value or a removal, and so must be kept.
-    pub(in crate::kernel) fn matters(&self) -> bool {
+    pub(in crate::kernel) fn is_needed(&self) -> bool {
         self.value.is_some() || self.removal.is_some()
     }
 
@@ -73,7 +73,7 @@ impl<'a> Event<'a> {
     /// later overwrite from the same origin then replaces it completely.
     pub(in crate::kernel) fn is_plain(&self) -> bool {
         !matches!(self.value, Some(ValueRef::Run(_)))
-            && matches!(self.removal, None | Some(Removal::Own))
+            && matches!(self.removal, None | Some(Removal::OwnOrigin))
     }
 
     /// Returns the event's entry, if its value is live.
@@ -92,7 +92,7 @@ impl<'a> Event<'a> {
     }
 
     /// Fills in a missing value or removal from `other`, another record of the same event.
-    pub(in crate::kernel) fn with(self, other: Option<Self>) -> Self {
+    pub(in crate::kernel) fn merged_with(self, other: Option<Self>) -> Self {
         Self {
             value: self.value.or(other.and_then(|other| other.value)),
             removal: self.removal.or(other.and_then(|other| other.removal)),
@@ -110,14 +110,14 @@ impl<'a> Event<'a> {
         };
         let removal = match self.removal {
             None => 0,
-            Some(Removal::Own) => REMOVES_OWN,
+            Some(Removal::OwnOrigin) => REMOVES_OWN,
             Some(Removal::Packed(_)) => REMOVES,
-            Some(Removal::Heirs(_)) => HEIRS,
+            Some(Removal::Heir(_)) => HEIR,
         };
         w.byte(value | removal);
         w.varint(self.origin);
         w.varint(self.seq);
-        if let Some(Removal::Packed(bytes) | Removal::Heirs(bytes)) = self.removal {
+        if let Some(Removal::Packed(bytes) | Removal::Heir(bytes)) = self.removal {
             w.bytes(bytes);
         }
         match self.value {
@@ -135,8 +135,8 @@ impl<'a> Event<'a> {
     }
 
     /// Writes the event, unless it has neither a value nor a removal.
-    pub(in crate::kernel) fn write_if_any(&self, w: &mut Writer) {
-        if self.matters() {
+    pub(in crate::kernel) fn write_if_needed(&self, w: &mut Writer) {
+        if self.is_needed() {
             self.write(w);
         }
     }
@@ -150,7 +150,9 @@ impl<'a> Event<'a> {
     pub(in crate::kernel) fn has_seen(&self, dot: Dot, tables: &Tables, path: &[Name]) -> bool {
         match self.removal {
             None => false,
-            Some(Removal::Own) => dot.seq < self.seq && dot.replica == tables.origin(self.origin),
+            Some(Removal::OwnOrigin) => {
+                dot.seq < self.seq && dot.replica == tables.origin(self.origin)
+            }
             Some(_) => self
                 .tombstone(tables, path)
                 .is_some_and(|removal| removal.seen.contains(dot)),
@@ -171,8 +173,8 @@ impl<'a> Event<'a> {
         path: &[Name],
     ) -> Option<Tombstone> {
         match self.removal? {
-            Removal::Own => Some(Tombstone::of_all_before(dot)),
-            Removal::Packed(bytes) | Removal::Heirs(bytes) => {
+            Removal::OwnOrigin => Some(Tombstone::for_overwrite(dot)),
+            Removal::Packed(bytes) | Removal::Heir(bytes) => {
                 let (seen, cuts) = unpack(bytes, tables, path)?;
                 let cuts = cuts.into_iter().collect();
                 Some(Tombstone { dot, seen, cuts })
@@ -191,24 +193,24 @@ impl<'a> Iterator for Events<'a> {
     #[inline]
     fn next(&mut self) -> Option<Event<'a>> {
         let (kind, mut rest) = self.0.split_first()?;
-        let origin = number(&mut rest)?;
-        let seq = number(&mut rest)?;
-        let removal = match kind & (REMOVES | REMOVES_OWN | HEIRS) {
+        let origin = read_varint(&mut rest)?;
+        let seq = read_varint(&mut rest)?;
+        let removal = match kind & (REMOVES | REMOVES_OWN | HEIR) {
             0 => None,
-            REMOVES_OWN => Some(Removal::Own),
+            REMOVES_OWN => Some(Removal::OwnOrigin),
             REMOVES => Some(Removal::Packed(bytes(&mut rest)?)),
-            _ => Some(Removal::Heirs(bytes(&mut rest)?)),
+            _ => Some(Removal::Heir(bytes(&mut rest)?)),
         };
         let value = match kind & LIVE {
             0 => None,
             UNIT => Some(ValueRef::Unit),
             BYTES => Some(ValueRef::Bytes(bytes(&mut rest)?)),
             _ => {
-                let start = number(&mut rest)?;
+                let start = read_varint(&mut rest)?;
                 let total = signed(&mut rest)?;
                 let (mut cut_seq, mut cut_total) = (0, 0);
                 if kind & CUT != 0 {
-                    (cut_seq, cut_total) = (number(&mut rest)?, signed(&mut rest)?);
+                    (cut_seq, cut_total) = (read_varint(&mut rest)?, signed(&mut rest)?);
                 }
                 Some(ValueRef::Run(Run {
                     start,
@@ -230,14 +232,14 @@ impl<'a> Iterator for Events<'a> {
 
 /// The header of an event: its kind and dot, without the value and removal.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kernel) struct Head {
+pub(in crate::kernel) struct EventHeader {
     kind: u8,
     /// Index into the origin table.
     pub(in crate::kernel) origin: u64,
     pub(in crate::kernel) seq: u64,
 }
 
-impl Head {
+impl EventHeader {
     pub(in crate::kernel) fn is_live(&self) -> bool {
         self.kind & LIVE != 0
     }
@@ -247,7 +249,7 @@ impl Head {
     }
 
     pub(in crate::kernel) fn removes(&self) -> bool {
-        self.kind & (REMOVES | REMOVES_OWN | HEIRS) != 0
+        self.kind & (REMOVES | REMOVES_OWN | HEIR) != 0
     }
 
     /// Returns `true` if the event is live and removed exactly the earlier events of its origin.
@@ -257,7 +259,7 @@ impl Head {
 
     /// Returns `true` if the event started an heir's run.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
-        self.kind & HEIRS != 0
+        self.kind & HEIR != 0
     }
 
     pub(in crate::kernel) fn dot(&self, tables: &Tables) -> Dot {
@@ -267,28 +269,30 @@ impl Head {
 
 /// An iterator over the headers of the packed events at one path. Cheaper than `Events`.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kernel) struct Heads<'a>(pub(in crate::kernel) &'a [u8]);
+pub(in crate::kernel) struct EventHeaders<'a>(pub(in crate::kernel) &'a [u8]);
 
-impl Heads<'_> {
+impl EventHeaders<'_> {
     /// Returns `true` if the next event is a counter run from `origin`.
     pub(in crate::kernel) fn begins_with_run_of(&self, origin: u64) -> bool {
         let next = self.0.split_first();
-        next.is_some_and(|(kind, mut rest)| kind & LIVE == RUN && number(&mut rest) == Some(origin))
+        next.is_some_and(|(kind, mut rest)| {
+            kind & LIVE == RUN && read_varint(&mut rest) == Some(origin)
+        })
     }
 }
 
-impl Iterator for Heads<'_> {
-    type Item = Head;
+impl Iterator for EventHeaders<'_> {
+    type Item = EventHeader;
 
     #[inline]
-    fn next(&mut self) -> Option<Head> {
+    fn next(&mut self) -> Option<EventHeader> {
         let (kind, mut rest) = self.0.split_first()?;
-        let head = Head {
+        let head = EventHeader {
             kind: *kind,
-            origin: number(&mut rest)?,
-            seq: number(&mut rest)?,
+            origin: read_varint(&mut rest)?,
+            seq: read_varint(&mut rest)?,
         };
-        if kind & (REMOVES | HEIRS) != 0 {
+        if kind & (REMOVES | HEIR) != 0 {
             bytes(&mut rest)?;
         }
         match kind & LIVE {
@@ -307,15 +311,18 @@ impl Iterator for Heads<'_> {
     }
 }
 
-/// Clears the removal bit of each [overwrite](Head::is_overwrite) for which `goes` returns `true`.
+/// Clears the removal bit of each [overwrite](EventHeader::is_overwrite) for which `should_drop` returns `true`.
 /// No bytes move.
-pub(in crate::kernel) fn drop_removals(events: &mut [u8], mut goes: impl FnMut(&Head) -> bool) {
+pub(in crate::kernel) fn drop_removals(
+    events: &mut [u8],
+    mut should_drop: impl FnMut(&EventHeader) -> bool,
+) {
     let mut at = 0;
     loop {
-        let mut rest = Heads(&events[at..]);
+        let mut rest = EventHeaders(&events[at..]);
         let Some(head) = rest.next() else { return };
         let next = events.len() - rest.0.len();
-        if head.is_overwrite() && goes(&head) {
+        if head.is_overwrite() && should_drop(&head) {
             events[at] &= !REMOVES_OWN;
         }
         at = next;
@@ -333,9 +340,9 @@ pub(in crate::kernel) fn write_unit_event(origin: u64, seq: u64, w: &mut Writer)
 /// An iterator over the `(origin, seq)` of the leading events that have a unit value and no
 /// removal, as set elements do. Stops at the first other event.
 #[derive(Clone, Debug)]
-pub(in crate::kernel) struct Units<'a>(pub(in crate::kernel) &'a [u8]);
+pub(in crate::kernel) struct UnitEvents<'a>(pub(in crate::kernel) &'a [u8]);
 
-impl Iterator for Units<'_> {
+impl Iterator for UnitEvents<'_> {
     type Item = (u64, u64);
 
     #[inline]
@@ -344,7 +351,7 @@ impl Iterator for Units<'_> {
         if *kind != UNIT {
             return None;
         }
-        let unit = (number(&mut rest)?, number(&mut rest)?);
+        let unit = (read_varint(&mut rest)?, read_varint(&mut rest)?);
         self.0 = rest;
         Some(unit)
     }
@@ -353,42 +360,42 @@ impl Iterator for Units<'_> {
 /// Returns `(origin, seq)` if `events` is a single event with a unit value and no removal.
 #[inline]
 pub(in crate::kernel) fn only_unit(events: &[u8]) -> Option<(u64, u64)> {
-    let mut units = Units(events);
+    let mut units = UnitEvents(events);
     units.next().filter(|_| units.0.is_empty())
 }
 
 /// Returns `true` if any of `events` has a live value.
 #[inline]
-pub(in crate::kernel) fn are_live(events: &[u8]) -> bool {
+pub(in crate::kernel) fn any_live(events: &[u8]) -> bool {
     match events.first() {
         None => false,
         // Usually the first event is live.
-        Some(kind) => kind & LIVE != 0 || Heads(events).any(|event| event.is_live()),
+        Some(kind) => kind & LIVE != 0 || EventHeaders(events).any(|event| event.is_live()),
     }
 }
 
 /// Reads a varint from the front of `rest`. Unlike a [`Reader`], it skips validation, because we
 /// wrote the bytes ourselves and this is a hot path.
 #[inline]
-pub(in crate::kernel) fn number(rest: &mut &[u8]) -> Option<u64> {
-    let (first, mut behind) = rest.split_first()?;
+pub(in crate::kernel) fn read_varint(rest: &mut &[u8]) -> Option<u64> {
+    let (first, mut tail) = rest.split_first()?;
     let mut n = u64::from(first & 0x7f);
     let (mut byte, mut shift) = (*first, 7);
     while byte & 0x80 != 0 {
-        (byte, behind) = behind.split_first().map(|(byte, behind)| (*byte, behind))?;
+        (byte, tail) = tail.split_first().map(|(byte, tail)| (*byte, tail))?;
         n |= u64::from(byte & 0x7f) << shift;
         shift += 7;
     }
-    *rest = behind;
+    *rest = tail;
     Some(n)
 }
 
 /// Reads a length-prefixed byte string from the front of `rest`.
 #[inline]
 pub(in crate::kernel) fn bytes<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let len = number(rest)? as usize;
-    let (bytes, behind) = rest.split_at_checked(len)?;
-    *rest = behind;
+    let len = read_varint(rest)? as usize;
+    let (bytes, tail) = rest.split_at_checked(len)?;
+    *rest = tail;
     Some(bytes)
 }
 
@@ -397,7 +404,7 @@ fn signed(rest: &mut &[u8]) -> Option<i128> {
     // Fast path: most totals take one byte, and nearly all fit in 63 bits.
     let is_last = |byte: &u8| byte & 0x80 == 0;
     if rest.first().is_some_and(is_last) || rest.iter().take(9).any(is_last) {
-        let n = number(rest)?;
+        let n = read_varint(rest)?;
         return Some(i128::from((n >> 1) as i64 ^ -((n & 1) as i64)));
     }
     let mut r = Reader::new(rest);
@@ -410,7 +417,7 @@ fn signed(rest: &mut &[u8]) -> Option<i128> {
 /// origin that it refers to.
 pub(in crate::kernel) fn pack(removal: &Tombstone, tables: &Tables, depth: usize) -> Vec<u8> {
     let mut w = Writer::new();
-    let number = |origin| tables.number(origin).unwrap_or_default();
+    let number = |origin| tables.origin_index(origin).unwrap_or_default();
     w.count(removal.seen.entries());
     removal.seen.for_each_entry(|origin, entry| {
         w.varint(number(origin));

@@ -10,18 +10,18 @@
 
 pub(super) mod block;
 pub(super) mod btree;
+pub(super) mod builder;
 pub(super) mod children;
 pub(super) mod differences;
 pub(super) mod edit;
 pub(super) mod event;
-pub(super) mod growing;
 pub(super) mod hint;
 pub(super) mod names;
 pub(super) mod node;
 pub(super) mod packed;
-pub(super) mod place;
 pub(super) mod rewrite;
-pub(super) mod sum;
+pub(super) mod subtree;
+pub(super) mod summary;
 pub(super) mod sweep;
 pub(super) mod tables;
 pub(super) mod walk;

@@ -4,26 +4,26 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 /// Maximum number of bytes to reserve in advance for future entries.
-pub(in crate::kernel) const USUAL: usize = 4096;
+pub(in crate::kernel) const MAX_RESERVED_BYTES: usize = 4096;
 /// Maximum number of entries by which a vector grows at once. Smaller vectors double instead,
 /// because most hold only one or a few entries.
-const STEP: usize = 16;
+const MAX_GROWTH: usize = 16;
 
 /// Returns the number of entries by which to grow a vector of length `len`.
-pub(in crate::kernel) fn step(len: usize) -> usize {
-    len.clamp(1, STEP)
+pub(in crate::kernel) fn growth_step(len: usize) -> usize {
+    len.clamp(1, MAX_GROWTH)
 }
 
-/// Returns the bytes to reserve for `names` names as long as `name`: at most `USUAL`, but always
+/// Returns the bytes to reserve for `names` names as long as `name`: at most `MAX_RESERVED_BYTES`, but always
 /// enough for one.
-fn room(name: &[u8], names: usize) -> usize {
-    name.len().max((name.len() * names).min(USUAL))
+fn bytes_to_reserve(name: &[u8], names: usize) -> usize {
+    name.len().max((name.len() * names).min(MAX_RESERVED_BYTES))
 }
 
 /// Returns the length of the common prefix of `a` and `b`. Most names are so short that calling
 /// `memcmp` would be slower.
 #[inline]
-fn common(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     let len = a.len().min(b.len());
     let (a, b) = (&a[..len], &b[..len]);
     let (Some(end), Some(other_end)) = (a.last_chunk::<8>(), b.last_chunk::<8>()) else {
@@ -43,7 +43,7 @@ fn common(a: &[u8], b: &[u8]) -> usize {
 /// Compares two names lexicographically.
 #[inline]
 pub(in crate::kernel) fn compare(a: &[u8], b: &[u8]) -> Ordering {
-    let same = common(a, b);
+    let same = common_prefix_len(a, b);
     a.get(same).cmp(&b.get(same))
 }
 
@@ -145,7 +145,7 @@ impl Names {
         // Check the shared prefix only on a miss, so that a hit does not have to load the first
         // name from elsewhere in memory.
         let first = &self.bytes[..shared];
-        if common(first, name) < shared {
+        if common_prefix_len(first, name) < shared {
             return Err(if name < first { 0 } else { self.len() });
         }
         Err(at)
@@ -153,11 +153,11 @@ impl Names {
 
     /// Updates `shared` and `heads` before `name` is inserted at `at`. Only an insertion at either
     /// end can shorten the shared prefix.
-    fn note_shared(&mut self, at: usize, name: &[u8]) {
+    fn update_shared_prefix(&mut self, at: usize, name: &[u8]) {
         if self.len == 0 {
             self.shared = name.len() as u32;
         } else if at == 0 || at == self.len() {
-            let same = common(self.get(0), name) as u32;
+            let same = common_prefix_len(self.get(0), name) as u32;
             if same < self.shared {
                 self.shared = same;
                 let heads = (0..self.len()).map(|at| head(&self.get(at)[same as usize..]));
@@ -165,16 +165,16 @@ impl Names {
             }
         }
         if self.heads.len() == self.heads.capacity() {
-            self.heads.reserve_exact(step(self.len()));
+            self.heads.reserve_exact(growth_step(self.len()));
         }
         self.heads.insert(at, head(&name[self.shared as usize..]));
     }
 
-    /// Appends `name`, reserving space for `many` names if the buffer is full. Call
+    /// Appends `name`, reserving space for `count` names if the buffer is full. Call
     /// [`index`](Self::index) after the last one.
-    pub(in crate::kernel) fn append(&mut self, name: &[u8], many: usize) {
+    pub(in crate::kernel) fn append(&mut self, name: &[u8], count: usize) {
         if self.bytes.capacity() < self.bytes.len() + name.len() {
-            self.bytes.reserve_exact(room(name, many));
+            self.bytes.reserve_exact(bytes_to_reserve(name, count));
         }
         if self.len == 0 {
             self.stride = name.len() as u32;
@@ -192,7 +192,7 @@ impl Names {
     pub(in crate::kernel) fn index(&mut self) {
         self.heads.clear();
         if !self.is_empty() {
-            self.shared = common(self.get(0), self.get(self.len() - 1)) as u32;
+            self.shared = common_prefix_len(self.get(0), self.get(self.len() - 1)) as u32;
             let shared = self.shared as usize;
             let heads = (0..self.len()).map(|at| head(&self.get(at)[shared..]));
             self.heads = heads.collect();
@@ -203,7 +203,7 @@ impl Names {
 
     /// Inserts `name` at index `at`.
     pub(in crate::kernel) fn insert(&mut self, at: usize, name: &[u8]) {
-        self.note_shared(at, name);
+        self.update_shared_prefix(at, name);
         if self.len == 0 {
             self.stride = name.len() as u32;
         } else if self.ends.is_empty() && self.stride as usize != name.len() {
@@ -212,7 +212,8 @@ impl Names {
         let from = if at == 0 { 0 } else { self.bounds(at - 1).1 };
         let old = self.bytes.len();
         if self.bytes.capacity() < old + name.len() {
-            self.bytes.reserve_exact(room(name, step(self.len())));
+            self.bytes
+                .reserve_exact(bytes_to_reserve(name, growth_step(self.len())));
         }
         if from == old {
             self.bytes.extend_from_slice(name);
@@ -279,13 +280,13 @@ mod tests {
     fn a_search_finds_what_there_is_and_where_anything_else_would_be() {
         // Covers equal and mixed lengths, shared prefixes from empty to long, zero bytes, and names
         // that are prefixes of other names.
-        let beginnings: [&[u8]; 5] = [b"", b"c", b"counter/", b"counter/of-a-long-name/", &[0; 9]];
+        let prefixes: [&[u8]; 5] = [b"", b"c", b"counter/", b"counter/of-a-long-name/", &[0; 9]];
         let mut all: Vec<Vec<u8>> = Vec::new();
-        for beginning in beginnings {
+        for prefix in prefixes {
             for end in [0u64, 1, 7, 255, 256, 1 << 32, u64::MAX, 0x6162_6364] {
                 for len in [0, 1, 3, 7, 8] {
-                    all.push([beginning, &end.to_be_bytes()[8 - len..]].concat());
-                    all.push([beginning, &end.to_le_bytes()[8 - len..], b"behind"].concat());
+                    all.push([prefix, &end.to_be_bytes()[8 - len..]].concat());
+                    all.push([prefix, &end.to_le_bytes()[8 - len..], b"behind"].concat());
                 }
             }
         }
@@ -298,7 +299,8 @@ mod tests {
                 let same = few.iter().filter(|name| name.len() == few[0].len());
                 for few in [few.clone(), same.copied().collect()] {
                     let mut names = Names::default();
-                    few.iter().for_each(|name| names.append(name, FEW));
+                    few.iter()
+                        .for_each(|name| names.append(name, RESERVED_NAMES));
                     names.index();
                     for name in &all {
                         assert_eq!(
@@ -315,5 +317,5 @@ mod tests {
         assert_eq!(Names::default().search(b"any"), Err(0));
     }
 
-    const FEW: usize = 24;
+    const RESERVED_NAMES: usize = 24;
 }

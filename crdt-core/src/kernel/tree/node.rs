@@ -5,18 +5,18 @@ use core::fmt;
 use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::{Name, Path};
-use crate::kernel::follow::Follow;
+use crate::kernel::observer::Follow;
 use crate::kernel::tombstone::Tombstone;
 use crate::kernel::tree::block::Cell;
-use crate::kernel::tree::children::{Below, ChildrenRef};
-use crate::kernel::tree::edit::{Change, Edit, Room};
-use crate::kernel::tree::event::{Events, are_live, only_unit, pack};
+use crate::kernel::tree::children::{ChildStorage, ChildrenRef};
+use crate::kernel::tree::edit::{Change, Edit, Scratch};
+use crate::kernel::tree::event::{Events, any_live, only_unit, pack};
 use crate::kernel::tree::packed::Packed;
-use crate::kernel::tree::place::Place;
 use crate::kernel::tree::rewrite::Rewrite;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::subtree::Subtree;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
-use crate::kernel::tree::walk::{PathTo, everything};
+use crate::kernel::tree::walk::{LazyPath, visit_all};
 use crate::kernel::value::{EntryRef, Run};
 use crate::{Context, Dot, ReplicaId};
 
@@ -24,14 +24,14 @@ use crate::{Context, Dot, ReplicaId};
 #[derive(Clone, Debug, Default)]
 pub struct Node {
     pub(in crate::kernel) tables: Tables,
-    pub(in crate::kernel) place: Place,
+    pub(in crate::kernel) subtree: Subtree,
 }
 
 impl Node {
     /// Borrows the node for reading.
     #[inline]
     pub fn as_ref(&self) -> NodeRef<'_> {
-        NodeRef::of_place(&self.tables, &self.place)
+        NodeRef::from_subtree(&self.tables, &self.subtree)
     }
 
     /// Returns the node's live children.
@@ -42,7 +42,7 @@ impl Node {
 
     /// Returns `true` if neither this node nor any descendant has a live entry.
     pub fn is_empty(&self) -> bool {
-        !self.place.is_live()
+        !self.subtree.is_live()
     }
 
     /// Returns the descendant at the relative `path`, if it contains anything live.
@@ -58,10 +58,10 @@ impl Node {
     /// Packs the tombstone `removal`, whose path has `depth` names, and interns its origins.
     pub(in crate::kernel) fn pack(&mut self, removal: &Tombstone, depth: usize) -> Vec<u8> {
         removal.seen.for_each_entry(|origin, _| {
-            self.tables.learn(origin);
+            self.tables.intern_origin(origin);
         });
         for key in removal.cuts.keys() {
-            self.tables.learn(key.replica);
+            self.tables.intern_origin(key.replica);
         }
         pack(removal, &self.tables, depth)
     }
@@ -72,15 +72,15 @@ impl Node {
         &mut self,
         path: &[Name],
         clears: bool,
-        (context, follow, room): (&Context, &mut dyn Follow, &mut Room),
+        (context, observer, scratch): (&Context, &mut dyn Follow, &mut Scratch),
         change: &mut Change<'_>,
     ) -> u128 {
-        let rewrite = Rewrite::new(&self.tables, path, (context, follow, room));
+        let rewrite = Rewrite::new(&self.tables, path, (context, observer, scratch));
         let mut edit = Edit::new(rewrite, change, clears);
-        self.place.change(path, &mut edit);
-        let (word, sum) = (edit.word.take(), edit.rewrite.sum);
-        if let Some(word) = word {
-            self.tables.learn_word(word);
+        self.subtree.change(path, &mut edit);
+        let (name_to_intern, sum) = (edit.name_to_intern.take(), edit.rewrite.sum);
+        if let Some(name_to_intern) = name_to_intern {
+            self.tables.intern_name(name_to_intern);
         }
         sum
     }
@@ -100,56 +100,56 @@ pub struct NodeRef<'a> {
     pub(in crate::kernel) tables: &'a Tables,
     /// The packed events at this node.
     pub(in crate::kernel) events: &'a [u8],
-    pub(in crate::kernel) below: Below<'a>,
+    pub(in crate::kernel) below: ChildStorage<'a>,
 }
 
 impl<'a> NodeRef<'a> {
     #[inline]
-    pub(in crate::kernel) fn of_place(tables: &'a Tables, place: &'a Place) -> Self {
+    pub(in crate::kernel) fn from_subtree(tables: &'a Tables, subtree: &'a Subtree) -> Self {
         Self {
             tables,
-            events: &place.events,
-            below: Below::Apart(place),
+            events: &subtree.events,
+            below: ChildStorage::OutOfLine(subtree),
         }
     }
 
     #[inline]
-    pub(in crate::kernel) fn of(tables: &'a Tables, cell: Cell<'a>) -> Self {
+    pub(in crate::kernel) fn from_cell(tables: &'a Tables, cell: Cell<'a>) -> Self {
         match cell {
-            Cell::Apart(place) => Self::of_place(tables, place),
-            Cell::Packed(place) => Self::of_packed(tables, place),
+            Cell::OutOfLine(subtree) => Self::from_subtree(tables, subtree),
+            Cell::Packed(subtree) => Self::from_packed(tables, subtree),
         }
     }
 
-    /// Like `of`, but also returns whether the subtree contains anything live.
+    /// Like `from_cell`, but also returns whether the subtree contains anything live.
     #[inline]
-    pub(in crate::kernel) fn with_life(tables: &'a Tables, cell: Cell<'a>) -> (bool, Self) {
+    pub(in crate::kernel) fn with_liveness(tables: &'a Tables, cell: Cell<'a>) -> (bool, Self) {
         match cell {
-            Cell::Apart(place) => (place.is_live(), Self::of_place(tables, place)),
-            Cell::Packed(place) => {
+            Cell::OutOfLine(subtree) => (subtree.is_live(), Self::from_subtree(tables, subtree)),
+            Cell::Packed(subtree) => {
                 let Packed {
                     is_live,
                     events,
                     below,
-                } = Packed::new(place);
-                let below = Below::Packed(below);
-                let place = Self {
+                } = Packed::new(subtree);
+                let below = ChildStorage::Packed(below);
+                let subtree = Self {
                     tables,
                     events,
                     below,
                 };
-                (is_live, place)
+                (is_live, subtree)
             }
         }
     }
 
     #[inline]
-    pub(in crate::kernel) fn of_packed(tables: &'a Tables, place: &'a [u8]) -> Self {
-        let place = Packed::new(place);
+    pub(in crate::kernel) fn from_packed(tables: &'a Tables, subtree: &'a [u8]) -> Self {
+        let subtree = Packed::new(subtree);
         Self {
             tables,
-            events: place.events,
-            below: Below::Packed(place.below),
+            events: subtree.events,
+            below: ChildStorage::Packed(subtree.below),
         }
     }
 
@@ -171,7 +171,7 @@ impl<'a> NodeRef<'a> {
 
     /// Returns `true` if this node itself has live entries.
     pub fn has_entries(self) -> bool {
-        are_live(self.events)
+        any_live(self.events)
     }
 
     /// Returns the live entry for `dot` at this node.
@@ -188,7 +188,7 @@ impl<'a> NodeRef<'a> {
     #[inline]
     pub(in crate::kernel) fn only_unit(self) -> Option<(u64, u64)> {
         match self.below {
-            Below::Packed([]) => only_unit(self.events),
+            ChildStorage::Packed([]) => only_unit(self.events),
             _ => None,
         }
     }
@@ -209,16 +209,16 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns `true` if this node has any children, even ones that hold only tombstones.
-    pub(in crate::kernel) fn has_below(self) -> bool {
+    pub(in crate::kernel) fn has_any_children(self) -> bool {
         match self.below {
-            Below::Packed(below) => !below.is_empty(),
-            Below::Apart(place) => !place.below.is_nothing(),
+            ChildStorage::Packed(below) => !below.is_empty(),
+            ChildStorage::OutOfLine(subtree) => !subtree.below.is_empty(),
         }
     }
 
     /// Returns `true` if the subtree is packed, and so takes at most a few hundred bytes.
     pub fn is_small(self) -> bool {
-        matches!(self.below, Below::Packed(_))
+        matches!(self.below, ChildStorage::Packed(_))
     }
 
     /// Returns the node's live children.
@@ -241,48 +241,53 @@ impl<'a> NodeRef<'a> {
     }
 
     /// Returns the descendant at the relative `path`, even if it holds only tombstones.
-    pub(in crate::kernel) fn any(self, path: &[Name]) -> Option<Self> {
-        let any = |node: Self, name: &Name| node.children().any(name);
+    pub(in crate::kernel) fn get_any(self, path: &[Name]) -> Option<Self> {
+        let any = |node: Self, name: &Name| node.children().get_any(name);
         path.iter().try_fold(self, any)
     }
 
     /// Returns an owned copy. This is O(1), except that the bytes of a small subtree are copied.
     pub fn to_node(self) -> Node {
-        let place = match self.below {
-            Below::Apart(place) => place.clone(),
-            Below::Packed(below) => Place::from_packed(self.tables, self.events, below),
+        let subtree = match self.below {
+            ChildStorage::OutOfLine(subtree) => subtree.clone(),
+            ChildStorage::Packed(below) => Subtree::from_packed(self.tables, self.events, below),
         };
         Node {
             tables: self.tables.clone(),
-            place,
+            subtree,
         }
     }
 
     /// Calls `visit` for every live entry in this subtree. `path` must be the path of this node.
     pub fn visit(self, path: &mut Vec<Name>, visit: &mut impl FnMut(&[Name], EntryRef<'_>)) {
-        let mut each = |to: &mut PathTo<'_, '_>, place: Self| {
-            if place.has_entries() {
+        let mut each = |to: &mut LazyPath<'_, '_>, subtree: Self| {
+            if subtree.has_entries() {
                 let path = to.names();
-                place.entries().for_each(|entry| visit(path, entry));
+                subtree.entries().for_each(|entry| visit(path, entry));
             }
             ControlFlow::Continue(())
         };
-        let _ = self.walk(path, Bound::Unbounded, &|sum: &Sum| sum.live > 0, &mut each);
+        let _ = self.walk(
+            path,
+            Bound::Unbounded,
+            &|summary: &Summary| summary.live > 0,
+            &mut each,
+        );
     }
 
-    /// Counts the live entries in this subtree, stopping at `most`. Takes O(`most`).
-    pub fn count_up_to(self, most: usize) -> usize {
+    /// Counts the live entries in this subtree, stopping at `max`. Takes O(`max`).
+    pub fn count_up_to(self, max: usize) -> usize {
         let mut count = 0;
-        let mut each = |_: &mut PathTo<'_, '_>, place: Self| {
-            count += place.entries().take(most - count).count();
-            if count < most {
+        let mut each = |_: &mut LazyPath<'_, '_>, subtree: Self| {
+            count += subtree.entries().take(max - count).count();
+            if count < max {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             }
         };
-        if most > 0 {
-            let _ = self.walk(&mut Vec::new(), Bound::Unbounded, &everything, &mut each);
+        if max > 0 {
+            let _ = self.walk(&mut Vec::new(), Bound::Unbounded, &visit_all, &mut each);
         }
         count
     }
@@ -299,8 +304,8 @@ impl<'a> NodeRef<'a> {
         visit: &mut impl FnMut(&[Name], EntryRef<'_>),
     ) -> Option<Path> {
         let (mut left, mut last) = (many.max(1), None);
-        let mut each = |to: &mut PathTo<'_, '_>, place: Self| {
-            for entry in place.entries() {
+        let mut each = |to: &mut LazyPath<'_, '_>, subtree: Self| {
+            for entry in subtree.entries() {
                 visit(to.names(), entry);
                 left = left.saturating_sub(1);
             }
@@ -311,7 +316,7 @@ impl<'a> NodeRef<'a> {
             ControlFlow::Break(())
         };
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let _ = self.walk(&mut Vec::new(), from, &everything, &mut each);
+        let _ = self.walk(&mut Vec::new(), from, &visit_all, &mut each);
         last
     }
 }

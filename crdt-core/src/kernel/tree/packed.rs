@@ -1,9 +1,9 @@
 //! Packed subtrees: the events at a path and all of its descendants, in one byte string.
 //!
 //! ```text
-//! place   = header event* child*
+//! subtree = header event* child*
 //! header  = 2 * byte length of the events, + 1 if anything in the subtree is live
-//! child   = name, length of the place, place        sorted by name
+//! child   = name, length of the subtree, subtree    sorted by name
 //! name    = 2 * length, bytes; or 2 * index into the name table + 1
 //! ```
 
@@ -13,9 +13,11 @@ use core::ops::Range;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::edit::Edit;
-use crate::kernel::tree::event::{Head, Heads, are_live, bytes, number, write_unit_event};
+use crate::kernel::tree::event::{
+    EventHeader, EventHeaders, any_live, bytes, read_varint, write_unit_event,
+};
 use crate::kernel::tree::names::compare;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 
 /// Maximum size of a packed subtree, in bytes. A larger one is stored out of line, so that a small
@@ -32,9 +34,9 @@ pub(in crate::kernel) struct Packed<'a> {
 
 impl<'a> Packed<'a> {
     #[inline]
-    pub(in crate::kernel) fn new(place: &'a [u8]) -> Self {
-        let mut rest = place;
-        let head = number(&mut rest).unwrap_or_default();
+    pub(in crate::kernel) fn new(subtree: &'a [u8]) -> Self {
+        let mut rest = subtree;
+        let head = read_varint(&mut rest).unwrap_or_default();
         let (events, below) = rest.split_at((head >> 1) as usize);
         Self {
             is_live: head & 1 == 1,
@@ -65,9 +67,9 @@ impl<'a> Iterator for PackedChildren<'a> {
 
     #[inline]
     fn next(&mut self) -> Option<Self::Item> {
-        let head = number(&mut self.rest)?;
+        let head = read_varint(&mut self.rest)?;
         let name = if head & 1 == 1 {
-            self.tables.word(head >> 1)
+            self.tables.name(head >> 1)
         } else {
             let (name, rest) = self.rest.split_at_checked((head >> 1) as usize)?;
             self.rest = rest;
@@ -78,19 +80,19 @@ impl<'a> Iterator for PackedChildren<'a> {
 }
 
 /// Calls `visit` with the header of every event in the packed subtree, without decoding names.
-pub(in crate::kernel) fn each_head(place: &[u8], visit: &mut impl FnMut(Head)) {
-    let place = Packed::new(place);
-    Heads(place.events).for_each(&mut *visit);
-    let mut rest = place.below;
+pub(in crate::kernel) fn for_each_header(subtree: &[u8], visit: &mut impl FnMut(EventHeader)) {
+    let subtree = Packed::new(subtree);
+    EventHeaders(subtree.events).for_each(&mut *visit);
+    let mut rest = subtree.below;
     while let Some(child) = next_child(&mut rest) {
-        each_head(child, visit);
+        for_each_header(child, visit);
     }
 }
 
 /// Reads the next child from the front of `rest`, skipping its name.
 #[inline]
 pub(in crate::kernel) fn next_child<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let head = number(rest)?;
+    let head = read_varint(rest)?;
     let name = if head & 1 == 1 { 0 } else { head >> 1 };
     *rest = rest.get(name as usize..)?;
     bytes(rest)
@@ -105,16 +107,16 @@ pub(in crate::kernel) struct Found {
     pub(in crate::kernel) is_only: bool,
 }
 
-/// Locates `path` in the packed subtree `place`. Clears `is_alone` if the path has events above it
+/// Locates `path` in the packed subtree `subtree`. Clears `is_alone` if the path has events above it
 /// or any descendants.
 pub(in crate::kernel) fn find(
     tables: &Tables,
-    place: &[u8],
+    subtree: &[u8],
     path: &[Name],
     is_alone: &mut bool,
 ) -> Option<Found> {
-    let mut end = place.len();
-    let mut packed = Packed::new(place);
+    let mut end = subtree.len();
+    let mut packed = Packed::new(subtree);
     let mut is_only = true;
     for name in path {
         *is_alone &= packed.events.is_empty();
@@ -132,35 +134,35 @@ pub(in crate::kernel) fn find(
         packed = Packed::new(child);
     }
     *is_alone &= packed.below.is_empty();
-    let behind = end - packed.below.len();
+    let children_start = end - packed.below.len();
     Some(Found {
-        events: behind - packed.events.len()..behind,
-        below: behind..end,
+        events: children_start - packed.events.len()..children_start,
+        below: children_start..end,
         is_only,
     })
 }
 
-/// Writes a copy of the packed subtree `place`, with `edit` applied to the events at the relative
+/// Writes a copy of the packed subtree `subtree`, with `edit` applied to the events at the relative
 /// `path`. Writes nothing if the result is empty.
-pub(in crate::kernel) fn repack(place: &[u8], path: &[Name], edit: &Edit<'_>, w: &mut Writer) {
-    let (start, former) = (w.len(), Packed::new(place));
+pub(in crate::kernel) fn repack(subtree: &[u8], path: &[Name], edit: &Edit<'_>, w: &mut Writer) {
+    let (start, previous) = (w.len(), Packed::new(subtree));
     let Some((name, path)) = path.split_first() else {
-        let events = edit.outcome(former.events);
-        let below = if edit.clears { &[] } else { former.below };
+        let events = edit.outcome(previous.events);
+        let below = if edit.clears { &[] } else { previous.below };
         let len: usize = events.iter().map(|part| part.len()).sum();
         if len + below.len() > 0 {
             let is_live =
-                events.iter().any(|part| are_live(part)) || is_any_live(edit.tables(), below);
+                events.iter().any(|part| any_live(part)) || any_child_live(edit.tables(), below);
             w.varint(2 * len as u64 + u64::from(is_live));
             events.iter().for_each(|part| w.raw(part));
             w.raw(below);
         }
         return;
     };
-    w.raw(former.events);
+    w.raw(previous.events);
     let events = w.len();
     let mut edited = false;
-    for (other, child) in PackedChildren::new(edit.tables(), former.below) {
+    for (other, child) in PackedChildren::new(edit.tables(), previous.below) {
         let order = if edited {
             Ordering::Less
         } else {
@@ -185,23 +187,23 @@ pub(in crate::kernel) fn repack(place: &[u8], path: &[Name], edit: &Edit<'_>, w:
 fn put_child(child: &[u8], name: &Name, path: &[Name], edit: &Edit<'_>, w: &mut Writer) {
     let start = w.len();
     write_name(edit.tables(), name, w);
-    let place = w.len();
+    let subtree = w.len();
     repack(child, path, edit, w);
-    if w.len() == place {
+    if w.len() == subtree {
         w.truncate(start);
     } else {
-        w.varint_before(place, (w.len() - place) as u64);
+        w.varint_before(subtree, (w.len() - subtree) as u64);
     }
 }
 
-pub(in crate::kernel) fn write_child(tables: &Tables, name: &[u8], place: &[u8], w: &mut Writer) {
+pub(in crate::kernel) fn write_child(tables: &Tables, name: &[u8], subtree: &[u8], w: &mut Writer) {
     write_name(tables, name, w);
-    w.bytes(place);
+    w.bytes(subtree);
 }
 
 fn write_name(tables: &Tables, name: &[u8], w: &mut Writer) {
-    if let Some(number) = tables.number_of_word(name) {
-        w.varint(2 * number + 1);
+    if let Some(index) = tables.name_index(name) {
+        w.varint(2 * index + 1);
     } else {
         w.varint(2 * name.len() as u64);
         w.raw(name);
@@ -215,12 +217,12 @@ pub(in crate::kernel) fn close(start: usize, events: usize, tables: &Tables, w: 
         return;
     }
     let (here, below) = w.written()[start..].split_at(events - start);
-    let is_live = are_live(here) || is_any_live(tables, below);
+    let is_live = any_live(here) || any_child_live(tables, below);
     let head = 2 * (events - start) as u64 + u64::from(is_live);
     w.varint_before(start, head);
 }
 
-fn is_any_live(tables: &Tables, below: &[u8]) -> bool {
+fn any_child_live(tables: &Tables, below: &[u8]) -> bool {
     let mut children = PackedChildren::new(tables, below);
     children.any(|(_, child)| Packed::new(child).is_live)
 }
@@ -235,16 +237,16 @@ pub(in crate::kernel) fn write_unit(origin: u64, seq: u64, w: &mut Writer) {
     w.set(head, 2 * len as u8 + 1);
 }
 
-/// Adds all events in the packed subtree `place` to `sum`.
-pub(in crate::kernel) fn add_to(sum: &mut Sum, tables: &Tables, place: &[u8]) {
-    let place = Packed::new(place);
-    sum.add_events(place.events);
-    add_below(sum, tables, place.below);
+/// Adds all events in the packed subtree `subtree` to `summary`.
+pub(in crate::kernel) fn summarize(summary: &mut Summary, tables: &Tables, subtree: &[u8]) {
+    let subtree = Packed::new(subtree);
+    summary.add_events(subtree.events);
+    summarize_children(summary, tables, subtree.below);
 }
 
-/// Adds all events in the packed children `below` to `sum`.
-pub(in crate::kernel) fn add_below(sum: &mut Sum, tables: &Tables, below: &[u8]) {
+/// Adds all events in the packed children `below` to `summary`.
+pub(in crate::kernel) fn summarize_children(summary: &mut Summary, tables: &Tables, below: &[u8]) {
     for (_, child) in PackedChildren::new(tables, below) {
-        add_to(sum, tables, child);
+        summarize(summary, tables, child);
     }
 }

@@ -1,16 +1,16 @@
 //! Rewrites the events at one path and tracks the effects on the summaries and the observer.
 //!
-//! Methods that take packed events as `former` return the byte range in it that the newly written
+//! Methods that take packed events as `previous` return the byte range in it that the newly written
 //! events replace.
 
 use core::cmp::Ordering;
 use core::ops::Range;
 
 use crate::encoding::name::Name;
-use crate::kernel::follow::Follow;
-use crate::kernel::tree::edit::Room;
-use crate::kernel::tree::event::{Event, Events, Heads, Removal};
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::observer::Follow;
+use crate::kernel::tree::edit::Scratch;
+use crate::kernel::tree::event::{Event, EventHeaders, Events, Removal};
+use crate::kernel::tree::summary::Summary;
 use crate::kernel::tree::tables::Tables;
 use crate::kernel::value::{Run, ValueRef};
 use crate::{Context, Dot};
@@ -25,13 +25,13 @@ pub(in crate::kernel) struct Rewrite<'r> {
     pub(in crate::kernel) is_alone: bool,
     /// Whether there are also no other branches under the first name of the path.
     pub(in crate::kernel) is_only: bool,
-    follow: &'r mut dyn Follow,
+    observer: &'r mut dyn Follow,
     /// The amount to add to the store's sum.
     pub(in crate::kernel) sum: u128,
-    pub(in crate::kernel) room: &'r mut Room,
+    pub(in crate::kernel) scratch: &'r mut Scratch,
     /// Changes in the number of live dots, tombstones and heir tombstones, respectively.
     dots: i32,
-    dead: i32,
+    tombstones: i32,
     heirs: i32,
     has_runs: bool,
 }
@@ -40,21 +40,21 @@ impl<'r> Rewrite<'r> {
     pub(in crate::kernel) fn new(
         tables: &'r Tables,
         path: &'r [Name],
-        (context, follow, room): (&'r Context, &'r mut dyn Follow, &'r mut Room),
+        (context, observer, scratch): (&'r Context, &'r mut dyn Follow, &'r mut Scratch),
     ) -> Self {
-        room.events.clear();
-        room.news.clear();
+        scratch.events.clear();
+        scratch.new_dots.clear();
         Self {
             tables,
             context,
             path,
             is_alone: true,
             is_only: true,
-            follow,
+            observer,
             sum: 0,
-            room,
+            scratch,
             dots: 0,
-            dead: 0,
+            tombstones: 0,
             heirs: 0,
             has_runs: false,
         }
@@ -62,56 +62,56 @@ impl<'r> Rewrite<'r> {
 
     /// Returns the packed events written so far.
     pub(in crate::kernel) fn written(&self) -> &[u8] {
-        self.room.events.written()
+        self.scratch.events.written()
     }
 
-    /// Replaces the event `former` with `new`. Either may be `None`. A new event with neither a
+    /// Replaces the event `previous` with `new`. Either may be `None`. A new event with neither a
     /// value nor a removal is not written.
     pub(in crate::kernel) fn replace(
         &mut self,
-        former: Option<&Event<'_>>,
+        previous: Option<&Event<'_>>,
         new: Option<&Event<'_>>,
     ) {
-        let new = new.filter(|event| event.matters());
-        let gone = former.and_then(|event| event.entry(self.tables));
-        let comes = new.and_then(|event| event.entry(self.tables));
-        if gone != comes {
-            let more = self.follow.follow(self.path, gone, comes);
+        let new = new.filter(|event| event.is_needed());
+        let old_entry = previous.and_then(|event| event.entry(self.tables));
+        let new_entry = new.and_then(|event| event.entry(self.tables));
+        if old_entry != new_entry {
+            let more = self.observer.follow(self.path, old_entry, new_entry);
             self.sum = self.sum.wrapping_add(more);
         }
-        self.dots += i32::from(comes.is_some()) - i32::from(gone.is_some());
-        for (event, by) in [(former, -1), (new, 1)] {
+        self.dots += i32::from(new_entry.is_some()) - i32::from(old_entry.is_some());
+        for (event, by) in [(previous, -1), (new, 1)] {
             if let Some(removal) = event.and_then(|event| event.removal) {
-                self.dead += by;
+                self.tombstones += by;
                 self.heirs += by * i32::from(removal.is_heirs());
             }
         }
         if let Some(event) = new {
             self.has_runs |= matches!(event.value, Some(ValueRef::Run(_)));
-            event.write(&mut self.room.events);
-            self.room.news.push((event.origin, event.seq));
+            event.write(&mut self.scratch.events);
+            self.scratch.new_dots.push((event.origin, event.seq));
         }
     }
 
-    /// Replaces all events in `former` with `event`, which is marked as having removed them.
+    /// Replaces all events in `previous` with `event`, which is marked as having removed them.
     pub(in crate::kernel) fn replace_all(
         &mut self,
-        former: &[u8],
+        previous: &[u8],
         event: Event<'_>,
     ) -> Range<usize> {
-        let removal = Some(Removal::Own);
+        let removal = Some(Removal::OwnOrigin);
         let event = Event { removal, ..event };
         let mut event = Some(&event);
-        Events(former).for_each(|other| self.replace(Some(&other), event.take()));
-        0..former.len()
+        Events(previous).for_each(|other| self.replace(Some(&other), event.take()));
+        0..previous.len()
     }
 
     /// Inserts `event` in dot order, or merges it with an existing record of the same dot.
-    pub(in crate::kernel) fn put(&mut self, former: &[u8], event: Event<'_>) -> Range<usize> {
+    pub(in crate::kernel) fn put(&mut self, previous: &[u8], event: Event<'_>) -> Range<usize> {
         let dot = event.dot(self.tables);
-        let mut rest = Heads(former);
+        let mut rest = EventHeaders(previous);
         loop {
-            let start = former.len() - rest.0.len();
+            let start = previous.len() - rest.0.len();
             let order = rest.next().map(|other| other.dot(self.tables).cmp(&dot));
             match order.unwrap_or(Ordering::Greater) {
                 Ordering::Less => {}
@@ -120,9 +120,9 @@ impl<'r> Rewrite<'r> {
                     return start..start;
                 }
                 Ordering::Equal => {
-                    let other = Events(&former[start..]).next();
-                    self.replace(other.as_ref(), Some(&event.with(other)));
-                    return start..former.len() - rest.0.len();
+                    let other = Events(&previous[start..]).next();
+                    self.replace(other.as_ref(), Some(&event.merged_with(other)));
+                    return start..previous.len() - rest.0.len();
                 }
             }
         }
@@ -132,23 +132,23 @@ impl<'r> Rewrite<'r> {
     /// removal.
     pub(in crate::kernel) fn change_one(
         &mut self,
-        former: &[u8],
+        previous: &[u8],
         dot: Dot,
         change: impl FnOnce(&mut Event<'_>),
     ) -> Range<usize> {
-        let mut rest = Heads(former);
+        let mut rest = EventHeaders(previous);
         loop {
-            let start = former.len() - rest.0.len();
+            let start = previous.len() - rest.0.len();
             let Some(head) = rest.next() else {
                 return 0..0;
             };
             if head.dot(self.tables) == dot
-                && let Some(event) = Events(&former[start..]).next()
+                && let Some(event) = Events(&previous[start..]).next()
             {
                 let mut changed = event;
                 change(&mut changed);
                 self.replace(Some(&event), Some(&changed));
-                return start..former.len() - rest.0.len();
+                return start..previous.len() - rest.0.len();
             }
         }
     }
@@ -157,59 +157,59 @@ impl<'r> Rewrite<'r> {
     /// to the new one.
     pub(in crate::kernel) fn put_run<'a>(
         &mut self,
-        former: &'a [u8],
+        previous: &'a [u8],
         mut event: Event<'a>,
         value: impl FnOnce(Option<Run>) -> Option<Run>,
     ) -> Range<usize> {
-        let mut rest = Heads(former);
+        let mut rest = EventHeaders(previous);
         while !rest.begins_with_run_of(event.origin) && rest.next().is_some() {}
-        let start = former.len() - rest.0.len();
-        let mut own = Events(rest.0);
-        let Some((mine, run)) = own.next().and_then(Event::with_run) else {
+        let start = previous.len() - rest.0.len();
+        let mut events = Events(rest.0);
+        let Some((existing, run)) = events.next().and_then(Event::with_run) else {
             event.value = value(None).map(ValueRef::Run);
             return match event.value {
-                Some(_) => self.put(former, event),
+                Some(_) => self.put(previous, event),
                 None => 0..0,
             };
         };
         event.value = value(Some(run)).map(ValueRef::Run);
-        if mine.seq == event.seq {
-            event.removal = mine.removal;
-        } else if mine.removal.is_some() {
+        if existing.seq == event.seq {
+            event.removal = existing.removal;
+        } else if existing.removal.is_some() {
             let value = None;
-            self.replace(None, Some(&Event { value, ..mine }));
+            self.replace(None, Some(&Event { value, ..existing }));
         }
         // Copy any other events from this origin that sort between the old and the new dot.
-        let mut rest = Heads(own.0);
-        let mut end = former.len() - rest.0.len();
+        let mut rest = EventHeaders(events.0);
+        let mut end = previous.len() - rest.0.len();
         while let Some(other) = rest.next() {
             if other.origin != event.origin || other.seq > event.seq {
                 break;
             }
-            let next = former.len() - rest.0.len();
-            self.room.events.raw(&former[end..next]);
+            let next = previous.len() - rest.0.len();
+            self.scratch.events.raw(&previous[end..next]);
             end = next;
         }
-        self.replace(Some(&mine), Some(&event));
+        self.replace(Some(&existing), Some(&event));
         start..end
     }
 
     /// Accounts for dropping all descendants, which `below` summarizes. The observer must have been
     /// notified already.
-    pub(in crate::kernel) fn clear_below(&mut self, below: &Sum) {
+    pub(in crate::kernel) fn clear_below(&mut self, below: &Summary) {
         self.dots -= below.dots as i32;
-        self.dead -= below.dead as i32;
+        self.tombstones -= below.tombstones as i32;
         self.heirs -= below.heirs as i32;
     }
 
     /// Applies the changes to the summary of an enclosing B+tree node, except for its `live` count.
-    pub(in crate::kernel) fn add_to(&self, sum: &mut Sum) {
-        sum.dots = sum.dots.wrapping_add_signed(self.dots);
-        sum.dead = sum.dead.wrapping_add_signed(self.dead);
-        sum.heirs = sum.heirs.wrapping_add_signed(self.heirs);
-        sum.has_runs |= self.has_runs;
-        for (origin, seq) in &self.room.news {
-            sum.raise(*origin, *seq);
+    pub(in crate::kernel) fn add_to(&self, summary: &mut Summary) {
+        summary.dots = summary.dots.wrapping_add_signed(self.dots);
+        summary.tombstones = summary.tombstones.wrapping_add_signed(self.tombstones);
+        summary.heirs = summary.heirs.wrapping_add_signed(self.heirs);
+        summary.has_runs |= self.has_runs;
+        for (origin, seq) in &self.scratch.new_dots {
+            summary.raise(*origin, *seq);
         }
     }
 }

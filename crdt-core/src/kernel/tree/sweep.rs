@@ -1,6 +1,6 @@
 //! In-place garbage collection of the tombstones left by overwrites.
 //!
-//! Most tombstones come from [overwrites](Head::is_overwrite) and are stored as a single bit.
+//! Most tombstones come from [overwrites](EventHeader::is_overwrite) and are stored as a single bit.
 //! Clearing that bit requires neither repacking the subtree nor building its path.
 
 use alloc::sync::Arc;
@@ -9,81 +9,88 @@ use core::ops::Range;
 
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::Block;
-use crate::kernel::tree::btree::{Branch, Tree};
-use crate::kernel::tree::event::{Head, drop_removals};
+use crate::kernel::tree::btree::{BTree, Branch};
+use crate::kernel::tree::event::{EventHeader, drop_removals};
 use crate::kernel::tree::hint::Hint;
-use crate::kernel::tree::packed::{Packed, each_head, next_child};
-use crate::kernel::tree::place::Place;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::packed::{Packed, for_each_header, next_child};
+use crate::kernel::tree::subtree::Subtree;
+use crate::kernel::tree::summary::Summary;
 
 /// One garbage collection pass over the tombstones, in path order.
 pub(in crate::kernel) struct Sweep<'s> {
     /// Decides whether to drop an event's removal.
-    goes: &'s dyn Fn(&Head) -> bool,
+    should_drop: &'s dyn Fn(&EventHeader) -> bool,
     /// Remaining work budget, in subtrees. It is checked before each block.
-    left: usize,
+    budget: usize,
     /// The path at which the budget ran out, with its names in reverse order.
-    pub(in crate::kernel) stopped: Option<Vec<Name>>,
+    pub(in crate::kernel) stopped_at: Option<Vec<Name>>,
     /// The number of dropped removals, and the newest one from each origin.
-    pub(in crate::kernel) gone: Sum,
+    pub(in crate::kernel) dropped: Summary,
 }
 
 impl<'s> Sweep<'s> {
-    pub(in crate::kernel) fn new(goes: &'s dyn Fn(&Head) -> bool, left: usize) -> Self {
+    pub(in crate::kernel) fn new(
+        should_drop: &'s dyn Fn(&EventHeader) -> bool,
+        budget: usize,
+    ) -> Self {
         Self {
-            goes,
-            left,
-            stopped: None,
-            gone: Sum::default(),
+            should_drop,
+            budget,
+            stopped_at: None,
+            dropped: Summary::default(),
         }
     }
 
     /// Returns `true` if the range `places` of `block` may have a removal to drop. Out-of-line
     /// subtrees always count, since they are inspected later.
     fn has_any(&self, block: &Block, places: Range<usize>) -> bool {
-        let goes = |place: &[u8]| {
+        let should_drop = |subtree: &[u8]| {
             let mut any = false;
-            each_head(place, &mut |head| {
-                any |= head.is_overwrite() && (self.goes)(&head);
+            for_each_header(subtree, &mut |head| {
+                any |= head.is_overwrite() && (self.should_drop)(&head);
             });
             any
         };
         let end = places.end;
-        block.find(places, Hint::has_tombstones, goes) < end
+        block.find(places, Hint::has_tombstones, should_drop) < end
     }
 
     fn events(&mut self, events: &mut [u8]) {
-        let Self { goes, gone, .. } = self;
+        let Self {
+            should_drop,
+            dropped,
+            ..
+        } = self;
         drop_removals(events, |head| {
-            let goes = goes(head);
-            if goes {
-                gone.dead += 1;
-                gone.raise(head.origin, head.seq);
+            let should_drop = should_drop(head);
+            if should_drop {
+                dropped.tombstones += 1;
+                dropped.raise(head.origin, head.seq);
             }
-            goes
+            should_drop
         });
     }
 
-    /// Sweeps the packed subtree `place`. Returns `true` if anything was dropped.
-    pub(in crate::kernel) fn place(&mut self, place: &mut [u8]) -> bool {
-        let before = self.gone.dead;
-        let Packed { events, below, .. } = Packed::new(place);
-        let mut end = place.len() - below.len();
+    /// Sweeps the packed subtree `subtree`. Returns `true` if anything was dropped.
+    pub(in crate::kernel) fn sweep_packed(&mut self, subtree: &mut [u8]) -> bool {
+        let before = self.dropped.tombstones;
+        let Packed { events, below, .. } = Packed::new(subtree);
+        let mut end = subtree.len() - below.len();
         let start = end - events.len();
-        self.events(&mut place[start..end]);
+        self.events(&mut subtree[start..end]);
         loop {
-            let mut rest = &place[end..];
+            let mut rest = &subtree[end..];
             let Some(len) = next_child(&mut rest).map(<[u8]>::len) else {
                 break;
             };
-            end = place.len() - rest.len();
-            self.place(&mut place[end - len..end]);
+            end = subtree.len() - rest.len();
+            self.sweep_packed(&mut subtree[end - len..end]);
         }
-        self.gone.dead > before
+        self.dropped.tombstones > before
     }
 }
 
-impl Place {
+impl Subtree {
     pub(in crate::kernel) fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
         if from.is_empty() && !self.events.is_empty() {
             sweep.events(Arc::make_mut(&mut self.events));
@@ -92,40 +99,40 @@ impl Place {
     }
 }
 
-impl Tree {
+impl BTree {
     fn sweep(&mut self, from: &[Name], sweep: &mut Sweep<'_>) {
-        let Some(root) = self.root.as_mut().filter(|_| self.sum.dead > 0) else {
+        let Some(root) = self.root.as_mut().filter(|_| self.summary.tombstones > 0) else {
             return;
         };
-        let before = sweep.gone.dead;
+        let before = sweep.dropped.tombstones;
         let is_shared = Arc::strong_count(root) > 1;
         if let Branch::Block(block) = &**root {
-            if sweep.left == 0 {
-                sweep.stopped = Some(alloc::vec![Name::new(block.name(0))]);
+            if sweep.budget == 0 {
+                sweep.stopped_at = Some(alloc::vec![Name::new(block.name(0))]);
                 return;
             }
             // Descending to the resume position is free, so that every pass makes progress.
             if from.len() <= 1 {
-                sweep.left = sweep.left.saturating_sub(block.len());
+                sweep.budget = sweep.budget.saturating_sub(block.len());
             }
             // Avoid copying a shared block that has nothing to drop.
-            if is_shared && !sweep.has_any(block, block.start_of(from)..block.len()) {
+            if is_shared && !sweep.has_any(block, block.start_index(from)..block.len()) {
                 return;
             }
         }
         match Arc::make_mut(root) {
             Branch::Block(block) => block.sweep(from, sweep),
             Branch::Inner(inner) => {
-                let first = from.first().map_or(0, |name| inner.tree_of(name));
+                let first = from.first().map_or(0, |name| inner.child_index(name));
                 let mut from = from;
                 for tree in &mut inner.trees[first..] {
                     tree.sweep(core::mem::take(&mut from), sweep);
-                    if sweep.stopped.is_some() {
+                    if sweep.stopped_at.is_some() {
                         break;
                     }
                 }
             }
         }
-        self.sum.dead -= sweep.gone.dead - before;
+        self.summary.tombstones -= sweep.dropped.tombstones - before;
     }
 }

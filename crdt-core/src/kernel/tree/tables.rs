@@ -7,7 +7,7 @@ use crate::encoding::name::Name;
 use crate::{Dot, ReplicaId};
 
 /// Maximum number of interned names.
-const MAX_WORDS: usize = 64;
+const MAX_INTERNED_NAMES: usize = 64;
 
 /// The interned origins and names of one tree. Cloning is O(1).
 ///
@@ -19,20 +19,20 @@ pub(in crate::kernel) struct Tables(Option<Arc<Lists>>);
 struct Lists {
     origins: Vec<ReplicaId>,
     /// Indices into `origins`, sorted by replica id.
-    ordered: Vec<u32>,
-    words: Vec<Name>,
+    sorted: Vec<u32>,
+    names: Vec<Name>,
 }
 
 static NONE: Lists = Lists {
     origins: Vec::new(),
-    ordered: Vec::new(),
-    words: Vec::new(),
+    sorted: Vec::new(),
+    names: Vec::new(),
 };
 
 impl Lists {
-    fn place_of(&self, origin: ReplicaId) -> Result<usize, usize> {
-        let id = |number: &u32| self.origins[*number as usize];
-        self.ordered.binary_search_by_key(&origin, id)
+    fn search(&self, origin: ReplicaId) -> Result<usize, usize> {
+        let id = |index: &u32| self.origins[*index as usize];
+        self.sorted.binary_search_by_key(&origin, id)
     }
 }
 
@@ -49,8 +49,8 @@ impl Tables {
     }
 
     #[inline]
-    pub(in crate::kernel) fn origin(&self, number: u64) -> ReplicaId {
-        self.lists().origins[number as usize]
+    pub(in crate::kernel) fn origin(&self, index: u64) -> ReplicaId {
+        self.lists().origins[index as usize]
     }
 
     /// Iterates over all origins in index order.
@@ -63,40 +63,44 @@ impl Tables {
         Dot::new(self.origin(origin), seq)
     }
 
-    pub(in crate::kernel) fn number(&self, origin: ReplicaId) -> Option<u64> {
+    pub(in crate::kernel) fn origin_index(&self, origin: ReplicaId) -> Option<u64> {
         let lists = self.lists();
-        let at = lists.place_of(origin).ok()?;
-        Some(lists.ordered[at].into())
+        let at = lists.search(origin).ok()?;
+        Some(lists.sorted[at].into())
     }
 
     /// Returns the index of `origin`, interning it if necessary.
-    pub(in crate::kernel) fn learn(&mut self, origin: ReplicaId) -> u64 {
-        if let Some(number) = self.number(origin) {
-            return number;
+    pub(in crate::kernel) fn intern_origin(&mut self, origin: ReplicaId) -> u64 {
+        if let Some(index) = self.origin_index(origin) {
+            return index;
         }
         let lists = self.lists_mut();
-        let number = lists.origins.len();
-        if let Err(at) = lists.place_of(origin) {
-            lists.ordered.insert(at, number as u32);
+        let index = lists.origins.len();
+        if let Err(at) = lists.search(origin) {
+            lists.sorted.insert(at, index as u32);
             lists.origins.push(origin);
         }
-        number as u64
+        index as u64
     }
 
     #[inline]
-    pub(in crate::kernel) fn word(&self, number: u64) -> &[u8] {
-        &self.lists().words[number as usize]
+    pub(in crate::kernel) fn name(&self, index: u64) -> &[u8] {
+        &self.lists().names[index as usize]
     }
 
-    pub(in crate::kernel) fn number_of_word(&self, name: &[u8]) -> Option<u64> {
-        let at = self.lists().words.iter().position(|word| **word == *name)?;
+    pub(in crate::kernel) fn name_index(&self, name: &[u8]) -> Option<u64> {
+        let at = self
+            .lists()
+            .names
+            .iter()
+            .position(|interned| **interned == *name)?;
         Some(at as u64)
     }
 
     /// Interns `name`, unless it is already interned or the table is full.
-    pub(in crate::kernel) fn learn_word(&mut self, name: Name) {
-        if self.lists().words.len() < MAX_WORDS && self.number_of_word(&name).is_none() {
-            self.lists_mut().words.push(name);
+    pub(in crate::kernel) fn intern_name(&mut self, name: Name) {
+        if self.lists().names.len() < MAX_INTERNED_NAMES && self.name_index(&name).is_none() {
+            self.lists_mut().names.push(name);
         }
     }
 }

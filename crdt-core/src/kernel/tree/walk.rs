@@ -5,45 +5,45 @@ use core::ops::{Bound, ControlFlow};
 
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::Block;
-use crate::kernel::tree::btree::{Branch, Tree};
-use crate::kernel::tree::children::Below;
+use crate::kernel::tree::btree::{BTree, Branch};
+use crate::kernel::tree::children::ChildStorage;
 use crate::kernel::tree::node::NodeRef;
 use crate::kernel::tree::packed::PackedChildren;
-use crate::kernel::tree::sum::Sum;
+use crate::kernel::tree::summary::Summary;
 
 /// A filter that lets a walk skip parts of the tree.
-pub(in crate::kernel) trait Wants {
-    /// Returns whether to descend into the B+tree branch that `sum` summarizes.
-    fn tree(&self, sum: &Sum) -> bool;
+pub(in crate::kernel) trait WalkFilter {
+    /// Returns whether to descend into the B+tree branch that `summary` summarizes.
+    fn should_descend(&self, summary: &Summary) -> bool;
 
     /// Returns the index of the next subtree to visit in the block, at or after `from`. Returns the
     /// block's length if there is none.
-    fn place(&self, _block: &Block, from: usize) -> usize {
+    fn next_subtree(&self, _block: &Block, from: usize) -> usize {
         from
     }
 }
 
-impl<W: Fn(&Sum) -> bool> Wants for W {
-    fn tree(&self, sum: &Sum) -> bool {
-        self(sum)
+impl<W: Fn(&Summary) -> bool> WalkFilter for W {
+    fn should_descend(&self, summary: &Summary) -> bool {
+        self(summary)
     }
 }
 
 /// A filter that skips nothing.
-pub(in crate::kernel) fn everything(_: &Sum) -> bool {
+pub(in crate::kernel) fn visit_all(_: &Summary) -> bool {
     true
 }
 
 /// The path of the node being visited. Most visitors never need it, so names are copied lazily.
 #[derive(Debug)]
-pub struct PathTo<'a, 'w> {
+pub struct LazyPath<'a, 'w> {
     path: &'w mut Vec<Name>,
     /// Length of the path at which the walk started.
     start: usize,
     below: Vec<&'a [u8]>,
 }
 
-impl PathTo<'_, '_> {
+impl LazyPath<'_, '_> {
     /// Returns the full path of the current node.
     pub fn names(&mut self) -> &[Name] {
         let here = self.path.len() - self.start;
@@ -60,17 +60,17 @@ impl PathTo<'_, '_> {
 
 /// A callback that is invoked for each node and decides whether the walk continues.
 pub(in crate::kernel) type Visit<'a, 'v> =
-    dyn FnMut(&mut PathTo<'a, '_>, NodeRef<'a>) -> ControlFlow<()> + 'v;
+    dyn FnMut(&mut LazyPath<'a, '_>, NodeRef<'a>) -> ControlFlow<()> + 'v;
 
 /// The state of a walk in progress.
 struct Walk<'a, 'w> {
-    to: PathTo<'a, 'w>,
-    wants: &'w dyn Wants,
+    to: LazyPath<'a, 'w>,
+    filter: &'w dyn WalkFilter,
     visit: &'w mut Visit<'a, 'w>,
 }
 
 impl<'a> NodeRef<'a> {
-    /// Calls `visit` for the nodes in this subtree, skipping the parts that `wants` rejects.
+    /// Calls `visit` for the nodes in this subtree, skipping the parts that `filter` rejects.
     ///
     /// `path` must be the path of this node. The walk starts at the lower bound `from`, which is
     /// relative to this node.
@@ -78,16 +78,16 @@ impl<'a> NodeRef<'a> {
         self,
         path: &'w mut Vec<Name>,
         from: Bound<&[Name]>,
-        wants: &'w dyn Wants,
+        filter: &'w dyn WalkFilter,
         visit: &'w mut Visit<'a, 'w>,
     ) -> ControlFlow<()> {
         let start = path.len();
-        let to = PathTo {
+        let to = LazyPath {
             path,
             start,
             below: Vec::new(),
         };
-        let mut walk = Walk { to, wants, visit };
+        let mut walk = Walk { to, filter, visit };
         let done = walk.at(self, from);
         path.truncate(start);
         done
@@ -95,19 +95,21 @@ impl<'a> NodeRef<'a> {
 }
 
 impl<'a> Walk<'a, '_> {
-    fn at(&mut self, place: NodeRef<'a>, from: Bound<&[Name]>) -> ControlFlow<()> {
+    fn at(&mut self, node: NodeRef<'a>, from: Bound<&[Name]>) -> ControlFlow<()> {
         if matches!(from, Bound::Unbounded | Bound::Included([])) {
-            (self.visit)(&mut self.to, place)?;
+            (self.visit)(&mut self.to, node)?;
         }
-        match place.below {
-            Below::Apart(apart) if self.wants.tree(&apart.below.sum) => {
-                self.tree(place, &apart.below, from)
+        match node.below {
+            ChildStorage::OutOfLine(subtree)
+                if self.filter.should_descend(&subtree.below.summary) =>
+            {
+                self.tree(node, &subtree.below, from)
             }
-            Below::Apart(_) => ControlFlow::Continue(()),
-            Below::Packed(below) => {
-                for (name, child) in PackedChildren::new(place.tables, below) {
-                    if let Some(from) = behind(from, name) {
-                        self.child(name, NodeRef::of_packed(place.tables, child), from)?;
+            ChildStorage::OutOfLine(_) => ControlFlow::Continue(()),
+            ChildStorage::Packed(below) => {
+                for (name, child) in PackedChildren::new(node.tables, below) {
+                    if let Some(from) = bound_within_child(from, name) {
+                        self.child(name, NodeRef::from_packed(node.tables, child), from)?;
                     }
                 }
                 ControlFlow::Continue(())
@@ -131,35 +133,35 @@ impl<'a> Walk<'a, '_> {
 
     fn tree(
         &mut self,
-        place: NodeRef<'a>,
-        tree: &'a Tree,
+        node: NodeRef<'a>,
+        tree: &'a BTree,
         from: Bound<&[Name]>,
     ) -> ControlFlow<()> {
         let Some(root) = tree.root.as_deref() else {
             return ControlFlow::Continue(());
         };
-        let first = first_of(from);
+        let first = first_name(from);
         match root {
             Branch::Inner(inner) => {
-                let first = first.map_or(0, |name| inner.tree_of(name));
+                let first = first.map_or(0, |name| inner.child_index(name));
                 let trees = inner.trees[first..].iter();
                 // Only the first branch can contain names before the bound.
                 let bounds = core::iter::once(from).chain(core::iter::repeat(Bound::Unbounded));
                 for (tree, from) in trees.zip(bounds) {
-                    if self.wants.tree(&tree.sum) {
-                        self.tree(place, tree, from)?;
+                    if self.filter.should_descend(&tree.summary) {
+                        self.tree(node, tree, from)?;
                     }
                 }
             }
             Branch::Block(block) => {
                 let first = first.map_or(0, |name| block.search(name).unwrap_or_else(|at| at));
-                let mut at = self.wants.place(block, first);
+                let mut at = self.filter.next_subtree(block, first);
                 while at < block.len() {
                     let name = block.name(at);
-                    if let Some(from) = behind(from, name) {
-                        self.child(name, NodeRef::of(place.tables, block.cell(at)), from)?;
+                    if let Some(from) = bound_within_child(from, name) {
+                        self.child(name, NodeRef::from_cell(node.tables, block.cell(at)), from)?;
                     }
-                    at = self.wants.place(block, at + 1);
+                    at = self.filter.next_subtree(block, at + 1);
                 }
             }
         }
@@ -167,7 +169,7 @@ impl<'a> Walk<'a, '_> {
     }
 }
 
-fn first_of(from: Bound<&[Name]>) -> Option<&Name> {
+fn first_name(from: Bound<&[Name]>) -> Option<&Name> {
     match from {
         Bound::Unbounded => None,
         Bound::Included(path) | Bound::Excluded(path) => path.first(),
@@ -176,8 +178,8 @@ fn first_of(from: Bound<&[Name]>) -> Option<&Name> {
 
 /// Translates the bound `from` into a bound relative to the child `name`. Returns `None` if the
 /// whole child lies before it.
-fn behind<'f>(from: Bound<&'f [Name]>, name: &[u8]) -> Option<Bound<&'f [Name]>> {
-    let Some(first) = first_of(from) else {
+fn bound_within_child<'f>(from: Bound<&'f [Name]>, name: &[u8]) -> Option<Bound<&'f [Name]>> {
+    let Some(first) = first_name(from) else {
         return Some(Bound::Unbounded);
     };
     match name.cmp(first) {

@@ -15,7 +15,7 @@ use crate::encoding::name::Name;
 use crate::{Dot, ReplicaId};
 
 /// Largest magnitude that is encoded in a single byte.
-const SMALL: u64 = 0x77;
+const MAX_ONE_BYTE: u64 = 0x77;
 
 /// Maximum encoded size of a level, in bytes: two numbers and a tagged replica id.
 const MAX_LEVEL: usize = 2 * 9 + 17;
@@ -34,23 +34,16 @@ pub(super) fn between(left: &[u8], right: Option<&[u8]>, event: Dot) -> Name {
     let both = left.iter().zip(right.unwrap_or_default());
     let shared = both.take_while(|(a, b)| a == b).count();
     // Skip the levels that both neighbors share. A sibling of those cannot sort between them.
-    let behind = levels(left)
-        .filter(|place| place.end > shared)
-        .filter_map(|place| Some(place.level.next(event)?.below(place.above, place.writer)));
+    let after = levels(left)
+        .filter(|slot| slot.end > shared)
+        .filter_map(|slot| Some(slot.level.next(event)?.below(slot.above, slot.writer)));
     let before = levels(right.unwrap_or_default())
-        .filter(|place| place.end > shared)
-        .filter_map(|place| {
-            Some(
-                place
-                    .level
-                    .previous(event)?
-                    .below(place.above, place.writer),
-            )
-        });
-    let name = behind.chain(before).find(fits).unwrap_or_else(|| {
+        .filter(|slot| slot.end > shared)
+        .filter_map(|slot| Some(slot.level.previous(event)?.below(slot.above, slot.writer)));
+    let name = after.chain(before).find(fits).unwrap_or_else(|| {
         // Fall back to a new level below `left`. This always fits, unless the neighbors are names
         // that no list generated, in which case the order does not matter.
-        let writer = levels(left).last().map(|place| place.level.event.replica);
+        let writer = levels(left).last().map(|slot| slot.level.event.replica);
         Level { index: 0, event }.below(left, writer)
     });
     Name::from(name)
@@ -63,7 +56,7 @@ pub(super) fn in_run(source: ReplicaId, number: u64) -> Name {
 }
 
 /// A level and its location within an encoded position.
-struct Place<'a> {
+struct Slot<'a> {
     /// The encoded levels above this one. `writer` is the replica that created the last of them.
     above: &'a [u8],
     writer: Option<ReplicaId>,
@@ -72,14 +65,14 @@ struct Place<'a> {
 }
 
 /// Iterates over the levels of a position from the top, stopping at the first invalid one.
-fn levels(name: &[u8]) -> impl Iterator<Item = Place<'_>> {
+fn levels(name: &[u8]) -> impl Iterator<Item = Slot<'_>> {
     let (mut rest, mut writer) = (name, None);
     core::iter::from_fn(move || {
         let above = &name[..name.len() - rest.len()];
         let level = Level::read(&mut rest, writer)?;
         let writer = writer.replace(level.event.replica);
         let end = name.len() - rest.len();
-        Some(Place {
+        Some(Slot {
             above,
             writer,
             level,
@@ -152,7 +145,7 @@ fn put(out: &mut Vec<u8>, number: i64) {
     let start = out.len();
     // Negative numbers are encoded as the complement of their mirror image: -1 mirrors 0.
     let size = (number ^ (number >> 63)) as u64;
-    if size <= SMALL {
+    if size <= MAX_ONE_BYTE {
         out.push(0x80 + size as u8);
     } else {
         let bytes = size.to_be_bytes();
@@ -170,7 +163,7 @@ fn take(bytes: &mut &[u8]) -> Option<i64> {
     let first = *bytes.split_off_first()?;
     let turned = if first < 0x80 { 0xff } else { 0 };
     let small = u64::from((first ^ turned) - 0x80);
-    let size = if small <= SMALL {
+    let size = if small <= MAX_ONE_BYTE {
         small
     } else {
         let digits = bytes.split_off(..usize::from((first ^ turned) - 0xf7))?;
@@ -242,7 +235,7 @@ mod tests {
     fn positions_do_not_grow_where_lists_are_used_as_usual() {
         const MANY: usize = 10_000;
         /// Maximum length of a name that is stored without allocating.
-        const SHORT: usize = 22;
+        const MAX_INLINE_LEN: usize = 22;
         let (mut a, mut b) = (Writer::new(1), Writer::new(2));
         let (mut back, mut front) = (a.between(&[], None), b.between(&[], None));
         for n in 0..MANY {
@@ -251,7 +244,7 @@ mod tests {
             back = writer.between(&back, None);
             front = writer.between(&[], Some(&front));
             assert!(
-                back.len() <= SHORT + 2 && front.len() <= SHORT + 2,
+                back.len() <= MAX_INLINE_LEN + 2 && front.len() <= MAX_INLINE_LEN + 2,
                 "{back:?} {front:?}"
             );
         }
@@ -261,7 +254,7 @@ mod tests {
             rising = b.between(&rising, Some(&right));
             falling = a.between(&left, Some(&falling));
             assert!(
-                rising.len() <= 2 * SHORT && falling.len() <= 2 * SHORT,
+                rising.len() <= 2 * MAX_INLINE_LEN && falling.len() <= 2 * MAX_INLINE_LEN,
                 "{rising:?} {falling:?}"
             );
         }
@@ -294,8 +287,8 @@ mod tests {
             &[0x7f; 40],
         ];
         for left in garbage {
-            let behind = between(left, None, event);
-            assert!(left < &behind[..]);
+            let after = between(left, None, event);
+            assert!(left < &after[..]);
             for right in garbage.into_iter().filter(|right| left < *right) {
                 // Some pairs have no position between them, so only check the lower bound.
                 assert!(left < &between(left, Some(right), event)[..]);

@@ -21,7 +21,7 @@ impl<'a, K: Element, V: Crdt> OrMapView<'a, K, V> {
         &self,
         other: &OrMapView<'a, K, V>,
     ) -> impl Iterator<Item = (K, Option<V::View<'a>>, Option<V::View<'a>>)> + use<'a, K, V> {
-        let view = |place: NodeRef<'a>| V::view(Some(place));
+        let view = |node: NodeRef<'a>| V::view(Some(node));
         let differences = children(self.node).differences(children(other.node));
         differences.filter_map(move |(name, here, there)| {
             Some((K::decode(name)?, here.map(view), there.map(view)))
@@ -47,7 +47,7 @@ impl<'a, K: Element, V: Payload> LwwMapView<'a, K, V> {
             Option<LwwRegisterView<'a, V>>,
         ),
     > + use<'a, K, V> {
-        let view = |place: NodeRef<'a>| LwwRegister::view(Some(place));
+        let view = |node: NodeRef<'a>| LwwRegister::view(Some(node));
         let differences = children(self.node).differences(children(other.node));
         differences.filter_map(move |(name, here, there)| {
             if !lww_values_differ(here, there) {

@@ -7,52 +7,52 @@ use core::iter::repeat_n;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::Cell;
-use crate::kernel::tree::btree::Tree;
+use crate::kernel::tree::btree::BTree;
 use crate::kernel::tree::edit::Edit;
-use crate::kernel::tree::event::are_live;
+use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::packed::{MAX_PACKED, Packed, PackedChildren, close, write_child};
 use crate::kernel::tree::tables::Tables;
 
 /// Maximum number of children for a subtree to be packed again.
-const FEW: usize = 4;
+const MAX_REPACKED_CHILDREN: usize = 4;
 
 /// An out-of-line subtree: the events at its root, and a B+tree of its children.
 ///
 /// Cloning is O(1), which matters because a value can be megabytes in size.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kernel) struct Place {
+pub(in crate::kernel) struct Subtree {
     pub(in crate::kernel) events: Arc<[u8]>,
-    pub(in crate::kernel) below: Tree,
+    pub(in crate::kernel) below: BTree,
 }
 
-impl Place {
-    pub(in crate::kernel) fn unpacked(tables: &Tables, place: &[u8]) -> Self {
-        let place = Packed::new(place);
-        Self::from_packed(tables, place.events, place.below)
+impl Subtree {
+    pub(in crate::kernel) fn unpacked(tables: &Tables, subtree: &[u8]) -> Self {
+        let subtree = Packed::new(subtree);
+        Self::from_packed(tables, subtree.events, subtree.below)
     }
 
     /// Builds a subtree from its `events` and its packed children `below`.
     pub(in crate::kernel) fn from_packed(tables: &Tables, events: &[u8], below: &[u8]) -> Self {
         Self {
             events: events.into(),
-            below: Tree::unpacked(tables, PackedChildren::new(tables, below)),
+            below: BTree::unpacked(tables, PackedChildren::new(tables, below)),
         }
     }
 
     /// Returns the packed form of this subtree, if it has become small enough.
     pub(in crate::kernel) fn to_packed(&self, tables: &Tables) -> Option<Vec<u8>> {
-        let few = self.below.only_block(FEW)?;
+        let only_block = self.below.only_block(MAX_REPACKED_CHILDREN)?;
         if self.events.len() > MAX_PACKED / 2 {
             return None;
         }
         let mut w = Writer::new();
         w.raw(&self.events);
-        for at in 0..few.map_or(0, |block| block.len()) {
-            let block = few?;
-            let Cell::Packed(place) = block.cell(at) else {
+        for at in 0..only_block.map_or(0, |block| block.len()) {
+            let block = only_block?;
+            let Cell::Packed(subtree) = block.cell(at) else {
                 return None;
             };
-            write_child(tables, block.name(at), place, &mut w);
+            write_child(tables, block.name(at), subtree, &mut w);
         }
         close(0, self.events.len(), tables, &mut w);
         (w.len() <= MAX_PACKED / 2).then(|| w.finish())
@@ -60,7 +60,7 @@ impl Place {
 
     /// Returns `true` if anything in this subtree is live.
     pub(in crate::kernel) fn is_live(&self) -> bool {
-        self.below.sum.live > 0 || are_live(&self.events)
+        self.below.summary.live > 0 || any_live(&self.events)
     }
 
     /// Applies `edit` to the events at `path`, which is relative to this subtree.
@@ -70,28 +70,28 @@ impl Place {
             *is_alone &= self.events.is_empty();
             return self.below.change_root(name, path, edit);
         }
-        *is_alone &= self.below.is_nothing();
-        let replaced = edit.make(&self.events, || self.below.sum.clone());
+        *is_alone &= self.below.is_empty();
+        let replaced = edit.run(&self.events, || self.below.summary.clone());
         if edit.clears {
-            self.below = Tree::default();
+            self.below = BTree::default();
         }
-        let keeps_form = replaced.len() == edit.events().len();
+        let same_layout = replaced.len() == edit.events().len();
         match Arc::get_mut(&mut self.events) {
-            Some(events) if keeps_form => events[replaced].copy_from_slice(edit.events()),
-            _ => self.events = joined(edit.outcome(&self.events)),
+            Some(events) if same_layout => events[replaced].copy_from_slice(edit.events()),
+            _ => self.events = concat(edit.outcome(&self.events)),
         }
     }
 }
 
 /// Concatenates `parts`, copying each byte only once.
-fn joined(parts: [&[u8]; 3]) -> Arc<[u8]> {
+fn concat(parts: [&[u8]; 3]) -> Arc<[u8]> {
     let len = parts.iter().map(|part| part.len()).sum();
     let mut all: Arc<[u8]> = repeat_n(0, len).collect();
     let mut rest = Arc::make_mut(&mut all);
     for part in parts {
-        let (here, behind) = rest.split_at_mut(part.len());
+        let (here, tail) = rest.split_at_mut(part.len());
         here.copy_from_slice(part);
-        rest = behind;
+        rest = tail;
     }
     all
 }

@@ -9,45 +9,45 @@ use core::ops::{Bound, ControlFlow, RangeBounds, RangeInclusive};
 use crate::encoding::name::{Name, Path};
 use crate::kernel::store::DotStore;
 use crate::kernel::tree::block::Block;
-use crate::kernel::tree::event::{Head, Heads};
+use crate::kernel::tree::event::{EventHeader, EventHeaders};
 use crate::kernel::tree::hint::Window;
 use crate::kernel::tree::node::NodeRef;
-use crate::kernel::tree::packed::each_head;
-use crate::kernel::tree::sum::Sum;
-use crate::kernel::tree::walk::{PathTo, Wants, everything};
+use crate::kernel::tree::packed::for_each_header;
+use crate::kernel::tree::summary::Summary;
+use crate::kernel::tree::walk::{LazyPath, WalkFilter, visit_all};
 use crate::kernel::value::EntryRef;
 use crate::{Context, Dot, ReplicaId, holds};
 
 /// Number of skipped subtrees that cost as much as visiting one node.
-const PASSED: usize = 16;
+const SKIPS_PER_VISIT: usize = 16;
 
 /// A walk filter that selects the events a peer is missing, within a work budget.
-struct Lacking {
+struct MissingEvents {
     /// Sorted by origin index.
-    news: Vec<News>,
+    missing: Vec<MissingRange>,
     /// Remaining budget, in skipped subtrees. At zero, the filter selects the next subtree
     /// regardless of its contents.
     left: Cell<usize>,
 }
 
 /// The events from one origin that a peer is missing.
-struct News {
+struct MissingRange {
     origin: u32,
     /// The lowest missing sequence number.
     first: u64,
     /// The range of sequence numbers that the caller asked for.
-    asked: RangeInclusive<u64>,
+    requested: RangeInclusive<u64>,
     window: Window,
 }
 
-impl Lacking {
-    fn of(store: &DotStore, peer: &Context, within: &impl RangeBounds<Dot>, left: usize) -> Self {
+impl MissingEvents {
+    fn new(store: &DotStore, peer: &Context, within: &impl RangeBounds<Dot>, left: usize) -> Self {
         let (context, tables) = (&store.context, &store.root.tables);
         let mut firsts: Vec<(u64, ReplicaId, u64)> = Vec::new();
         for (origin, first, _) in context.without(peer) {
             // Each origin's ranges are ascending, so only its first one is needed.
             if firsts.last().is_none_or(|(_, last, _)| *last != origin)
-                && let Some(number) = tables.number(origin)
+                && let Some(number) = tables.origin_index(origin)
             {
                 firsts.push((number, origin, first));
             }
@@ -64,7 +64,7 @@ impl Lacking {
         }
         firsts.sort_unstable();
         // Converts a bound on dots into a bound on the sequence numbers of `origin`.
-        let place = |bound: Bound<&Dot>, unbounded: u64, origin: ReplicaId| match bound {
+        let seq_bound = |bound: Bound<&Dot>, unbounded: u64, origin: ReplicaId| match bound {
             Bound::Unbounded => unbounded,
             Bound::Included(dot) | Bound::Excluded(dot) => match origin.cmp(&dot.replica) {
                 Ordering::Less => u64::MAX,
@@ -72,62 +72,69 @@ impl Lacking {
                 Ordering::Greater => 0,
             },
         };
-        let news = firsts.into_iter().map(|(number, origin, first)| {
-            let begin = place(within.start_bound(), 0, origin).max(first);
-            let end = place(within.end_bound(), u64::MAX, origin);
+        let missing = firsts.into_iter().map(|(number, origin, first)| {
+            let begin = seq_bound(within.start_bound(), 0, origin).max(first);
+            let end = seq_bound(within.end_bound(), u64::MAX, origin);
             let last = context.max(origin).min(end);
-            News {
+            MissingRange {
                 origin: number as u32,
                 first,
-                asked: begin..=end,
+                requested: begin..=end,
                 window: Window::new(begin, last),
             }
         });
         Self {
-            news: news.filter(|news| !news.asked.is_empty()).collect(),
+            missing: missing
+                .filter(|missing| !missing.requested.is_empty())
+                .collect(),
             left: Cell::new(left),
         }
     }
 
     #[inline]
-    fn news_of(&self, origin: u64) -> Option<&News> {
-        let at = match &self.news[..] {
+    fn missing_from(&self, origin: u64) -> Option<&MissingRange> {
+        let at = match &self.missing[..] {
             [only] => (u64::from(only.origin) == origin).then_some(0),
             all => all
-                .binary_search_by_key(&origin, |news| news.origin.into())
+                .binary_search_by_key(&origin, |missing| missing.origin.into())
                 .ok(),
         };
-        Some(&self.news[at?])
+        Some(&self.missing[at?])
     }
 
-    /// Deducts `places` from the budget and returns the remainder.
-    fn spend(&self, places: usize) -> usize {
-        self.left.set(self.left.get().saturating_sub(places));
+    /// Deducts `subtrees` from the budget and returns the remainder.
+    fn spend(&self, subtrees: usize) -> usize {
+        self.left.set(self.left.get().saturating_sub(subtrees));
         self.left.get()
     }
 }
 
-impl Wants for Lacking {
-    fn tree(&self, sum: &Sum) -> bool {
+impl WalkFilter for MissingEvents {
+    fn should_descend(&self, summary: &Summary) -> bool {
         let is_new = |(origin, newest): &(u32, u64)| {
-            let news = self.news_of((*origin).into());
-            news.is_some_and(|news| *newest >= *news.asked.start())
+            let missing = self.missing_from((*origin).into());
+            missing.is_some_and(|missing| *newest >= *missing.requested.start())
         };
-        sum.newest().iter().any(is_new)
+        summary.newest().iter().any(is_new)
     }
 
-    fn place(&self, block: &Block, from: usize) -> usize {
-        let may_have = |hint| self.news.iter().any(|news| news.window.may_have(hint));
-        let is_asked = |place: &[u8]| {
-            let mut is_asked = false;
-            each_head(place, &mut |event| {
-                let news = self.news_of(event.origin);
-                is_asked |= news.is_some_and(|news| news.asked.contains(&event.seq));
+    fn next_subtree(&self, block: &Block, from: usize) -> usize {
+        let may_contain = |hint| {
+            self.missing
+                .iter()
+                .any(|missing| missing.window.may_contain(hint))
+        };
+        let is_requested = |node: &[u8]| {
+            let mut is_requested = false;
+            for_each_header(node, &mut |event| {
+                let missing = self.missing_from(event.origin);
+                is_requested |=
+                    missing.is_some_and(|missing| missing.requested.contains(&event.seq));
             });
-            is_asked
+            is_requested
         };
         let end = block.len().min(from.saturating_add(self.left.get()));
-        let next = block.find(from..end, may_have, is_asked);
+        let next = block.find(from..end, may_contain, is_requested);
         self.spend(next - from);
         next
     }
@@ -138,7 +145,7 @@ impl DotStore {
     /// the context `peer`. It receives the first missing dot at that path, and is only called if
     /// that dot is in the range `within`.
     ///
-    /// The walk starts at the lower bound `from`. `looks` is the work budget in visited nodes, and
+    /// The walk starts at the lower bound `from`. `budget` is the work budget in visited nodes, and
     /// is updated to the remaining amount. If it runs out, returns the last visited path, so that
     /// the caller can resume after it.
     ///
@@ -149,58 +156,59 @@ impl DotStore {
         peer: &Context,
         within: impl RangeBounds<Dot>,
         from: Bound<&[Name]>,
-        looks: &mut usize,
+        budget: &mut usize,
         visit: &mut dyn FnMut(&[Name], Dot),
     ) -> Option<Path> {
-        let lacking = Lacking::of(self, peer, &within, looks.saturating_mul(PASSED));
+        let filter =
+            MissingEvents::new(self, peer, &within, budget.saturating_mul(SKIPS_PER_VISIT));
         let mut last = None;
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            let is_new = |event: &Head| {
-                let news = lacking.news_of(event.origin);
-                news.is_some_and(|news| event.seq >= news.first)
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            let is_new = |event: &EventHeader| {
+                let missing = filter.missing_from(event.origin);
+                missing.is_some_and(|missing| event.seq >= missing.first)
             };
-            let dots = Heads(place.events).filter(is_new);
-            let dots = dots.map(|event| event.dot(place.tables));
+            let dots = EventHeaders(node.events).filter(is_new);
+            let dots = dots.map(|event| event.dot(node.tables));
             let dots = dots.filter(|dot| !peer.contains(*dot));
             if !holds!("path-travels-with-its-tombstones") {
                 dots.for_each(|dot| visit(to.names(), dot));
             } else if let Some(first) = dots.min().filter(|first| within.contains(first)) {
                 visit(to.names(), first);
             }
-            if lacking.spend(PASSED) > 0 {
+            if filter.spend(SKIPS_PER_VISIT) > 0 {
                 return ControlFlow::Continue(());
             }
             last = Some(to.names().into());
             ControlFlow::Break(())
         };
         let root = self.root.as_ref();
-        let _ = root.walk(&mut Vec::new(), from, &lacking, &mut each);
-        *looks = match last {
+        let _ = root.walk(&mut Vec::new(), from, &filter, &mut each);
+        *budget = match last {
             Some(_) => 0,
-            None => (lacking.left.get() / PASSED).max(1),
+            None => (filter.left.get() / SKIPS_PER_VISIT).max(1),
         };
         last
     }
 
     /// Calls `visit` for each event that is live or has a tombstone, in path order. Takes O(n).
     pub fn each_event(&self, visit: &mut dyn FnMut(&[Name], Dot)) {
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            Heads(place.events).for_each(|event| visit(to.names(), event.dot(place.tables)));
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            EventHeaders(node.events).for_each(|event| visit(to.names(), event.dot(node.tables)));
             ControlFlow::Continue(())
         };
         let root = self.root.as_ref();
-        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &everything, &mut each);
+        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &visit_all, &mut each);
     }
 
     /// Calls `visit` for each live entry, in path order.
-    pub fn each_live(&self, visit: &mut dyn FnMut(&mut PathTo<'_, '_>, EntryRef<'_>)) {
-        let mut each = |to: &mut PathTo<'_, '_>, place: NodeRef<'_>| {
-            place.entries().for_each(|entry| visit(to, entry));
+    pub fn each_live(&self, visit: &mut dyn FnMut(&mut LazyPath<'_, '_>, EntryRef<'_>)) {
+        let mut each = |to: &mut LazyPath<'_, '_>, node: NodeRef<'_>| {
+            node.entries().for_each(|entry| visit(to, entry));
             ControlFlow::Continue(())
         };
         let root = self.root.as_ref();
-        let wants = |sum: &Sum| sum.live > 0;
-        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &wants, &mut each);
+        let filter = |summary: &Summary| summary.live > 0;
+        let _ = root.walk(&mut Vec::new(), Bound::Unbounded, &filter, &mut each);
     }
 
     /// Returns the live dots that satisfy `is`, with their paths. Takes O(n).
@@ -264,10 +272,10 @@ mod tests {
     }
 
     /// Maps each path to the first event there that a peer is missing.
-    type Places = BTreeMap<Path, Dot>;
+    type FirstMissing = BTreeMap<Path, Dot>;
 
-    fn all(store: &DotStore, peer: &Context, within: &(Bound<Dot>, Bound<Dot>)) -> Places {
-        let mut all = Places::new();
+    fn all(store: &DotStore, peer: &Context, within: &(Bound<Dot>, Bound<Dot>)) -> FirstMissing {
+        let mut all = FirstMissing::new();
         store.each_event(&mut |path, dot| {
             if !peer.contains(dot) {
                 let first = all.entry(path.into()).or_insert(dot);
@@ -278,18 +286,18 @@ mod tests {
         all
     }
 
-    /// Runs `each_lacking` to completion with a budget of `looks` per call. Also returns the number
+    /// Runs `each_lacking` to completion with a budget of `budget` per call. Also returns the number
     /// of calls.
     fn found(
         store: &DotStore,
         peer: &Context,
         within: &(Bound<Dot>, Bound<Dot>),
-        looks: usize,
-    ) -> (Places, usize) {
-        let (mut found, mut steps, mut last) = (Places::new(), 0, None::<Path>);
+        budget: usize,
+    ) -> (FirstMissing, usize) {
+        let (mut found, mut steps, mut last) = (FirstMissing::new(), 0, None::<Path>);
         loop {
             let from = last.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let mut left = looks;
+            let mut left = budget;
             last = store.each_lacking(peer, *within, from, &mut left, &mut |path, dot| {
                 assert_eq!(found.insert(path.into(), dot), None);
             });
@@ -334,9 +342,9 @@ mod tests {
         for (n, peer) in peers.iter().enumerate() {
             for range in &ranges {
                 let all = all(&store, peer, range);
-                for looks in [1, 7, usize::MAX] {
-                    let (found, _) = found(&store, peer, range, looks);
-                    assert_eq!(found, all, "{n} {range:?} {looks}");
+                for budget in [1, 7, usize::MAX] {
+                    let (found, _) = found(&store, peer, range, budget);
+                    assert_eq!(found, all, "{n} {range:?} {budget}");
                 }
             }
         }
@@ -348,7 +356,7 @@ mod tests {
         let (mut a, mut b) = (store(50), DotStore::new());
         a.keep_recent_places();
         b.keep_recent_places();
-        let (mut seen, mut views, mut by_places) = (Vec::new(), Vec::new(), 0);
+        let (mut seen, mut views, mut index_hits) = (Vec::new(), Vec::new(), 0);
         // Write more events than the two lists can hold.
         for from in (50..20_000).step_by(300) {
             seen.push(a.context().clone());
@@ -356,8 +364,8 @@ mod tests {
             views.push(a.clone());
             write(&mut a, from..from + 300);
             let mut unit = UnitBuilder::new(&a, b.context());
-            let lacking = all(&a, b.context(), &everything);
-            for path in lacking.keys() {
+            let filter = all(&a, b.context(), &everything);
+            for path in filter.keys() {
                 unit.piece(path);
             }
             let unit = unit.finish();
@@ -370,17 +378,17 @@ mod tests {
                     let Some(recent) = store.recent_places(peer) else {
                         continue;
                     };
-                    by_places += 1;
-                    let mut lacking = all(store, peer, &everything);
+                    index_hits += 1;
+                    let mut filter = all(store, peer, &everything);
                     for (_, path) in recent {
-                        lacking.remove(path);
+                        filter.remove(path);
                     }
-                    assert_eq!(lacking, Places::new(), "{from} {before}");
+                    assert_eq!(filter, FirstMissing::new(), "{from} {before}");
                 }
             }
         }
         // Peers that are too far behind for the index need a tree walk instead.
-        assert!((150..300).contains(&by_places), "{by_places}");
+        assert!((150..300).contains(&index_hits), "{index_hits}");
     }
 
     #[test]
@@ -399,7 +407,7 @@ mod tests {
         let first = (Bound::Unbounded, Bound::Excluded(Dot::new(replica(0), 2)));
         let (found, steps) = found(&store, &Context::new(), &first, 10);
         assert_eq!(found.len(), 1);
-        let at_once = 10 * PASSED;
+        let at_once = 10 * SKIPS_PER_VISIT;
         assert!(
             (20..30).contains(&steps),
             "{steps} steps of {at_once} places"

@@ -7,28 +7,28 @@ use alloc::vec::Vec;
 use crate::encoding::codec::Writer;
 use crate::encoding::name::Name;
 use crate::kernel::tree::block::Cell;
-use crate::kernel::tree::btree::Builder;
+use crate::kernel::tree::btree::BTreeBuilder;
 use crate::kernel::tree::node::Node;
 use crate::kernel::tree::packed::{MAX_PACKED, PackedChildren, close, write_child, write_unit};
-use crate::kernel::tree::place::Place;
+use crate::kernel::tree::subtree::Subtree;
 use crate::kernel::tree::tables::Tables;
 
 /// Maximum size of a packed subtree's header, in bytes.
-const HEAD: usize = 2;
+const MAX_HEADER_LEN: usize = 2;
 
 /// A subtree under construction. Write its events first, then push its children in name order.
 #[derive(Debug, Default)]
-pub(in crate::kernel) struct Growing {
+pub(in crate::kernel) struct SubtreeBuilder {
     /// The events, followed by the children for as long as everything is small enough to pack.
     packed: Writer,
     /// Length of the events in `packed`, set when the first child is pushed.
     events: Option<usize>,
-    below: Option<Builder>,
+    below: Option<BTreeBuilder>,
     /// Scratch buffer for packing a child.
     unit: Writer,
 }
 
-impl Growing {
+impl SubtreeBuilder {
     /// Returns the buffer to write this node's events to.
     pub(in crate::kernel) fn events(&mut self) -> &mut Writer {
         &mut self.packed
@@ -55,24 +55,24 @@ impl Growing {
     pub(in crate::kernel) fn push(&mut self, name: &[u8], cell: Cell<'_>, tables: &mut Tables) {
         let start = self.packed.len();
         let events = *self.events.get_or_insert(start);
-        if let (None, Cell::Packed(place)) = (&self.below, cell) {
-            write_child(tables, name, place, &mut self.packed);
-            if self.packed.len() + HEAD <= MAX_PACKED {
+        if let (None, Cell::Packed(subtree)) = (&self.below, cell) {
+            write_child(tables, name, subtree, &mut self.packed);
+            if self.packed.len() + MAX_HEADER_LEN <= MAX_PACKED {
                 return;
             }
             self.packed.truncate(start);
         }
         let below = self.below.get_or_insert_with(|| {
-            let mut below = Builder::default();
-            for (name, place) in PackedChildren::new(tables, &self.packed.written()[events..]) {
-                below.push(name, Cell::Packed(place), tables);
+            let mut below = BTreeBuilder::default();
+            for (name, subtree) in PackedChildren::new(tables, &self.packed.written()[events..]) {
+                below.push(name, Cell::Packed(subtree), tables);
             }
             self.packed.truncate(events);
             below
         });
         below.push(name, cell, tables);
-        if let Some(word) = below.take_word() {
-            tables.learn_word(word);
+        if let Some(name_to_intern) = below.take_name_to_intern() {
+            tables.intern_name(name_to_intern);
         }
     }
 
@@ -82,69 +82,69 @@ impl Growing {
         if self.below.is_none() {
             let events = self.events.take().unwrap_or(self.packed.len());
             close(0, events, tables, &mut self.packed);
-            let place = self.packed.written();
-            if place.len() > MAX_PACKED {
-                let place = Arc::new(Place::unpacked(tables, place));
-                above.push(name, Cell::Apart(&place), tables);
-            } else if !place.is_empty() {
-                above.push(name, Cell::Packed(place), tables);
+            let subtree = self.packed.written();
+            if subtree.len() > MAX_PACKED {
+                let subtree = Arc::new(Subtree::unpacked(tables, subtree));
+                above.push(name, Cell::OutOfLine(&subtree), tables);
+            } else if !subtree.is_empty() {
+                above.push(name, Cell::Packed(subtree), tables);
             }
             self.packed.clear();
         } else {
-            let place = Arc::new(self.take(tables));
-            above.push(name, Cell::Apart(&place), tables);
+            let subtree = Arc::new(self.take(tables));
+            above.push(name, Cell::OutOfLine(&subtree), tables);
         }
     }
 
     /// Finishes this subtree and returns it in out-of-line form.
-    pub(in crate::kernel) fn take(&mut self, tables: &Tables) -> Place {
+    pub(in crate::kernel) fn take(&mut self, tables: &Tables) -> Subtree {
         let below = self.below.take();
         let (events, packed) = self
             .packed
             .written()
             .split_at(self.events.take().unwrap_or(self.packed.len()));
-        let place = match below {
-            None => Place::from_packed(tables, events, packed),
-            Some(below) => Place {
+        let subtree = match below {
+            None => Subtree::from_packed(tables, events, packed),
+            Some(below) => Subtree {
                 events: events.into(),
                 below: below.finish(tables),
             },
         };
         self.packed.clear();
-        place
+        subtree
     }
 }
 
 /// A whole tree under construction, with a builder for each node from the root to the current path.
 #[derive(Debug)]
-pub(in crate::kernel) struct GrowingTree {
+pub(in crate::kernel) struct TreeBuilder {
     pub(in crate::kernel) tables: Tables,
     path: Vec<Name>,
     /// The builders for the root and for each name in `path`, followed by spare ones for reuse.
-    places: Vec<Growing>,
+    builders: Vec<SubtreeBuilder>,
 }
 
-impl Default for GrowingTree {
+impl Default for TreeBuilder {
     fn default() -> Self {
         Self {
             tables: Tables::default(),
             path: Vec::new(),
-            places: alloc::vec![Growing::default()],
+            builders: alloc::vec![SubtreeBuilder::default()],
         }
     }
 }
 
-impl GrowingTree {
+impl TreeBuilder {
     /// Returns the builder for `path`, which must not sort before any previous path.
-    pub(in crate::kernel) fn at(&mut self, path: &[Name]) -> (&mut Growing, &mut Tables) {
+    pub(in crate::kernel) fn at(&mut self, path: &[Name]) -> (&mut SubtreeBuilder, &mut Tables) {
         let same = self.path.iter().zip(path).take_while(|(a, b)| a == b);
         let same = same.count();
         self.end_below(same);
         self.path.extend_from_slice(&path[same..]);
-        while self.places.len() <= path.len() {
-            self.places.push(Growing::default());
+        while self.builders.len() <= path.len() {
+            self.builders.push(SubtreeBuilder::default());
         }
-        (&mut self.places[path.len()], &mut self.tables)
+        (&mut self.builders[path.len()], &mut self.tables)
     }
 
     /// Finishes all open subtrees that are deeper than `depth`.
@@ -152,7 +152,7 @@ impl GrowingTree {
         while self.path.len() > depth
             && let Some(name) = self.path.pop()
         {
-            let (above, ended) = self.places.split_at_mut(self.path.len() + 1);
+            let (above, ended) = self.builders.split_at_mut(self.path.len() + 1);
             let above = &mut above[self.path.len()];
             ended[0].end(&name, above, &mut self.tables);
         }
@@ -160,8 +160,8 @@ impl GrowingTree {
 
     pub(in crate::kernel) fn finish(mut self) -> Node {
         self.end_below(0);
-        let place = self.places[0].take(&self.tables);
+        let subtree = self.builders[0].take(&self.tables);
         let tables = self.tables;
-        Node { tables, place }
+        Node { tables, subtree }
     }
 }

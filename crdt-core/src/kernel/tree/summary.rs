@@ -3,19 +3,19 @@
 use alloc::sync::Arc;
 
 use crate::kernel::tree::block::Cell;
-use crate::kernel::tree::event::{Heads, Units};
-use crate::kernel::tree::packed::add_to;
+use crate::kernel::tree::event::{EventHeaders, UnitEvents};
+use crate::kernel::tree::packed::summarize;
 use crate::kernel::tree::tables::Tables;
 
 /// A summary of the subtrees in a B+tree node, including all their descendants.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kernel) struct Sum {
+pub(in crate::kernel) struct Summary {
     /// Number of top-level subtrees that contain anything live.
     pub(in crate::kernel) live: u32,
     /// Number of live dots.
     pub(in crate::kernel) dots: u32,
     /// Number of tombstones.
-    pub(in crate::kernel) dead: u32,
+    pub(in crate::kernel) tombstones: u32,
     /// Number of tombstones from events that started an heir's run.
     pub(in crate::kernel) heirs: u32,
     /// Whether there may be a counter run. Stays set after the run is removed.
@@ -37,9 +37,9 @@ enum Newest {
 
 /// A summary is recomputed once it lists more than twice its initial number of origins, plus this
 /// slack. As nodes restart, most of their old incarnations no longer have any events here.
-const FORMER: usize = 16;
+const STALE_ORIGIN_SLACK: usize = 16;
 
-impl Sum {
+impl Summary {
     /// Returns an upper bound on the sequence numbers from each origin, as sorted `(origin index,
     /// seq)` pairs. The bound may stem from an event that has since been removed.
     pub(in crate::kernel) fn newest(&self) -> &[(u32, u64)] {
@@ -53,7 +53,7 @@ impl Sum {
     /// Returns `true` if there are no tombstones and no counter runs. The effect of a removal then
     /// depends only on which dots it has seen.
     pub(in crate::kernel) fn has_only_dots(&self) -> bool {
-        self.dead == 0 && !self.has_runs
+        self.tombstones == 0 && !self.has_runs
     }
 
     /// Marks the summary as freshly recomputed.
@@ -64,30 +64,32 @@ impl Sum {
 
     /// Returns `true` if many of the listed origins may no longer have any events here.
     pub(in crate::kernel) fn is_stale(&self) -> bool {
-        self.newest().len() > 2 * self.origins as usize + FORMER
+        self.newest().len() > 2 * self.origins as usize + STALE_ORIGIN_SLACK
     }
 
     #[inline]
     pub(in crate::kernel) fn raise(&mut self, origin: u64, seq: u64) {
         match &mut self.newest {
             // Fast path: usually there is a single writer.
-            Newest::One((own, newest)) if u64::from(*own) == origin => *newest = seq.max(*newest),
-            _ => self.raise_one(origin, seq),
+            Newest::One((index, newest)) if u64::from(*index) == origin => {
+                *newest = seq.max(*newest)
+            }
+            _ => self.raise_slow(origin, seq),
         }
     }
 
-    fn raise_one(&mut self, origin: u64, seq: u64) {
+    fn raise_slow(&mut self, origin: u64, seq: u64) {
         let origin = origin as u32;
         let known = self.newest();
-        let at = known.binary_search_by_key(&origin, |(own, _)| *own);
+        let at = known.binary_search_by_key(&origin, |(index, _)| *index);
         match (&mut self.newest, at) {
             (Newest::None, _) => self.newest = Newest::One((origin, seq)),
             (Newest::One(one), Ok(_)) => one.1 = one.1.max(seq),
             (Newest::Many(many), Ok(at)) if many[at].1 < seq => Arc::make_mut(many)[at].1 = seq,
             (Newest::Many(_), Ok(_)) => {}
             (_, Err(at)) => {
-                let (before, behind) = self.newest().split_at(at);
-                let all = [before, &[(origin, seq)], behind].concat();
+                let (before, after) = self.newest().split_at(at);
+                let all = [before, &[(origin, seq)], after].concat();
                 self.newest = Newest::Many(all.into());
             }
         }
@@ -97,10 +99,10 @@ impl Sum {
     pub(in crate::kernel) fn add_cell(&mut self, cell: Cell<'_>, tables: &Tables) {
         self.live += u32::from(cell.is_live());
         match cell {
-            Cell::Packed(place) => add_to(self, tables, place),
-            Cell::Apart(place) => {
-                self.add_events(&place.events);
-                self.add(&place.below.sum);
+            Cell::Packed(subtree) => summarize(self, tables, subtree),
+            Cell::OutOfLine(subtree) => {
+                self.add_events(&subtree.events);
+                self.add(&subtree.below.summary);
             }
         }
     }
@@ -114,14 +116,14 @@ impl Sum {
 
     /// Adds the packed events of one path.
     pub(in crate::kernel) fn add_events(&mut self, events: &[u8]) {
-        let mut units = Units(events);
+        let mut units = UnitEvents(events);
         for (origin, seq) in &mut units {
             self.dots += 1;
             self.raise(origin, seq);
         }
-        for event in Heads(units.0) {
+        for event in EventHeaders(units.0) {
             self.dots += u32::from(event.is_live());
-            self.dead += u32::from(event.removes());
+            self.tombstones += u32::from(event.removes());
             self.heirs += u32::from(event.is_heirs());
             self.has_runs |= event.has_run();
             self.raise(event.origin, event.seq);
@@ -132,14 +134,14 @@ impl Sum {
     pub(in crate::kernel) fn subtract(&mut self, other: &Self) {
         self.live -= other.live;
         self.dots -= other.dots;
-        self.dead -= other.dead;
+        self.tombstones -= other.tombstones;
         self.heirs -= other.heirs;
     }
 
     /// Adds everything in `other` except `live`, because `other` may describe a different level.
     pub(in crate::kernel) fn add(&mut self, other: &Self) {
         self.dots += other.dots;
-        self.dead += other.dead;
+        self.tombstones += other.tombstones;
         self.heirs += other.heirs;
         self.has_runs |= other.has_runs;
         for (origin, seq) in other.newest() {

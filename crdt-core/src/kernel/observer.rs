@@ -6,13 +6,13 @@ use crate::kernel::value::EntryRef;
 
 /// An observer that is notified of changes to a store's live entries.
 pub trait Follow {
-    /// Called when the live entry `gone` at `path` is replaced by `new`. Either may be `None`.
+    /// Called when the live entry `old` at `path` is replaced by `new`. Either may be `None`.
     ///
     /// Returns the amount to add to the store's [sum](crate::kernel::DotStore::sum).
     fn follow(
         &mut self,
         path: &[Name],
-        gone: Option<EntryRef<'_>>,
+        old: Option<EntryRef<'_>>,
         new: Option<EntryRef<'_>>,
     ) -> u128;
 }

@@ -11,12 +11,12 @@ use crate::{Context, Dot, ReplicaId};
 
 /// Number of paths at which a list is full. The older of the two lists is dropped when the newer
 /// one fills up. For more paths than this, a tree walk is just as fast.
-const MAX_PLACES: usize = 2048;
+const MAX_PATHS: usize = 2048;
 /// Total length of names, in bytes, at which a list is full.
-const MAX_NAMES: usize = 256 * 1024;
+const MAX_NAME_BYTES: usize = 256 * 1024;
 
 /// Number of paths per list segment. A lookup scans the whole segment that holds a missing event.
-const PART: usize = 32;
+const SEGMENT_LEN: usize = 32;
 
 /// Maximum number of event ranges in one lookup. A peer that is missing more is far behind.
 const MAX_RANGES: usize = 64;
@@ -26,83 +26,85 @@ const MAX_GAPS: usize = 256;
 
 /// Two generations of recent paths. Clones share the existing entries and then grow independently.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RecentPlaces {
+pub(super) struct RecentPaths {
     newer: List,
     older: List,
 }
 
 #[derive(Clone, Debug, Default)]
 struct List {
-    last: Option<Arc<Part>>,
-    places: usize,
-    names: usize,
+    last: Option<Arc<Segment>>,
+    paths: usize,
+    name_bytes: usize,
 }
 
 /// A list segment, holding events that arrived consecutively.
 #[derive(Debug)]
-struct Part {
+struct Segment {
     /// The store's context before these events.
     since: Context,
     /// The path of each event, paired with its dot or a later dot from the same origin.
-    places: SmallVec<[(Dot, Path); 1]>,
-    before: Option<Arc<Part>>,
+    paths: SmallVec<[(Dot, Path); 1]>,
+    previous: Option<Arc<Segment>>,
 }
 
-impl Drop for Part {
+impl Drop for Segment {
     /// Drops the list iteratively, because recursion could overflow the stack.
     fn drop(&mut self) {
-        let mut before = self.before.take();
-        while let Some(mut part) = before.and_then(Arc::into_inner) {
-            before = part.before.take();
+        let mut previous = self.previous.take();
+        while let Some(mut segment) = previous.and_then(Arc::into_inner) {
+            previous = segment.previous.take();
         }
     }
 }
 
-impl RecentPlaces {
+impl RecentPaths {
     /// Records the paths of new events. Each path is paired with the event's dot, or with a later
     /// dot from the same origin that arrives along with it.
     ///
     /// `context` may already include these events. `seen` converts it to the context before them.
-    pub(super) fn note<'p>(
+    pub(super) fn record<'p>(
         &mut self,
         context: &Context,
         seen: impl FnOnce(Context) -> Context,
-        places: impl Iterator<Item = (Dot, &'p Path)>,
+        paths: impl Iterator<Item = (Dot, &'p Path)>,
     ) {
-        if self.newer.places >= MAX_PLACES || self.newer.names >= MAX_NAMES {
+        if self.newer.paths >= MAX_PATHS || self.newer.name_bytes >= MAX_NAME_BYTES {
             self.older = core::mem::take(&mut self.newer);
         }
         let List {
             last,
-            places: count,
-            names,
+            paths: count,
+            name_bytes,
         } = &mut self.newer;
-        let has_room = |part: &mut Part| part.places.len() < PART;
+        let has_room = |segment: &mut Segment| segment.paths.len() < SEGMENT_LEN;
         if !last.as_mut().and_then(Arc::get_mut).is_some_and(has_room) {
             // During a sync, a context can have many thousands of gaps, and every segment would
             // keep its own copy of them.
             if context.iter().any(|(_, seqs)| seqs.gaps() > MAX_GAPS) {
                 return self.clear();
             }
-            *last = Some(Arc::new(Part {
+            *last = Some(Arc::new(Segment {
                 since: seen(context.clone()),
-                places: SmallVec::new(),
-                before: last.take(),
+                paths: SmallVec::new(),
+                previous: last.take(),
             }));
         }
-        let Some(part) = last.as_mut().and_then(Arc::get_mut) else {
+        let Some(segment) = last.as_mut().and_then(Arc::get_mut) else {
             return;
         };
-        for (dot, place) in places {
-            match part.places.last_mut() {
-                Some((last, at)) if at == place && last.replica == dot.replica => {
+        for (dot, path) in paths {
+            match segment.paths.last_mut() {
+                Some((last, at)) if at == path && last.replica == dot.replica => {
                     *last = dot.max(*last)
                 }
-                _ if *count > 2 * MAX_PLACES || *names > 2 * MAX_NAMES => return self.clear(),
+                _ if *count > 2 * MAX_PATHS || *name_bytes > 2 * MAX_NAME_BYTES => {
+                    return self.clear();
+                }
                 _ => {
                     *count += 1;
-                    *names += place.iter().map(|name| name.len()).sum::<usize>();
-                    part.places.push((dot, place.clone()));
+                    *name_bytes += path.iter().map(|name| name.len()).sum::<usize>();
+                    segment.paths.push((dot, path.clone()));
                 }
             }
         }
@@ -118,7 +120,7 @@ impl RecentPlaces {
     ///
     /// The result lists the newest first, and may include duplicates and other paths. Returns
     /// `None` if the index does not cover all of the events.
-    pub(super) fn of(
+    pub(super) fn paths_of(
         &self,
         events: impl Iterator<Item = (ReplicaId, u64, u64)>,
     ) -> Option<Vec<&(Dot, Path)>> {
@@ -126,16 +128,16 @@ impl RecentPlaces {
         if events.len() > MAX_RANGES {
             return None;
         }
-        let (events, mut places) = (&events[..], Vec::new());
-        let is_lacking = |(dot, _): &&(Dot, Path)| {
+        let (events, mut paths) = (&events[..], Vec::new());
+        let is_missing = |(dot, _): &&(Dot, Path)| {
             let mut events = events.iter();
             events.any(|(origin, first, _)| *first <= dot.seq && *origin == dot.replica)
         };
-        for part in self.newer.parts().chain(self.older.parts()) {
-            places.extend(part.places.iter().rev().filter(is_lacking));
-            let is_later = |(origin, first, _): &(_, u64, _)| part.since.max(*origin) < *first;
+        for segment in self.newer.segments().chain(self.older.segments()) {
+            paths.extend(segment.paths.iter().rev().filter(is_missing));
+            let is_later = |(origin, first, _): &(_, u64, _)| segment.since.max(*origin) < *first;
             if events.iter().all(is_later) {
-                return Some(places);
+                return Some(paths);
             }
         }
         None
@@ -143,7 +145,7 @@ impl RecentPlaces {
 }
 
 impl List {
-    fn parts(&self) -> impl Iterator<Item = &Part> {
-        core::iter::successors(self.last.as_deref(), |part| part.before.as_deref())
+    fn segments(&self) -> impl Iterator<Item = &Segment> {
+        core::iter::successors(self.last.as_deref(), |segment| segment.previous.as_deref())
     }
 }
