@@ -10,7 +10,7 @@ use crate::encoding::codec::{DecodeError, Reader, Writer};
 use crate::kernel::{DotStore, EditError, Tombstone, UnitBuilder};
 use crate::limits::Limits;
 use crate::reused_id;
-use crate::saved_format::{LoadError, UsedId, check_header, header};
+use crate::saved_format::{DuplicateReplicaId, LoadError, check_header, header};
 use crate::types::Crdt;
 use crate::{Context, Dot, ReplicaId, Timestamp};
 
@@ -60,7 +60,7 @@ pub struct Updated<R, T> {
     "the delta depends on events that this replica is missing; merge the sender's full state \
      instead"
 )]
-pub struct Behind;
+pub struct MissingEvents;
 
 /// The reason a delta was rejected. The value is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,10 +68,10 @@ pub struct Behind;
 pub enum ApplyError {
     /// The delta depends on events that this replica is missing.
     #[error(transparent)]
-    Behind(#[from] Behind),
+    Behind(#[from] MissingEvents),
     /// Two replicas wrote with the same id.
     #[error(transparent)]
-    UsedId(#[from] UsedId),
+    UsedId(#[from] DuplicateReplicaId),
 }
 
 impl<T: Crdt> Causal<T> {
@@ -152,11 +152,11 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`UsedId`] if it [detects](crate#duplicate-ids) that two replicas wrote with the
+    /// Returns [`DuplicateReplicaId`] if it [detects](crate#duplicate-ids) that two replicas wrote with the
     /// same id, whether this replica's or a third one's. It also fails if `other` has this
     /// replica's id and either of them has written, so even a value that is loaded only to be
     /// merged needs its own id.
-    pub fn merge(&mut self, other: &Self) -> Result<(), UsedId> {
+    pub fn merge(&mut self, other: &Self) -> Result<(), DuplicateReplicaId> {
         self.untyped.merge(&other.untyped)
     }
 
@@ -164,10 +164,10 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// * [`Behind`] if the sender has collected tombstones that this replica is missing, or if
+    /// * [`MissingEvents`] if the sender has collected tombstones that this replica is missing, or if
     ///   [`delta_since`](Self::delta_since) created the delta for a replica with events that this
     ///   one is missing.
-    /// * [`UsedId`] if the delta reveals that two replicas wrote with the same id. See
+    /// * [`DuplicateReplicaId`] if the delta reveals that two replicas wrote with the same id. See
     ///   [`merge`](Self::merge).
     pub fn apply(&mut self, delta: &Delta<T>) -> Result<(), ApplyError> {
         self.untyped.apply(&delta.parts())
@@ -180,9 +180,9 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`Behind`] if `context` is missing removals whose tombstones this replica has
+    /// Returns [`MissingEvents`] if `context` is missing removals whose tombstones this replica has
     /// collected.
-    pub fn delta_since(&self, context: &Context) -> Result<Delta<T>, Behind> {
+    pub fn delta_since(&self, context: &Context) -> Result<Delta<T>, MissingEvents> {
         self.untyped.delta_since(context).map(Delta::from_parts)
     }
 
@@ -207,11 +207,11 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`UsedId`] if `replica` is this replica's id or has already written to the value.
-    pub fn fork(&self, replica: ReplicaId) -> Result<Self, UsedId> {
+    /// Returns [`DuplicateReplicaId`] if `replica` is this replica's id or has already written to the value.
+    pub fn fork(&self, replica: ReplicaId) -> Result<Self, DuplicateReplicaId> {
         let Untyped { store, clock, .. } = &self.untyped;
         if replica == self.replica() || self.untyped.has_seen_replica(replica) {
-            return Err(UsedId(replica));
+            return Err(DuplicateReplicaId(replica));
         }
         Ok(Self::with(store.clone(), replica, *clock))
     }
@@ -235,7 +235,7 @@ impl<T: Crdt> Causal<T> {
     pub fn load(bytes: &[u8], replica: ReplicaId) -> Result<Self, LoadError> {
         let loaded = Self::resume(bytes, replica)?;
         if loaded.untyped.has_seen_replica(replica) {
-            return Err(UsedId(replica).into());
+            return Err(DuplicateReplicaId(replica).into());
         }
         Ok(loaded)
     }
@@ -291,17 +291,17 @@ impl Untyped {
         store
     }
 
-    fn merge(&mut self, other: &Self) -> Result<(), UsedId> {
+    fn merge(&mut self, other: &Self) -> Result<(), DuplicateReplicaId> {
         let one_id = self.replica == other.replica;
         if one_id
             && [self, other]
                 .iter()
                 .any(|of| of.has_seen_replica(self.replica))
         {
-            return Err(UsedId(self.replica));
+            return Err(DuplicateReplicaId(self.replica));
         }
         if let Some(id) = reused_id::find_between(&self.store, &other.store) {
-            return Err(UsedId(id));
+            return Err(DuplicateReplicaId(id));
         }
         if other.store.context().is_subset(self.store.context()) {
             return Ok(());
@@ -323,9 +323,9 @@ impl Untyped {
 
     /// Fails if `newest`, an incoming sequence number for our id, is higher than any we generated.
     /// Such an event must come from another replica with the same id.
-    fn check_local_seq(&self, newest: u64) -> Result<(), UsedId> {
+    fn check_local_seq(&self, newest: u64) -> Result<(), DuplicateReplicaId> {
         if newest > self.store.context().max(self.replica) {
-            return Err(UsedId(self.replica));
+            return Err(DuplicateReplicaId(self.replica));
         }
         Ok(())
     }
@@ -339,19 +339,19 @@ impl Untyped {
         let newest = dots.map(|dot| dot.seq).chain(newest).chain(seen).max();
         self.check_local_seq(newest.unwrap_or(0))?;
         if let Some(id) = reused_id::find_in_unit(&self.store, &parts.unit) {
-            return Err(UsedId(id).into());
+            return Err(DuplicateReplicaId(id).into());
         }
         if !parts.needs.is_subset(self.store.context()) {
-            return Err(Behind.into());
+            return Err(MissingEvents.into());
         }
         self.store.apply(&parts.unit, &mut ());
         self.store.take_over(&parts.brings, &parts.floor);
         Ok(())
     }
 
-    fn delta_since(&self, context: &Context) -> Result<Parts, Behind> {
+    fn delta_since(&self, context: &Context) -> Result<Parts, MissingEvents> {
         if self.store.is_behind_floor(context) {
-            return Err(Behind);
+            return Err(MissingEvents);
         }
         let mut paths = Vec::new();
         self.store

@@ -114,7 +114,7 @@ pub struct HybridClock {
     "timestamp is {ahead:?} ahead of the local clock; check the clocks of this node and of the \
      node that created it"
 )]
-pub struct Ahead {
+pub struct ClockDriftError {
     /// How far the timestamp is ahead of the time source.
     pub ahead: Duration,
 }
@@ -143,9 +143,13 @@ impl HybridClock {
     ///
     /// # Errors
     ///
-    /// Returns [`Ahead`] if `seen` is ahead of the time source by more than the drift limit. The
+    /// Returns [`ClockDriftError`] if `seen` is ahead of the time source by more than the drift limit. The
     /// clock then advances only to the limit.
-    pub fn observe(&mut self, seen: Timestamp, source: &mut impl TimeSource) -> Result<(), Ahead> {
+    pub fn observe(
+        &mut self,
+        seen: Timestamp,
+        source: &mut impl TimeSource,
+    ) -> Result<(), ClockDriftError> {
         let now = source.now_millis();
         let bound = u64::try_from(self.max_drift.as_millis()).unwrap_or(u64::MAX);
         let latest = Timestamp::from_millis(now.saturating_add(bound));
@@ -154,7 +158,7 @@ impl HybridClock {
             return Ok(());
         }
         let ahead = Duration::from_millis(seen.millis().saturating_sub(now));
-        Err(Ahead { ahead })
+        Err(ClockDriftError { ahead })
     }
 }
 

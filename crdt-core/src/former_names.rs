@@ -7,6 +7,14 @@ use crate::encoding::name::{Name, Path};
 use crate::kernel::{AtomicGroup, DotStore, Tombstone, Transaction};
 use crate::{Context, Dot};
 
+// These two are re-exports, because a type alias does not carry the constructor of a unit or tuple
+// struct. A re-export can't be deprecated.
+pub use crate::causal::MissingEvents as Behind;
+pub use crate::saved_format::DuplicateReplicaId as UsedId;
+
+#[deprecated(note = "renamed to `ClockDriftError`")]
+pub type Ahead = crate::ClockDriftError;
+
 #[deprecated(note = "renamed to `Tombstone`")]
 pub type Record = Tombstone;
 

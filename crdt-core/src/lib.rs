@@ -161,7 +161,7 @@
 //! ## Duplicate ids
 //!
 //! If [`Causal::merge`] or [`Causal::apply`] finds evidence that two replicas wrote with the same
-//! id, it returns [`UsedId`] and changes nothing. Any replica can detect this, including a server
+//! id, it returns [`DuplicateReplicaId`] and changes nothing. Any replica can detect this, including a server
 //! that merges the data from both:
 //!
 //! | two replicas resume from the same state, and | this is detected |
@@ -245,13 +245,13 @@ pub mod rules;
 mod saved_format;
 mod types;
 
-pub use causal::{ApplyError, Behind, Causal, MAX_TOMBSTONES, Updated};
+pub use causal::{ApplyError, Causal, MAX_TOMBSTONES, MissingEvents, Updated};
 pub use causality::context::Context;
 pub use causality::id::{Dot, ReplicaId};
 pub use causality::seals::Seals;
 pub use causality::seqs::{MAX_RANGES, MAX_SEQ, Seqs};
 pub use causality::version_vector::VersionVector;
-pub use clock::{Ahead, HybridClock, TimeSource, Timestamp};
+pub use clock::{ClockDriftError, HybridClock, TimeSource, Timestamp};
 pub use collections::cow_map::{CowMap, Group, Iter as CowMapIter, Measure};
 pub use delta::Delta;
 pub use encoding::codec;
@@ -261,12 +261,12 @@ pub use encoding::nesting::MAX_NESTING;
 pub use encoding::payload::{Payload, PayloadError, WrittenFrom, check_payload};
 #[doc(hidden)]
 #[allow(deprecated)]
-pub use former_names::MAX_RECORDS;
+pub use former_names::{Ahead, Behind, MAX_RECORDS, UsedId};
 pub use kernel::EditError;
 pub use limits::Limits;
 #[doc(hidden)]
 pub use printable::printable;
-pub use saved_format::{LoadError, UsedId};
+pub use saved_format::{DuplicateReplicaId, LoadError};
 pub use types::shape::{MAX_SHAPE, MAX_SHAPE_DEPTH, Shape};
 pub use types::{
     CountedRegister, CountedRegisterEdit, CountedRegisterView, Crdt, DwFlag, DwFlagEdit,

@@ -15,7 +15,7 @@ const FORMAT: u8 = 1;
     "replica id {0} has already written to this value elsewhere; use a new id, or each replica \
      will mistake the other's events for its own"
 )]
-pub struct UsedId(pub ReplicaId);
+pub struct DuplicateReplicaId(pub ReplicaId);
 
 /// An encoded value or delta could not be loaded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum LoadError {
     Shape,
     /// The given replica id has already written to this value.
     #[error(transparent)]
-    UsedId(#[from] UsedId),
+    UsedId(#[from] DuplicateReplicaId),
 }
 
 pub(crate) fn header<T: Crdt>() -> Writer {

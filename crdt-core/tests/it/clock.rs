@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crdt_core::{Ahead, HybridClock, Timestamp};
+use crdt_core::{ClockDriftError, HybridClock, Timestamp};
 use proptest::prelude::*;
 
 use crate::support::property;
@@ -38,7 +38,7 @@ fn readings_come_after_what_was_observed_within_the_bound() {
                 prop_assert!(reading > seen);
             } else {
                 let ahead = Duration::from_millis(seen.millis() - now);
-                prop_assert_eq!(observed, Err(Ahead { ahead }));
+                prop_assert_eq!(observed, Err(ClockDriftError { ahead }));
             }
             // No timestamp moves the clock past the drift limit, though the logical counter may
             // advance.

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crdt_core::kernel::{DotStore, Transaction, Value};
 use crdt_core::{
-    Behind, Causal, Context, CountedRegister, Crdt, EditError, Limits, LwwRegister, MAX_TOMBSTONES,
-    MvRegister, Name, OrMap, OrSet, PnCounter, Timestamp,
+    Causal, Context, CountedRegister, Crdt, EditError, Limits, LwwRegister, MAX_TOMBSTONES,
+    MissingEvents, MvRegister, Name, OrMap, OrSet, PnCounter, Timestamp,
 };
 
 use crate::support::{copy, empty, kernel_state, merged, replica, update};
@@ -347,7 +347,7 @@ fn a_delta_for_one_replica_is_refused_by_another_that_lacks_more() {
     b.merge(&a).expect("an id of its own");
     update(&mut a, |n| n.add(5));
     let for_b = a.delta_since(b.context()).expect("nothing was forgotten");
-    assert_eq!(c.apply(&for_b), Err(Behind.into()));
+    assert_eq!(c.apply(&for_b), Err(MissingEvents.into()));
     assert_eq!(c.view().value(), -1);
     assert_eq!(b.apply(&for_b), Ok(()));
     assert_eq!(b.view().value(), 5);
@@ -376,10 +376,10 @@ fn tombstones_beyond_the_most_are_forgotten_and_deltas_then_refused() {
     churn(&mut a, 1..MAX_TOMBSTONES);
     assert!(a.delta_since(stale.context()).is_ok(), "at the bound");
     churn(&mut a, 0..1);
-    assert_eq!(a.delta_since(stale.context()).err(), Some(Behind));
+    assert_eq!(a.delta_since(stale.context()).err(), Some(MissingEvents));
     let done = update(&mut a, |s| s.insert("new"));
     let mut behind = copy(&stale);
-    assert_eq!(behind.apply(&done.delta), Err(Behind.into()));
+    assert_eq!(behind.apply(&done.delta), Err(MissingEvents.into()));
     assert_eq!(kernel_state(&behind), kernel_state(&stale));
     for old in [&stale, &current] {
         let caught_up = merged(old, &a);
@@ -421,7 +421,7 @@ fn forgetting_never_brings_the_total_of_a_removed_counter_back() {
         update(&mut a, |m| m.remove(&key));
     }
     // Tombstones for `a`'s own increments were collected, but not the one for `b`'s increment.
-    assert_eq!(a.delta_since(&Context::new()).err(), Some(Behind));
+    assert_eq!(a.delta_since(&Context::new()).err(), Some(MissingEvents));
     let on_the_way = update(&mut b, |m| m.entry(&0).add(1)).delta;
     let value = |at: &Causal<OrMap<u64, PnCounter>>| at.view().get(&0).map(|c| c.value());
     assert_eq!(value(&merged(&a, &b)), Some(1));
@@ -500,7 +500,7 @@ fn a_delta_says_what_its_sender_had_forgotten() {
     b.apply(&delta).expect("b has the rest");
     let passed_on = update(&mut b, |m| m.entry("a").add(7)).delta;
     // Replica `c` missed the first removal. With only the second, "c" would wrongly stay live.
-    assert_eq!(c.apply(&passed_on), Err(Behind.into()));
+    assert_eq!(c.apply(&passed_on), Err(MissingEvents.into()));
     c.merge(&b).expect("an id of its own");
     assert_eq!(c.view().get("c").map(|n| n.value()), None);
     assert_eq!(c.view().get("a").map(|n| n.value()), Some(7));

@@ -4,8 +4,8 @@
 use crdt_core::codec::{DecodeError, Reader, Writer};
 use crdt_core::kernel::{MAX_ITEMS, MAX_LINK_PATHS, MAX_TOTAL, Unit};
 use crdt_core::{
-    Causal, Context, Crdt, Delta, Dot, GCounter, Limits, LoadError, LwwMap, MAX_SEQ, OrMap, OrSet,
-    PnCounter, Seqs, Shape, UsedId, VersionVector,
+    Causal, Context, Crdt, Delta, Dot, DuplicateReplicaId, GCounter, Limits, LoadError, LwwMap,
+    MAX_SEQ, OrMap, OrSet, PnCounter, Seqs, Shape, VersionVector,
 };
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -826,7 +826,7 @@ fn loading_says_what_is_wrong() {
     type Set = OrSet<String>;
     assert_eq!(
         Causal::<Set>::load(&value, replica(1)).err(),
-        Some(UsedId(replica(1)).into())
+        Some(DuplicateReplicaId(replica(1)).into())
     );
     assert_eq!(
         Causal::<OrSet<u64>>::load(&value, replica(2)).err(),

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use crdt_core::{
-    Causal, Crdt, Delta, EditError, GCounterMap, GSet, Joined, Lattice, LoadError, LwwMap,
-    LwwRegister, MvRegister, OrMap, OrSet, OrSetEdit, Payload, PayloadError, PnCounter, Shape,
-    UsedId, WrittenFrom, check_payload, record,
+    Causal, Crdt, Delta, DuplicateReplicaId, EditError, GCounterMap, GSet, Joined, Lattice,
+    LoadError, LwwMap, LwwRegister, MvRegister, OrMap, OrSet, OrSetEdit, Payload, PayloadError,
+    PnCounter, Shape, WrittenFrom, check_payload, record,
 };
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -427,19 +427,19 @@ fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
     update(&mut b, |s| s.insert(&2));
     for used in [1, 2] {
         let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(used));
-        assert_eq!(loaded.err(), Some(UsedId(replica(used)).into()));
+        assert_eq!(loaded.err(), Some(DuplicateReplicaId(replica(used)).into()));
     }
     // This holds even if all writes by that id have been removed.
     update(&mut b, |s| s.remove(&1));
     let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(1));
-    assert_eq!(loaded.err(), Some(UsedId(replica(1)).into()));
+    assert_eq!(loaded.err(), Some(DuplicateReplicaId(replica(1)).into()));
     assert!(Causal::<OrSet<u8>>::load(&b.encode(), replica(3)).is_ok());
 }
 
 /// Merging fails if a replica can tell that another writer has used its id.
 #[test]
 fn what_somebody_else_wrote_under_the_own_id_is_refused() {
-    let taken = UsedId(replica(1));
+    let taken = DuplicateReplicaId(replica(1));
     let mut a = empty::<OrSet<u8>>(1);
     let mut unheard = empty::<OrSet<u8>>(2);
     assert_eq!(a.fork(replica(1)).err(), Some(taken));
@@ -484,9 +484,12 @@ fn what_somebody_else_wrote_under_the_own_id_is_refused() {
     let done = update(&mut remover, |s| s.remove(&7));
     let mut without = empty::<OrSet<u8>>(8);
     without.apply(&done.delta).expect("it builds on nothing");
-    assert_eq!(without.fork(replica(5)).err(), Some(UsedId(replica(5))));
+    assert_eq!(
+        without.fork(replica(5)).err(),
+        Some(DuplicateReplicaId(replica(5)))
+    );
     let loaded = Causal::<OrSet<u8>>::load(&without.encode(), replica(5));
-    assert_eq!(loaded.err(), Some(UsedId(replica(5)).into()));
+    assert_eq!(loaded.err(), Some(DuplicateReplicaId(replica(5)).into()));
 
     // Two replicas that never write may share an id.
     let (mut one, other) = (unheard.fork(replica(7)), a.fork(replica(7)));
@@ -515,7 +518,7 @@ fn refused_at_a_server<T: Crdt>(
     one: impl FnOnce(&mut T::Edit<'_>),
     other: impl FnOnce(&mut T::Edit<'_>),
 ) {
-    let taken = UsedId(replica(1));
+    let taken = DuplicateReplicaId(replica(1));
     let [mut a, mut b, mut server] = resumed_twice::<T>(first);
     update(&mut a, one);
     let done = update(&mut b, other);
@@ -568,7 +571,7 @@ fn a_server_notices_that_two_resumed_from_the_same_bytes() {
 /// ignored. The next merge of whole values detects it.
 #[test]
 fn two_who_removed_different_elements_are_noticed() {
-    let taken = UsedId(replica(1));
+    let taken = DuplicateReplicaId(replica(1));
     let [mut a, mut b, mut server] = resumed_twice::<OrSet<u8>>(|s| {
         s.insert(&1);
         s.insert(&2);
@@ -594,7 +597,7 @@ fn of_two_who_write_over_their_own_the_one_with_fewer_events_is_told() {
     assert_eq!(server.merge(&b), Ok(()));
     assert_eq!(server.view().value(), 201);
     assert_eq!(b.merge(&server), Ok(()));
-    assert_eq!(a.merge(&server), Err(UsedId(replica(1))));
+    assert_eq!(a.merge(&server), Err(DuplicateReplicaId(replica(1))));
 }
 
 /// A backup is missing events that other replicas have seen, so a replica that resumes from it gets
@@ -610,7 +613,11 @@ fn who_resumes_from_a_backup_is_told() {
     for events in 0..3 {
         let mut restored = Causal::<OrSet<u8>>::resume(&backup, replica(1)).expect("its bytes");
         (0..events).for_each(|n| drop(update(&mut restored, |s| s.insert(&(10 + n)))));
-        assert_eq!(restored.merge(&other), Err(UsedId(replica(1))), "{events}");
+        assert_eq!(
+            restored.merge(&other),
+            Err(DuplicateReplicaId(replica(1))),
+            "{events}"
+        );
     }
 }
 

@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use crdt_core::kernel::DotStore;
 use crdt_core::{
-    ApplyError, Behind, Causal, Context, Delta, EditError, LoadError, ReplicaId, Timestamp, UsedId,
+    ApplyError, Causal, Context, Delta, DuplicateReplicaId, EditError, LoadError, MissingEvents,
+    ReplicaId, Timestamp,
 };
 
 use super::AnyDebug;
@@ -49,11 +50,11 @@ pub(crate) trait Value: Any {
     fn replica(&self) -> ReplicaId;
     fn context(&self) -> &Context;
     fn update_at(&mut self, clock: Timestamp, ops: &[AnyOp]) -> Result<AnyDelta, EditError>;
-    fn merge(&mut self, other: &AnyValue) -> Result<(), UsedId>;
+    fn merge(&mut self, other: &AnyValue) -> Result<(), DuplicateReplicaId>;
     fn apply(&mut self, delta: &AnyDelta) -> Result<(), ApplyError>;
-    fn delta_since(&self, context: &Context) -> Result<AnyDelta, Behind>;
+    fn delta_since(&self, context: &Context) -> Result<AnyDelta, MissingEvents>;
     fn forget(&mut self, others: &[Context]) -> usize;
-    fn fork(&self, replica: ReplicaId) -> Result<AnyValue, UsedId>;
+    fn fork(&self, replica: ReplicaId) -> Result<AnyValue, DuplicateReplicaId>;
     fn encode(&self) -> Vec<u8>;
     /// Simulates a restart by encoding the replica and resuming it with the same id.
     fn resumed(&self) -> AnyValue;
@@ -101,7 +102,7 @@ impl<T: Subject> Value for Causal<T> {
         Ok(Box::new(done.delta))
     }
 
-    fn merge(&mut self, other: &AnyValue) -> Result<(), UsedId> {
+    fn merge(&mut self, other: &AnyValue) -> Result<(), DuplicateReplicaId> {
         self.merge(typed(&**other))
     }
 
@@ -109,7 +110,7 @@ impl<T: Subject> Value for Causal<T> {
         self.apply(typed(&**delta))
     }
 
-    fn delta_since(&self, context: &Context) -> Result<AnyDelta, Behind> {
+    fn delta_since(&self, context: &Context) -> Result<AnyDelta, MissingEvents> {
         Ok(Box::new(self.delta_since(context)?))
     }
 
@@ -117,7 +118,7 @@ impl<T: Subject> Value for Causal<T> {
         self.forget(others)
     }
 
-    fn fork(&self, replica: ReplicaId) -> Result<AnyValue, UsedId> {
+    fn fork(&self, replica: ReplicaId) -> Result<AnyValue, DuplicateReplicaId> {
         Ok(Box::new(self.fork(replica)?))
     }
 
