@@ -17,17 +17,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         .nth(1)
         .map_or(Ok(10_000), |loads| loads.parse())?;
     let id = |start| ReplicaId::new(1, start);
-    let (mut anew, mut resumed) = (Causal::<Tasks>::new(id(0)), Causal::<Tasks>::new(id(0)));
+    let (mut with_new_ids, mut resumed) =
+        (Causal::<Tasks>::new(id(0)), Causal::<Tasks>::new(id(0)));
     for start in 1..=loads {
         // Equivalent to `load`, but avoids decoding the whole document every time.
-        anew = anew.fork(id(start))?;
+        with_new_ids = with_new_ids.fork(id(start))?;
         resumed = Causal::resume(&resumed.encode(), id(0))?;
-        for tasks in [&mut anew, &mut resumed] {
+        for tasks in [&mut with_new_ids, &mut resumed] {
             tasks.update(|tasks| tasks.insert("bread", &(start % 2 == 0)))?;
         }
     }
-    let (anew, resumed) = (anew.encode().len(), resumed.encode().len());
-    println!("{loads} starts, each under a new id: {anew} bytes");
+    let (with_new_ids, resumed) = (with_new_ids.encode().len(), resumed.encode().len());
+    println!("{loads} starts, each under a new id: {with_new_ids} bytes");
     println!("{loads} starts, all under one id: {resumed} bytes");
     Ok(())
 }

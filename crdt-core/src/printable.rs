@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_breaks_no_line_and_controls_no_terminal() {
+    fn escapes_line_breaks_and_control_characters() {
         let text = "a\nWARN b\r\t\x1b[31m\x07\x7f\u{85}\u{9b}1m\u{2028}\u{202e}é \\n";
         let shown = r"a\nWARN b\r\t\u001b[31m\u0007\u007f\u0085\u009b1m\u2028\u202eé \n";
         assert_eq!(printable(text), shown);

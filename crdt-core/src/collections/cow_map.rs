@@ -735,7 +735,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_stay_within_their_size_and_a_map_that_shrinks_gives_them_back() {
+    fn nodes_respect_capacity_and_are_freed_when_the_map_shrinks() {
         const N: u32 = 5_000;
         let ascending: Vec<u32> = (0..N).collect();
         let descending: Vec<u32> = (0..N).rev().collect();

@@ -330,7 +330,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_survive_and_have_one_encoding() {
+    fn numbers_round_trip_and_have_one_encoding() {
         for n in [
             0,
             1,

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_ordered_as_their_bytes_are() {
+    fn names_sort_like_their_bytes() {
         let mut names: Vec<Vec<u8>> = alloc::vec![Vec::new()];
         // Cover the lengths around word boundaries and the inline limit, with zero bytes and with a
         // difference at every position.

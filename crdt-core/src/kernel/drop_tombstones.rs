@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn tombstones_of_overwrites_go_in_place_as_they_go_one_by_one() {
+    fn collecting_overwrites_in_place_matches_collecting_them_individually() {
         let (store, is_stable) = (store(), |dot: Dot| !dot.seq.is_multiple_of(3));
         let previous: Vec<_> = store.tombstones().collect();
         let mut one_by_one = store.clone();

@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_finds_all_that_a_peer_lacks_however_often_it_is_interrupted() {
+    fn an_interrupted_walk_finds_all_missing_events() {
         let store = store(3_000);
         let context = store.context();
         let seen = |some: &dyn Fn(Dot) -> bool| {
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn recent_places_have_all_that_a_walk_finds() {
+    fn recent_paths_include_everything_that_a_walk_finds() {
         let everything = (Bound::Unbounded, Bound::Unbounded);
         let (mut a, mut b) = (store(50), DotStore::new());
         a.keep_recent_places();
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn places_that_are_passed_over_count_as_effort() {
+    fn skipped_subtrees_count_against_the_budget() {
         let mut store = DotStore::new();
         let keys = 4_000;
         for key in 0..keys {

@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_any_size_are_the_store() {
+    fn parts_of_any_size_reassemble_into_the_store() {
         let store = full();
         assert!(store.tombstone_count() > 30 && store.atomic_group_count() == 1);
         for weight in [1, 100, 5_000, usize::MAX] {
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_in_another_order_are_refused() {
+    fn reordered_or_repeated_parts_are_rejected() {
         let store = full();
         let mut parts = parts(&store, 1_000);
         let twice = [&parts[..2], &parts[1..]].concat();

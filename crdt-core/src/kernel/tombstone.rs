@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cuts_are_in_order_and_the_greatest_of_each_run_and_none_take_no_room() {
+    fn cuts_are_sorted_keep_the_greatest_per_run_and_do_not_allocate_when_empty() {
         let cut = |replica, start, newest| {
             let (path, total) = ([].as_slice().into(), i128::from(newest));
             let replica = ReplicaId::new(replica, 1);

@@ -65,7 +65,7 @@ fn after<T: Crdt, R: std::fmt::Debug>(change: impl FnOnce(&mut T::Edit<'_>) -> R
 }
 
 #[test]
-fn ranges_are_those_of_std() {
+fn ranges_match_std() {
     let numbers = prop::collection::btree_set(any::<i8>(), 0..60);
     property(256, (numbers, any::<i8>(), any::<i8>()), |(std, a, b)| {
         let (a, b) = (a.min(b), a.max(b));
@@ -117,7 +117,7 @@ fn ranges_are_those_of_std() {
 
 #[test]
 #[expect(clippy::reversed_empty_ranges, reason = "what is tested")]
-fn a_range_takes_borrowed_forms_and_may_be_the_wrong_way_round() {
+fn ranges_accept_borrowed_forms_and_reversed_bounds() {
     let words = after::<GSet<String>, _>(|s| {
         ["ash", "beech", "birch"].iter().for_each(|word| {
             s.insert(*word);
@@ -139,7 +139,7 @@ fn a_range_takes_borrowed_forms_and_may_be_the_wrong_way_round() {
 }
 
 #[test]
-fn a_set_is_compared_with_std_by_its_elements() {
+fn a_set_equals_a_std_set_with_the_same_elements() {
     let set = after::<OrSet<u8>, _>(|s| (s.insert(&1), s.insert(&2)));
     assert_eq!(set.view(), BTreeSet::from([1, 2]));
     for other in [vec![], vec![1], vec![1, 3], vec![1, 2, 3]] {
@@ -153,7 +153,7 @@ fn a_set_is_compared_with_std_by_its_elements() {
 }
 
 #[test]
-fn views_are_copied_iterated_compared_and_shown() {
+fn views_implement_copy_into_iterator_eq_and_debug() {
     let map = after::<OrMultiMap<u8, u8>, _>(|m| {
         m.entry(&1).insert(&10);
         m.entry(&2).insert(&20);
@@ -177,7 +177,7 @@ fn views_are_copied_iterated_compared_and_shown() {
 }
 
 #[test]
-fn an_edit_reads_and_shows_what_the_update_did_so_far() {
+fn an_edit_reads_and_formats_its_own_changes() {
     let mut account = empty::<Account>(1);
     let shown = update(&mut account, |a| {
         a.name().set("Ann");
@@ -207,7 +207,7 @@ where
 }
 
 #[test]
-fn every_view_serialises_as_what_it_reads_as() {
+fn every_view_serialises_as_its_value() {
     assert_eq!(as_json(&after::<GCounter, _>(|c| c.add(3))), json!(3));
     assert_eq!(as_json(&after::<PnCounter, _>(|c| c.add(-3))), json!(-3));
     let insert = |s: &mut crdt_core::GSetEdit<'_, u8>| (s.insert(&2), s.insert(&1));
@@ -252,7 +252,7 @@ fn every_view_serialises_as_what_it_reads_as() {
 }
 
 #[test]
-fn what_cant_be_decoded_is_an_error_of_serde() {
+fn serialising_an_undecodable_payload_fails() {
     let text = after::<LwwMap<u8, String>, _>(|m| m.insert(&1, "long"));
     let as_numbers = Causal::<LwwMap<u8, u8>>::load(&text.encode(), crate::support::replica(2));
     // The shape omits the payload type so that it can evolve. A mismatch only shows up on reading.
@@ -261,7 +261,7 @@ fn what_cant_be_decoded_is_an_error_of_serde() {
 }
 
 #[test]
-fn a_key_of_a_map_is_a_register() {
+fn a_map_entry_can_be_read_as_a_register() {
     let mut a = empty::<LwwMap<u8, u8>>(1);
     let mut b = empty::<LwwMap<u8, u8>>(2);
     let at = Timestamp::from_millis;

@@ -63,7 +63,7 @@ fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
 }
 
 #[test]
-fn a_transaction_at_several_places_leaves_an_atomic_group() {
+fn a_transaction_at_several_paths_creates_an_atomic_group() {
     let mut store = DotStore::new();
     add_at(&mut store, 1, &[&["k", "x"], &["k", "x"]]);
     assert_eq!(atomic_groups(&store), [], "one path is shown whole anyway");
@@ -100,7 +100,7 @@ fn a_transaction_at_several_places_leaves_an_atomic_group() {
 }
 
 #[test]
-fn without_being_asked_for_or_without_success_there_is_no_link() {
+fn non_atomic_and_failed_transactions_create_no_atomic_group() {
     let mut store = DotStore::new();
     let add = |tx: &mut Transaction<'_>| {
         for key in ["k", "l"] {
@@ -121,7 +121,7 @@ fn without_being_asked_for_or_without_success_there_is_no_link() {
 }
 
 #[test]
-fn an_atomic_group_of_many_paths_names_what_is_above_them() {
+fn an_atomic_group_with_many_paths_lists_their_ancestors() {
     let many: Vec<String> = (0..MAX_LINK_PATHS).map(|n| n.to_string()).collect();
     let mut store = DotStore::new();
     let mut paths: Vec<Vec<&str>> = many.iter().map(|n| vec!["k", "set", n]).collect();
@@ -139,7 +139,7 @@ fn an_atomic_group_of_many_paths_names_what_is_above_them() {
 }
 
 #[test]
-fn a_transaction_over_too_many_keys_is_refused() {
+fn a_transaction_over_too_many_keys_is_rejected() {
     let many: Vec<String> = (0..=MAX_LINK_PATHS).map(|n| n.to_string()).collect();
     let mut store = DotStore::new();
     let mut add = |keys: &[String]| {
@@ -158,7 +158,7 @@ fn a_transaction_over_too_many_keys_is_refused() {
 }
 
 #[test]
-fn an_atomic_group_says_nothing_about_what_was_seen() {
+fn an_atomic_group_does_not_mark_its_events_as_seen() {
     let (mut a, mut b) = (DotStore::new(), DotStore::new());
     add_at(&mut a, 1, &[&["k"], &["l"]]);
     let half = all_for(&a, &Context::new(), &[&["k"]]);
@@ -184,7 +184,7 @@ fn an_atomic_group_says_nothing_about_what_was_seen() {
 }
 
 #[test]
-fn a_comparison_and_a_join_bring_atomic_groups() {
+fn reconciliation_and_join_transfer_atomic_groups() {
     let mut a = DotStore::new();
     add_at(&mut a, 1, &[&["k"], &["l"]]);
     let mut b = DotStore::new();
@@ -199,7 +199,7 @@ fn a_comparison_and_a_join_bring_atomic_groups() {
 }
 
 #[test]
-fn atomic_groups_are_found_by_what_a_peer_lacks() {
+fn finds_the_atomic_groups_that_a_peer_is_missing() {
     let mut store = DotStore::new();
     for _ in 0..3 {
         add_at(&mut store, 1, &[&["k"], &["l"]]);
@@ -238,7 +238,7 @@ fn atomic_groups_are_found_by_what_a_peer_lacks() {
 }
 
 #[test]
-fn a_store_that_is_kept_has_its_atomic_groups() {
+fn a_saved_store_keeps_its_atomic_groups() {
     let mut store = DotStore::new();
     add_at(&mut store, 1, &[&["k", "x"], &["l", "x"]]);
     let mut w = Writer::new();

@@ -188,7 +188,7 @@ fn multi_value_registers() {
 }
 
 #[test]
-fn greatest_and_least() {
+fn max_and_min_registers() {
     case!(MaxRegister<u8>: |r| r.raise(&5), |r| r.raise(&7), |r| r.raise(&6) => "Some(7)");
     case!(MaxRegister<u8>: |r| r.raise(&5), |r| r.raise(&3), |_| () => "Some(5)");
     case!(MinRegister<u8>: |r| r.lower(&5), |r| r.lower(&4), |r| r.lower(&6) => "Some(4)");
@@ -263,7 +263,7 @@ fn lists() {
 }
 
 #[test]
-fn tombstones() {
+fn records() {
     case!(Profile: |_| (), |p| p.name().set(&1), |p| p.visits().add(1)
         => "Profile { name: Ok(Some(1)), tags: {}, visits: 1 }");
     type Map = OrMap<u8, Profile>;

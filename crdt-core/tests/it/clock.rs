@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use crate::support::property;
 
 #[test]
-fn readings_ascend_whatever_the_time_source_does() {
+fn timestamps_increase_with_any_time_source() {
     property(200, prop::collection::vec(0..5_000u64, 1..100), |times| {
         let mut clock = HybridClock::default();
         let mut last = Timestamp::ZERO;
@@ -23,7 +23,7 @@ fn readings_ascend_whatever_the_time_source_does() {
 }
 
 #[test]
-fn readings_come_after_what_was_observed_within_the_bound() {
+fn timestamps_exceed_those_observed_within_the_drift_limit() {
     let steps = prop::collection::vec((0..50_000u64, 0..50_000u64), 1..60);
     property(200, (0..20_000u64, steps), |(bound, steps)| {
         let mut clock = HybridClock::new(Duration::from_millis(bound));
@@ -49,7 +49,7 @@ fn readings_come_after_what_was_observed_within_the_bound() {
 }
 
 #[test]
-fn the_end_of_time_is_not_passed() {
+fn the_clock_saturates_at_the_maximum_timestamp() {
     let mut clock = HybridClock::new(Duration::MAX);
     let end = Timestamp::from_bits(u64::MAX);
     assert!(
@@ -61,7 +61,7 @@ fn the_end_of_time_is_not_passed() {
 }
 
 #[test]
-fn what_is_ahead_is_told_in_words() {
+fn the_drift_error_states_the_drift() {
     let mut clock = HybridClock::new(Duration::from_secs(1));
     let error = clock
         .observe(Timestamp::from_millis(90_000), &mut || 0)

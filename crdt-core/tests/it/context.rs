@@ -75,7 +75,7 @@ fn seqs_are_sets_of_numbers() {
 }
 
 #[test]
-fn seqs_do_the_arithmetic_of_sets() {
+fn seqs_operations_match_set_operations() {
     property(512, (ranges(), ranges()), |(a, b)| {
         let ((a, in_a), (b, in_b)) = (both(&a), both(&b));
         let left = Vec::from_iter(in_a.difference(&in_b).copied());
@@ -107,7 +107,7 @@ fn seqs_have_one_encoding() {
 }
 
 #[test]
-fn whatever_decodes_is_canonical() {
+fn only_canonical_encodings_decode() {
     property(2_048, prop::collection::vec(0..4u8, 0..60), |input| {
         if let Ok(seqs) = decode_seqs(&input) {
             prop_assert_eq!(bytes(|w| seqs.encode(w)), input.clone());
@@ -131,7 +131,7 @@ fn context_of(dots: &BTreeSet<(u64, u64)>) -> Context {
 }
 
 #[test]
-fn contexts_do_the_arithmetic_of_sets() {
+fn context_operations_match_set_operations() {
     property(512, (dots(), dots()), |(in_a, in_b)| {
         let (a, b) = (context_of(&in_a), context_of(&in_b));
         let mut union = a.clone();
@@ -170,7 +170,7 @@ fn contexts_do_the_arithmetic_of_sets() {
 
 /// `union` takes different code paths depending on the number of origins on each side.
 #[test]
-fn contexts_of_many_origins_are_united_whichever_has_more() {
+fn union_of_contexts_with_many_origins_works_in_both_directions() {
     let dots = |most| prop::collection::btree_set((1..60u64, 1..5u64), 0..most);
     let sizes = [1, 20, 200];
     for (ours, theirs) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
@@ -197,7 +197,7 @@ fn a_truncated_context_has_as_many_origins_as_fit() {
 }
 
 #[test]
-fn a_truncated_context_fits_also_if_its_numbers_are_great() {
+fn a_truncated_context_fits_with_large_sequence_numbers() {
     let mut context = Context::new();
     for n in 1..=100 {
         context.insert_range(replica(1), n << 48, (n << 48) + (1 << 47));
@@ -209,7 +209,7 @@ fn a_truncated_context_fits_also_if_its_numbers_are_great() {
 }
 
 #[test]
-fn a_truncated_context_fits_and_claims_nothing_more() {
+fn a_truncated_context_fits_and_is_a_subset() {
     property(256, (dots(), 0..200usize), |(dots, size)| {
         let context = context_of(&dots);
         let part = context.truncated(size);
@@ -220,7 +220,7 @@ fn a_truncated_context_fits_and_claims_nothing_more() {
 }
 
 #[test]
-fn overlapping_clones_do_not_touch_each_other() {
+fn clones_are_independent() {
     let mut a = context_of(&BTreeSet::from([(1, 1), (2, 5)]));
     let before = a.clone();
     a.insert_range(replica(1), 2, 9);
@@ -233,7 +233,7 @@ fn overlapping_clones_do_not_touch_each_other() {
 
 /// Decoding rejects non-canonical encodings and out-of-range sequence numbers.
 #[test]
-fn seqs_refuse_what_is_not_canonical_or_beyond_limits() {
+fn seqs_reject_non_canonical_and_oversized_encodings() {
     let seqs = |fields: &[u64]| decode_seqs(&bytes(|w| fields.iter().for_each(|n| w.varint(*n))));
     assert!(seqs(&[MAX_SEQ, 0]).is_ok());
     assert_eq!(
@@ -276,7 +276,7 @@ fn the_number_of_ranges_is_bounded() {
 }
 
 #[test]
-fn contexts_refuse_what_is_not_canonical() {
+fn contexts_reject_non_canonical_encodings() {
     let context = |origins: &[(u64, u64)]| {
         decode_context(&bytes(|w| {
             w.count(origins.len());
@@ -305,7 +305,7 @@ fn the_size_of_a_hostile_context_does_not_overflow() {
 }
 
 #[test]
-fn version_vectors_keep_the_greatest_and_have_one_encoding() {
+fn version_vectors_keep_the_maximum_and_have_one_encoding() {
     let (a, b): (ReplicaId, ReplicaId) = (replica(1), replica(2));
     let mut vector = VersionVector::new();
     vector.raise(b, 7);
@@ -353,7 +353,7 @@ fn version_vectors_are_compared_by_origin() {
 }
 
 #[test]
-fn what_was_seen_is_shown_as_ranges_by_origin() {
+fn debug_output_lists_ranges_by_origin() {
     let context = context_of(&BTreeSet::from([(1, 1), (1, 2), (1, 5), (2, 3)]));
     assert_eq!(
         format!("{context:?}"),

@@ -70,7 +70,7 @@ fn same(map: &Map, model: &Model) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn does_what_the_standard_map_does_and_clones_stay() {
+fn matches_btree_map_and_leaves_clones_unchanged() {
     property(64, ops(), |ops| {
         let (mut map, mut model) = (Map::new(), Model::new());
         let mut plain: CowMap<u16, u32> = CowMap::new();
@@ -121,7 +121,7 @@ fn does_what_the_standard_map_does_and_clones_stay() {
 }
 
 #[test]
-fn two_versions_of_one_map_are_joined_in_step() {
+fn joins_two_versions_of_a_map_in_lockstep() {
     let changes = || prop::collection::vec((0..400u16, any::<u32>()), 0..40);
     let maps = (0..400u16, changes(), changes());
     property(128, maps, |(len, ours, theirs)| {
@@ -185,7 +185,7 @@ fn scattered(n: u32) -> Vec<u32> {
 }
 
 #[test]
-fn thousands_of_keys_in_any_order_come_and_go() {
+fn inserts_and_removes_thousands_of_keys_in_any_order() {
     const N: u32 = 5_000;
     let ascending: Vec<u32> = (0..N).collect();
     let descending: Vec<u32> = (0..N).rev().collect();
@@ -210,7 +210,7 @@ fn thousands_of_keys_in_any_order_come_and_go() {
 }
 
 #[test]
-fn maps_of_equal_entries_are_equal_however_they_were_made() {
+fn equality_does_not_depend_on_how_a_map_was_built() {
     let up: CowMap<u32, ()> = (0..1_000).map(|k| (k, ())).collect();
     let mut down: CowMap<u32, ()> = (0..2_000).rev().map(|k| (k, ())).collect();
     assert_ne!(up, down);

@@ -130,7 +130,7 @@ fn depth_at_the_limit_and_one_past_it() {
 }
 
 #[test]
-fn the_first_error_is_the_one_that_is_told() {
+fn the_first_error_is_reported() {
     let error = refused(|tx| {
         tx.at(&path(&["k"])).write(bytes(17));
         tx.at(&path(&["too long"])).write(Value::Unit);
@@ -151,7 +151,7 @@ fn a_closure_that_fails_changes_nothing() {
 }
 
 #[test]
-fn a_value_refuses_a_whole_update_at_the_default_limits() {
+fn exceeding_a_default_limit_rejects_the_whole_update() {
     let longest = "x".repeat(Limits::default().element);
     let mut set: Causal<Set> = empty(1);
     update(&mut set, |s| s.insert(&longest));
@@ -169,29 +169,29 @@ fn a_value_refuses_a_whole_update_at_the_default_limits() {
 
 #[test]
 fn a_payload_that_serde_refuses_fails_the_update() {
-    struct Stubborn;
-    impl serde::Serialize for Stubborn {
+    struct Unserializable;
+    impl serde::Serialize for Unserializable {
         fn serialize<S: serde::Serializer>(&self, _: S) -> Result<S::Ok, S::Error> {
             Err(serde::ser::Error::custom("no"))
         }
     }
-    impl<'de> serde::Deserialize<'de> for Stubborn {
+    impl<'de> serde::Deserialize<'de> for Unserializable {
         fn deserialize<D: serde::Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
             Ok(Self)
         }
     }
-    let mut map: Causal<OrMap<String, LwwRegister<Stubborn>>> = empty(1);
-    let failed = map.update(|m| m.entry("k").set(&Stubborn));
+    let mut map: Causal<OrMap<String, LwwRegister<Unserializable>>> = empty(1);
+    let failed = map.update(|m| m.entry("k").set(&Unserializable));
     assert!(matches!(failed, Err(EditError::Payload(_))));
-    let mut register: Causal<MvRegister<Stubborn>> = empty(1);
-    let failed = register.update(|r| r.set(&Stubborn));
+    let mut register: Causal<MvRegister<Unserializable>> = empty(1);
+    let failed = register.update(|r| r.set(&Unserializable));
     assert!(matches!(failed, Err(EditError::Payload(_))));
     assert!(map.view().is_empty() && map.context().is_empty());
     assert!(register.view().is_empty() && register.context().is_empty());
 }
 
 #[test]
-fn a_panic_in_the_closure_changes_nothing_and_work_goes_on() {
+fn a_panic_in_the_closure_leaves_the_value_unchanged_and_usable() {
     let mut map: Causal<OrMap<String, PnCounter>> = empty(1);
     update(&mut map, |m| {
         m.entry("a").add(1);
@@ -223,7 +223,7 @@ fn a_panic_in_the_closure_changes_nothing_and_work_goes_on() {
 }
 
 #[test]
-fn an_update_that_does_nothing_is_no_event() {
+fn an_empty_update_creates_no_event() {
     let mut set: Causal<Set> = empty(1);
     update(&mut set, |s| s.insert("x"));
     let before = set.encode();
@@ -241,7 +241,7 @@ fn an_update_that_does_nothing_is_no_event() {
 }
 
 #[test]
-fn an_update_reads_what_it_did_so_far() {
+fn an_update_reads_its_own_writes() {
     let mut map: Causal<OrMap<String, PnCounter>> = empty(1);
     update(&mut map, |m| {
         m.entry("k").add(3);
@@ -256,7 +256,7 @@ fn an_update_reads_what_it_did_so_far() {
 
 /// How a counter run is stored depends on its total and on the other entries at its path.
 #[test]
-fn counts_go_on_wherever_the_run_stands() {
+fn increments_continue_a_run_at_any_position() {
     let mut map: Causal<OrMap<String, PnCounter>> = empty(1);
     let mut expected = 0;
     for n in [
@@ -315,7 +315,7 @@ fn counts_go_on_wherever_the_run_stands() {
 /// A delta covers the events that were superseded within its own update, so deltas alone are enough
 /// for contexts to converge.
 #[test]
-fn a_delta_brings_the_events_that_its_update_made_void() {
+fn a_delta_covers_the_events_that_its_update_superseded() {
     let mut a: Causal<OrMap<String, OrSet<String>>> = empty(1);
     let mut b = empty(2);
     let done = update(&mut a, |m| {
@@ -339,7 +339,7 @@ fn a_delta_brings_the_events_that_its_update_made_void() {
 /// A delta omits the events that its intended receiver has, so a replica that is missing them must
 /// reject it.
 #[test]
-fn a_delta_for_one_replica_is_refused_by_another_that_lacks_more() {
+fn a_delta_is_rejected_by_a_replica_that_is_further_behind() {
     let [mut a, mut b, mut c]: [Causal<PnCounter>; 3] = [1, 2, 3].map(empty);
     let first = update(&mut a, |n| n.add(-1)).delta;
     assert_eq!(c.apply(&first), Ok(()));
@@ -365,7 +365,7 @@ fn churn(set: &mut Causal<Set>, elements: Range<usize>) {
 }
 
 #[test]
-fn tombstones_beyond_the_most_are_forgotten_and_deltas_then_refused() {
+fn excess_tombstones_are_collected_and_stale_replicas_reject_deltas() {
     let mut a: Causal<Set> = empty(1);
     update(&mut a, |s| s.insert("kept"));
     update(&mut a, |s| s.insert("removed"));
@@ -394,7 +394,7 @@ fn tombstones_beyond_the_most_are_forgotten_and_deltas_then_refused() {
 
 /// Losing one delta does not stop a replica from applying later ones.
 #[test]
-fn a_replica_with_a_hole_above_the_floor_still_takes_deltas() {
+fn a_replica_with_a_gap_above_the_floor_accepts_deltas() {
     let mut a: Causal<Set> = empty(1);
     update(&mut a, |s| s.insert("x"));
     update(&mut a, |s| s.remove("x"));
@@ -410,7 +410,7 @@ fn a_replica_with_a_hole_above_the_floor_still_takes_deltas() {
 /// A replica increments a counter that was concurrently removed. The tombstone must still exist
 /// when the increment arrives.
 #[test]
-fn forgetting_never_brings_the_total_of_a_removed_counter_back() {
+fn collecting_tombstones_never_restores_a_removed_counter() {
     let mut a: Causal<OrMap<u64, PnCounter>> = empty(1);
     let mut b: Causal<OrMap<u64, PnCounter>> = empty(2);
     update(&mut b, |m| m.entry(&0).add(5));
@@ -431,7 +431,7 @@ fn forgetting_never_brings_the_total_of_a_removed_counter_back() {
 }
 
 #[test]
-fn a_removal_is_forgotten_once_all_have_it_and_its_counters_owners_were_heard() {
+fn collecting_a_counter_removal_waits_for_all_replicas_and_their_increments() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
@@ -451,7 +451,7 @@ fn a_removal_is_forgotten_once_all_have_it_and_its_counters_owners_were_heard() 
 }
 
 #[test]
-fn one_transaction_of_everything_is_one_delta() {
+fn a_transaction_with_every_operation_yields_one_delta() {
     fn shape<T: Crdt>() -> String {
         let mut out = String::new();
         T::shape(&mut out);
@@ -479,7 +479,7 @@ fn one_transaction_of_everything_is_one_delta() {
 /// missing a removal that the author had collected must therefore reject any delta that forwards
 /// the later removal.
 #[test]
-fn a_delta_says_what_its_sender_had_forgotten() {
+fn a_delta_carries_its_senders_floor() {
     type Counts = OrMap<String, PnCounter>;
     let mut a = empty::<Counts>(1);
     update(&mut a, |m| m.entry("c").add(1));
@@ -509,7 +509,7 @@ fn a_delta_says_what_its_sender_had_forgotten() {
 /// A replica that collects a reset too early sees the old total again after a concurrent increment.
 /// That must not spread to replicas that still have the tombstone.
 #[test]
-fn a_reset_that_one_replica_forgot_too_early_is_not_undone_elsewhere() {
+fn a_reset_collected_too_early_is_not_undone_on_other_replicas() {
     let mut counting = empty::<PnCounter>(1);
     update(&mut counting, |c| c.add(5));
     let mut resetting = counting.fork(replica(2)).expect("an id of its own");
@@ -529,7 +529,7 @@ fn a_reset_that_one_replica_forgot_too_early_is_not_undone_elsewhere() {
 }
 
 #[test]
-fn bytes_of_several_parts_are_written_as_those_of_one() {
+fn writing_bytes_in_parts_equals_writing_them_at_once() {
     let id = replica(1);
     let mut whole = Causal::<CountedRegister<Vec<u8>>>::new(id);
     let mut parts = Causal::<CountedRegister<Vec<u8>>>::new(id);

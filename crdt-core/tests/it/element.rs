@@ -14,7 +14,7 @@ fn encoded<E: Element>(element: &E) -> Vec<u8> {
 }
 
 /// Checks order preservation and round-tripping, both standalone and as a tuple part.
-fn faithful<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'static) {
+fn check_encoding<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'static) {
     let values = values.boxed();
     property(256, (values.clone(), values), |(a, b)| {
         let (whole_a, whole_b) = (encoded(&a), encoded(&b));
@@ -38,7 +38,7 @@ fn faithful<E: Element + Debug + Clone>(values: impl Strategy<Value = E> + 'stat
 }
 
 /// Checks that any bytes that decode successfully re-encode to the same bytes.
-fn strict<E: Element>() {
+fn check_strict_decoding<E: Element>() {
     let few = prop::collection::vec(prop_oneof![Just(0u8), Just(255), any::<u8>()], 0..12);
     property(512, few, |bytes| {
         if let Some(value) = E::decode(&bytes) {
@@ -59,8 +59,8 @@ macro_rules! elements {
     ($($name:ident: $type:ty, $values:expr;)*) => {$(
         #[test]
         fn $name() {
-            faithful::<$type>($values);
-            strict::<$type>();
+            check_encoding::<$type>($values);
+            check_strict_decoding::<$type>();
         }
     )*};
 }
@@ -113,7 +113,7 @@ fn borrowed_forms_encode_as_the_owned() {
 }
 
 #[test]
-fn what_is_no_value_is_refused() {
+fn invalid_encodings_are_rejected() {
     assert_eq!(bool::decode(&[2]), None);
     assert_eq!(char::decode(&0xd800u32.to_be_bytes()), None);
     assert_eq!(char::decode(&0x0011_0000u32.to_be_bytes()), None);
@@ -130,7 +130,7 @@ fn what_is_no_value_is_refused() {
 }
 
 #[test]
-fn shapes_tell_types_of_different_bytes_apart() {
+fn types_with_different_encodings_have_different_shapes() {
     fn shape<E: Element>() -> String {
         let mut out = String::new();
         E::shape(&mut out);

@@ -66,11 +66,11 @@ impl Search {
             history: Vec::new(),
             histories: 0,
         };
-        search.go_on(&begin(REPLICAS as u64), steps);
+        search.explore(&begin(REPLICAS as u64), steps);
         search.histories
     }
 
-    fn go_on(&mut self, world: &World, steps: u64) {
+    fn explore(&mut self, world: &World, steps: u64) {
         if steps == 0 {
             return;
         }
@@ -86,7 +86,7 @@ impl Search {
                 })
                 .unwrap_or_else(|error| panic!("{error}\nafter {:#?}", self.history));
             if changed {
-                self.go_on(&next, steps - 1);
+                self.explore(&next, steps - 1);
             }
             self.history.pop();
         }

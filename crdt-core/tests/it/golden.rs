@@ -277,7 +277,7 @@ fn bytes_of_flags() {
 }
 
 #[test]
-fn bytes_of_the_greatest_and_the_least() {
+fn bytes_of_max_and_min_registers() {
     golden::<MaxRegister<u16>>(
         |r| r.raise(&5),
         |r| r.raise(&700),
@@ -317,7 +317,7 @@ fn bytes_of_a_lattice() {
 }
 
 #[test]
-fn bytes_of_a_tombstone() {
+fn bytes_of_a_record() {
     golden::<Profile>(
         |p| p.name().set(&9),
         |p| p.visits().add(3),
@@ -333,7 +333,7 @@ fn bytes_of_a_tombstone() {
 /// are equal too, as long as they keep the same tombstones. That can differ: a replica that learns
 /// of a removal from a value that has already collected it never gets the tombstone.
 #[test]
-fn equal_values_have_equal_bytes_by_whatever_route() {
+fn equal_values_have_equal_encodings() {
     let mut a: Causal<OrSet<String>> = empty(1);
     let mut deltas = Vec::new();
     for element in ["x", "y", "z"] {

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::support::subject::Subject;
-use crate::support::world::{World, forgetful_histories};
+use crate::support::world::{World, histories_with_gc};
 use crate::support::{copy, empty, property, replica, update};
 
 type Nested = OrMap<String, OrMap<String, PnCounter>>;
@@ -117,7 +117,7 @@ where
 {
     let spared = 2 + Shape::of::<T>().as_str().len();
     let inputs = (
-        forgetful_histories::<T>(25),
+        histories_with_gc::<T>(25),
         prop::collection::vec(prop::collection::vec(damage(), 1..4), 20),
         any::<Index>(),
     );
@@ -139,13 +139,13 @@ where
 }
 
 #[test]
-fn damaged_counters_are_refused_or_harmless() {
+fn damaged_counters_are_rejected_or_harmless() {
     survives_damage::<PnCounter>(|c| c.add(1));
     survives_damage::<GCounter>(|c| c.add(1));
 }
 
 #[test]
-fn damaged_sets_are_refused_or_harmless() {
+fn damaged_sets_are_rejected_or_harmless() {
     survives_damage::<OrSet<String>>(|s| {
         s.insert("a");
         s.remove("b");
@@ -153,7 +153,7 @@ fn damaged_sets_are_refused_or_harmless() {
 }
 
 #[test]
-fn damaged_maps_are_refused_or_harmless() {
+fn damaged_maps_are_rejected_or_harmless() {
     survives_damage::<LwwMap<String, u8>>(|m| m.insert("a", &1));
     survives_damage::<Nested>(|m| {
         m.entry("a").remove("b");
@@ -162,7 +162,7 @@ fn damaged_maps_are_refused_or_harmless() {
 }
 
 #[test]
-fn every_truncation_is_refused() {
+fn every_truncation_is_rejected() {
     let mut a: Causal<Nested> = empty(1);
     update(&mut a, |m| {
         m.entry("k").entry("l").add(1);
@@ -184,7 +184,7 @@ fn every_truncation_is_refused() {
 }
 
 #[test]
-fn random_bytes_are_refused_or_harmless() {
+fn random_bytes_are_rejected_or_harmless() {
     let byte = prop_oneof![3 => 0..4u8, 1 => any::<u8>()];
     property(4_096, prop::collection::vec(byte, 0..80), |bytes| {
         digest::<OrSet<String>>(&bytes, |s| {
@@ -259,7 +259,7 @@ fn leaves(count: u64) -> Crafted {
 }
 
 #[test]
-fn counts_that_can_not_be_true_are_refused() {
+fn impossible_counts_are_rejected() {
     assert!(Crafted::with_origins(&[]).ns([0, 0]).decode().is_ok());
     for count in [3, 1 << 20, 1 << 40, u64::MAX] {
         let w = || Crafted(Writer::new()).n(count);
@@ -277,7 +277,7 @@ fn counts_that_can_not_be_true_are_refused() {
 }
 
 #[test]
-fn overlong_numbers_are_refused() {
+fn overlong_numbers_are_rejected() {
     let overlong = Crafted::with_origins(&[]).raw(&[0x80, 0]).n(0);
     assert_eq!(overlong.refused(), DecodeError::NotCanonical);
     let beyond = Crafted::with_origins(&[]).raw(&[0xff; 19]);
@@ -285,7 +285,7 @@ fn overlong_numbers_are_refused() {
 }
 
 #[test]
-fn sequence_numbers_beyond_the_greatest_are_refused() {
+fn sequence_numbers_above_the_maximum_are_rejected() {
     let dot = |seq| leaves(1).path(0, &["k"]).n(1).n(0).signed(seq).n(0);
     let greatest = i128::from(MAX_SEQ);
     assert!(dot(greatest).decode().is_ok());
@@ -312,7 +312,7 @@ fn sequence_numbers_beyond_the_greatest_are_refused() {
 }
 
 #[test]
-fn paths_have_their_limits() {
+fn path_limits_are_enforced() {
     let limits = Limits::default();
     let deep = |n: usize| leaves(1).path(0, &vec!["d"; n]).n(1).n(0).signed(1).n(0);
     assert!(deep(limits.depth).decode().is_ok());
@@ -333,7 +333,7 @@ fn paths_have_their_limits() {
 }
 
 #[test]
-fn payloads_have_their_limit() {
+fn the_payload_limit_is_enforced() {
     let limits = Limits {
         payload: 10,
         ..Limits::default()
@@ -370,7 +370,7 @@ fn the_number_of_paths_is_bounded() {
 }
 
 #[test]
-fn what_is_out_of_order_or_double_is_refused() {
+fn unsorted_or_duplicate_items_are_rejected() {
     for origins in [[2, 1], [1, 1]] {
         let unit = Crafted::with_origins(&origins).ns([0, 0]);
         assert_eq!(unit.refused(), DecodeError::NotCanonical, "origins");
@@ -546,7 +546,7 @@ fn tombstone() -> Crafted {
 
 /// An overwrite's tombstone must be encoded together with its entry, in exactly one form.
 #[test]
-fn a_removal_with_an_entry_has_one_form() {
+fn a_removal_with_an_entry_has_one_encoding() {
     // A leaf with one entry of the given kind, for event 9 of the second origin.
     let leaf = |heads: u64, kind: u64| {
         Crafted::with_origins(&[1, 2])
@@ -601,7 +601,7 @@ fn a_removal_with_an_entry_has_one_form() {
 }
 
 #[test]
-fn tombstones_that_are_not_canonical_are_refused() {
+fn tombstones_that_are_not_canonical_are_rejected() {
     // The tombstone has seen both origins up to 1. There are no cuts and no leaves.
     let seen = |first: u64, second: u64, prefix: u64| {
         tombstone()
@@ -643,7 +643,7 @@ fn tombstones_that_are_not_canonical_are_refused() {
 }
 
 #[test]
-fn atomic_groups_that_can_not_be_are_refused() {
+fn invalid_atomic_groups_are_rejected() {
     // An atomic group that covers event `last` and the `before` events preceding it.
     let group = |last: i128, before: u64| {
         let w = Crafted::with_origins(&[1]).ns([1, 1, 0]);
@@ -697,7 +697,7 @@ fn atomic_groups_that_can_not_be_are_refused() {
 }
 
 #[test]
-fn a_value_by_itself_has_no_atomic_groups() {
+fn a_standalone_value_rejects_atomic_groups() {
     let group = || {
         let w = Crafted::with_origins(&[1]).ns([1, 1, 0]).signed(2);
         let Crafted(w) = w.ns([1, 2]).path(0, &["k"]).path(0, &["l"]).n(0);
@@ -717,7 +717,7 @@ fn a_value_by_itself_has_no_atomic_groups() {
 }
 
 #[test]
-fn cuts_that_can_not_be_are_refused() {
+fn invalid_cuts_are_rejected() {
     let cut = |start: u64, newest: u64, total: i128| {
         let w = tombstone().n(0).n(1).ns([1, 1]).raw(b"c").n(1);
         w.ns([start, newest]).signed(total).n(0)
@@ -737,7 +737,7 @@ fn cuts_that_can_not_be_are_refused() {
 }
 
 #[test]
-fn runs_that_can_not_be_are_refused() {
+fn invalid_runs_are_rejected() {
     let run = |dot: i128, start: u64, total: i128, cut_seq: u64, cut_total: i128| {
         let w = leaves(1).path(0, &["k"]).n(1).n(0).signed(dot).n(2);
         w.n(start).signed(total).n(cut_seq).signed(cut_total)
@@ -772,7 +772,7 @@ fn value_bytes<T: Crdt>(context: &Context, floor: &VersionVector, unit: &[u8]) -
 }
 
 #[test]
-fn values_that_no_replica_holds_are_refused() {
+fn impossible_states_are_rejected() {
     type Set = OrSet<String>;
     let mut context = Context::new();
     context.set(replica(1), Seqs::up_to(9));
@@ -819,7 +819,7 @@ fn values_that_no_replica_holds_are_refused() {
 }
 
 #[test]
-fn loading_says_what_is_wrong() {
+fn load_errors_name_the_cause() {
     let mut a: Causal<OrSet<String>> = empty(1);
     let delta = update(&mut a, |s| s.insert("x")).delta.encode();
     let value = a.encode();
@@ -852,7 +852,7 @@ fn loading_says_what_is_wrong() {
 
 /// A faulty peer sends set entries that are not valid encodings of the element type.
 #[test]
-fn bytes_that_are_no_element_are_passed_over_and_counted() {
+fn malformed_elements_are_skipped_and_counted() {
     let mut context = Context::new();
     context.insert(Dot::new(replica(1), 1));
     context.insert(Dot::new(replica(2), 1));

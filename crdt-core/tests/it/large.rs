@@ -86,7 +86,7 @@ fn check(set: &Causal<Set>, model: &BTreeSet<Vec<u8>>) -> Result<(), TestCaseErr
 }
 
 #[test]
-fn a_set_is_what_the_model_is() {
+fn a_large_set_matches_the_model() {
     property(60, ops(), |ops| {
         let (mut set, mut model) = (empty::<Set>(1), BTreeSet::new());
         for op in &ops {
@@ -111,7 +111,7 @@ fn a_set_is_what_the_model_is() {
 }
 
 #[test]
-fn forks_merge_to_the_same_as_their_deltas() {
+fn merging_forks_equals_applying_their_deltas() {
     property(60, (ops(), ops(), ops()), |(common, ours, theirs)| {
         let (mut a, mut model) = (empty::<Set>(1), BTreeSet::new());
         common.iter().for_each(|op| run(&mut a, &mut model, op));
@@ -171,7 +171,7 @@ fn more_replicas_than_a_block_has_room_for() {
 }
 
 #[test]
-fn a_map_of_many_counters_takes_part_in_both_directions() {
+fn a_large_counter_map_syncs_in_both_directions() {
     type Map = OrMap<u64, PnCounter>;
     let mut a = empty::<Map>(1);
     update(&mut a, |map| {
@@ -208,7 +208,7 @@ fn a_map_of_many_counters_takes_part_in_both_directions() {
 /// A sparse block is merged into the previous one, whose origin table may be almost full of origins
 /// that are no longer in use.
 #[test]
-fn blocks_are_merged_whatever_origins_they_have_had() {
+fn blocks_with_different_origins_can_be_merged() {
     for gone in 248..260u64 {
         let mut set = empty::<OrSet<u64>>(0);
         update(&mut set, |set| {
@@ -257,7 +257,7 @@ fn blocks_are_merged_whatever_origins_they_have_had() {
 
 /// A block packs a dot into eight bytes, one of which is the origin index.
 #[test]
-fn the_greatest_sequence_number_fits_a_block() {
+fn the_maximum_sequence_number_fits_in_a_block() {
     let path: Path = [Name::from("k"), Name::from("x")].as_slice().into();
     let entry = |origin, seq| Entry {
         dot: Dot::new(replica(origin), seq),
@@ -279,7 +279,7 @@ fn the_greatest_sequence_number_fits_a_block() {
 /// A node alternates between one and two children hundreds of times, with a new child each time.
 /// Runs once with the node alone in its block, and once next to a node that has several children.
 #[test]
-fn what_stands_under_one_key_may_be_another_each_time() {
+fn keys_can_have_differently_named_children() {
     for beside in [false, true] {
         let mut map = empty::<OrMap<u8, OrSet<u16>>>(1);
         if beside {

@@ -15,7 +15,7 @@ use proptest::prelude::*;
 
 use crate::support::any::{AnyDelta, AnyValue};
 use crate::support::subject::{Bits, Profile, for_all_types};
-use crate::support::world::{Step, World, copy, forgetful_histories, histories, state};
+use crate::support::world::{Step, World, copy, histories, histories_with_gc, state};
 use crate::support::{DeltaParts, load_store, property, replica};
 
 /// Number of random histories per property. Each has 3 or 4 replicas.
@@ -28,15 +28,15 @@ macro_rules! laws {
             use super::*;
 
             #[test]
-            fn reads_what_the_specification_says() {
+            fn reads_match_the_specification() {
                 property(CASES, (3..5u64, histories::<$type>(STEPS)), |(n, history)| {
                     World::new::<$type>(n).after(&history).map(drop)
                 });
             }
 
             #[test]
-            fn reads_what_the_specification_says_with_tombstones_forgotten() {
-                property(CASES, (3..5u64, forgetful_histories::<$type>(STEPS)), |(n, history)| {
+            fn reads_match_the_specification_after_tombstone_collection() {
+                property(CASES, (3..5u64, histories_with_gc::<$type>(STEPS)), |(n, history)| {
                     World::new::<$type>(n).after(&history).map(drop)
                 });
             }
@@ -64,7 +64,7 @@ macro_rules! laws {
             }
 
             #[test]
-            fn put_back_after_a_removal_it_reads_the_same() {
+            fn restoring_a_removed_value_reads_the_same() {
                 property(CASES / 4, histories::<$type>(STEPS), |input| {
                     check_put_back(World::new::<$type>(3), input)
                 });
@@ -72,7 +72,7 @@ macro_rules! laws {
 
             #[test]
             fn decompose_and_join_is_the_identity() {
-                let orders = (forgetful_histories::<$type>(STEPS), any::<u64>());
+                let orders = (histories_with_gc::<$type>(STEPS), any::<u64>());
                 property(CASES, orders, |input| {
                     check_decomposed(World::new::<$type>(3), input)
                 });
@@ -257,7 +257,7 @@ fn check_decomposed(world: World, (history, order): (Vec<Step>, u64)) -> Result<
     let mut world = world.after(first)?;
     let mut receivers: Vec<AnyValue> = world.replicas.iter().map(copy).collect();
     receivers.push(receivers[0].empty(replica(99)));
-    world.go_on(rest)?;
+    world.run_history(rest)?;
     for (n, delta) in world.deltas.iter().enumerate() {
         let pieces = delta.decompose();
         check_is_join(delta, &pieces)?;

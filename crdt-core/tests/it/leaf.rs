@@ -78,7 +78,7 @@ fn after(steps: &[(u8, Step)]) -> Replicas {
 
 /// The state depends only on the context, not on how the events arrived.
 #[test]
-fn dots_of_every_kind_join_alike_on_every_way() {
+fn mixed_dots_converge_by_merge_and_by_delta() {
     property(512, steps(), |steps| {
         let replicas = after(&steps);
         for a in &replicas {
@@ -100,7 +100,7 @@ fn dots_of_every_kind_join_alike_on_every_way() {
 
 /// A replica's increments form a single run, even if its other events are interleaved with them.
 #[test]
-fn a_run_meets_its_own_past_between_other_dots() {
+fn a_run_merges_with_its_earlier_version_among_other_dots() {
     let mut maker = empty::<Anything>(1);
     let first = update(&mut maker, |place| place.count(1)).delta;
     let added = update(&mut maker, |place| place.add(Value::Unit)).delta;
@@ -116,7 +116,7 @@ fn a_run_meets_its_own_past_between_other_dots() {
 
 /// The last of several siblings that are encoded as a group may have children of its own.
 #[test]
-fn an_element_with_places_under_it_is_read_as_it_was_written() {
+fn an_element_with_descendants_round_trips() {
     let mut whole = empty::<Anything>(1);
     update(&mut whole, |place| {
         for n in 0..4u8 {

@@ -224,7 +224,7 @@ impl World {
 }
 
 #[test]
-fn lists_are_what_their_definition_says_in_any_history() {
+fn lists_match_the_specification_in_any_history() {
     property(256, (2..5u64, steps()), |(replicas, history)| {
         let mut world = World {
             replicas: (1..=replicas).map(empty).collect(),
@@ -253,7 +253,7 @@ fn lists_are_what_their_definition_says_in_any_history() {
 
 /// Three replicas push repeatedly without syncing. Their elements must not interleave.
 #[test]
-fn runs_are_not_torn() {
+fn consecutive_insertions_are_not_interleaved() {
     let mut begin = empty::<List<(u8, u8)>>(9);
     update(&mut begin, |list| list.push_back(&(0, 0)));
     let mut all: Vec<_> = (1..4)
@@ -281,7 +281,7 @@ fn runs_are_not_torn() {
 
 /// Operates on both ends and the middle of a long list.
 #[test]
-fn long_lists_are_used_at_every_index() {
+fn long_lists_work_at_every_index() {
     const N: u32 = 5_000;
     let mut list = empty::<List<u32>>(1);
     update(&mut list, |list| {
@@ -322,7 +322,7 @@ fn an_element_of_another_type_stays_until_it_is_removed() {
 /// A position that exceeds the name limit is rejected like any other name, and the list stays
 /// usable.
 #[test]
-fn no_position_is_longer_than_the_limit_of_names() {
+fn positions_respect_the_name_length_limit() {
     let limits = Limits {
         element: 100,
         ..Limits::default()

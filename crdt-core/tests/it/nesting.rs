@@ -76,7 +76,7 @@ fn on_a_thread(run: impl FnOnce() + Send + 'static) {
 }
 
 #[test]
-fn a_payload_is_nested_as_deep_as_the_limit_and_no_deeper() {
+fn payloads_can_nest_up_to_the_limit() {
     on_a_thread(|| {
         let mut at = register::<Chain>(1);
         at.update(|r| r.set(&Chain::of(MAX_NESTING / 2))).unwrap();
@@ -91,13 +91,13 @@ fn a_payload_is_nested_as_deep_as_the_limit_and_no_deeper() {
 }
 
 #[test]
-fn levels_of_one_value_do_not_count_for_the_next() {
+fn sibling_values_do_not_add_to_the_nesting_depth() {
     let many: Vec<_> = (0..MAX_NESTING * 4).map(|_| Chain::of(3)).collect();
     assert_eq!(check_payload(&many), Ok(()));
 }
 
 #[test]
-fn a_reader_refuses_what_a_peer_nested_without_end() {
+fn decoding_rejects_excessive_nesting_from_a_peer() {
     on_a_thread(|| {
         let mut peer = register::<Flat>(1);
         peer.update(|r| r.set(&Flat)).unwrap();
@@ -129,7 +129,7 @@ fn refused<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
 
 /// Covers sizes from one byte to a megabyte.
 #[test]
-fn what_nobody_could_read_is_refused_at_any_size() {
+fn undecodable_payloads_are_rejected_at_any_size() {
     for size in [1, 1024, 1025, 64 * 1024, 1024 * 1024] {
         let text = "x".repeat(size);
         let untagged = Untagged::Text(text.clone());

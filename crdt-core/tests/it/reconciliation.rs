@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::support::catching_up::{Changes, caught_up, commit, staged};
 use crate::support::subject::Subject;
-use crate::support::world::{Step, World, forgetful_histories};
+use crate::support::world::{Step, World, histories_with_gc};
 use crate::support::{empty, load_store, property, replica, store_of, update};
 
 type Counts = OrMap<String, PnCounter>;
@@ -67,18 +67,18 @@ fn check_minimal(from: &DotStore, to: &DotStore) -> Result<(), TestCaseError> {
 }
 
 #[test]
-fn a_comparison_of_counters_comes_to_the_same_as_the_join() {
-    property(128, forgetful_histories::<Counts>(40), check::<Counts>);
+fn reconciling_counters_equals_joining_them() {
+    property(128, histories_with_gc::<Counts>(40), check::<Counts>);
 }
 
 #[test]
-fn a_comparison_of_sets_comes_to_the_same_as_the_join() {
-    property(128, forgetful_histories::<Sets>(40), check::<Sets>);
+fn reconciling_sets_equals_joining_them() {
+    property(128, histories_with_gc::<Sets>(40), check::<Sets>);
 }
 
 /// The main use case: a removal's tombstone was collected, so only the sender's context reveals it.
 #[test]
-fn who_is_behind_what_was_forgotten_catches_up() {
+fn a_replica_behind_the_floor_catches_up() {
     let mut a: Causal<Sets> = empty(1);
     update(&mut a, |m| {
         m.entry("k").insert("gone");
@@ -107,25 +107,29 @@ fn who_is_behind_what_was_forgotten_catches_up() {
 /// The receiver has further incremented a run that the sender has reset. The reset arrives with its
 /// tombstone or, once the sender has collected the tombstone, as a cut in the run itself.
 #[test]
-fn a_cut_reaches_a_run_that_was_counted_on() {
+fn a_reset_cuts_a_run_that_was_incremented_further() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
     a.merge(&b).expect("an id of its own");
     update(&mut a, |n| n.reset());
     update(&mut b, |n| n.add(1));
-    let on_the_way = b.fork(replica(3)).expect("an id of its own");
-    a.merge(&on_the_way).expect("an id of its own");
+    let intermediate = b.fork(replica(3)).expect("an id of its own");
+    a.merge(&intermediate).expect("an id of its own");
     update(&mut b, |n| n.add(10));
 
     let with_tombstone = store_of(&a);
-    assert_eq!(a.forget([on_the_way.context()]), 0, "it lacks the removal");
+    assert_eq!(
+        a.forget([intermediate.context()]),
+        0,
+        "it lacks the removal"
+    );
     assert_eq!(a.forget([]), 1);
     let without_tombstone = store_of(&a);
     assert_eq!(without_tombstone.tombstone_count(), 0);
 
     for from in [&with_tombstone, &without_tombstone] {
-        for (to, counted) in [(&on_the_way, 1), (&b, 11)] {
+        for (to, counted) in [(&intermediate, 1), (&b, 11)] {
             let to = caught_up(from, &store_of(to));
             let run = to.root().as_ref().run(replica(2));
             assert_eq!(run.map(|(_, run)| run.amount()), Some(counted));
@@ -135,7 +139,7 @@ fn a_cut_reaches_a_run_that_was_counted_on() {
 
 /// The sender has neither the removed run nor its tombstone.
 #[test]
-fn a_removed_counter_goes_where_its_removal_was_forgotten() {
+fn a_counter_is_removed_even_if_its_tombstone_was_collected() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
@@ -153,7 +157,7 @@ fn a_removed_counter_goes_where_its_removal_was_forgotten() {
 /// The sender includes an event that was missing from the receiver's context, but has arrived by
 /// the time of the commit.
 #[test]
-fn what_arrived_while_a_comparison_was_under_way_stays() {
+fn events_that_arrive_during_reconciliation_are_kept() {
     let mut a: Causal<Sets> = empty(1);
     let mut b: Causal<Sets> = empty(2);
     update(&mut a, |m| m.entry("k").insert("early"));

@@ -56,7 +56,7 @@ fn decode(bytes: &[u8]) -> Result<Context, DecodeError> {
 }
 
 #[test]
-fn a_sealed_incarnation_is_as_good_as_wholly_seen() {
+fn all_events_of_a_sealed_incarnation_count_as_seen() {
     property(
         1024,
         (dots(), dots()),
@@ -97,7 +97,7 @@ fn a_sealed_incarnation_is_as_good_as_wholly_seen() {
 }
 
 #[test]
-fn a_seal_is_taken_over_where_the_same_was_seen() {
+fn a_seal_is_adopted_only_if_the_same_events_were_seen() {
     let (old, new) = (replica(1, 1), replica(1, 2));
     let mut a = Context::new();
     a.insert_range(old, 1, 7);
@@ -123,7 +123,7 @@ fn a_seal_is_taken_over_where_the_same_was_seen() {
 }
 
 #[test]
-fn who_has_the_latest_incarnation_alone_takes_no_seal_over() {
+fn a_context_with_only_the_latest_incarnation_adopts_no_seal() {
     let (first, second) = (replica(1, 1), replica(1, 2));
     let mut a = Context::new();
     a.insert_range(first, 1, 7);
@@ -160,7 +160,7 @@ fn contexts_do_not_grow_with_incarnations_that_are_sealed() {
 }
 
 #[test]
-fn what_is_no_canonical_encoding_is_refused() {
+fn non_canonical_seals_are_rejected() {
     let mut w = Writer::new();
     w.count(2);
     for _ in 0..2 {
@@ -189,7 +189,7 @@ fn what_is_no_canonical_encoding_is_refused() {
 }
 
 #[test]
-fn a_seal_that_builds_on_another_is_not_taken_over_by_who_lacks_what_that_one_covers() {
+fn a_later_seal_is_not_adopted_without_the_events_of_the_earlier_one() {
     let (first, second) = (replica(1, 1), replica(1, 2));
     let mut all = Context::new();
     all.insert(Dot::new(first, 1));
@@ -207,7 +207,7 @@ fn a_seal_that_builds_on_another_is_not_taken_over_by_who_lacks_what_that_one_co
 }
 
 #[test]
-fn who_has_seen_something_else_than_was_sealed_contradicts() {
+fn a_context_with_different_events_contradicts_a_seal() {
     let (before, gone, later) = (replica(1, 1), replica(1, 2), replica(1, 3));
     let of = |dots: &[(ReplicaId, u64)]| -> Context {
         dots.iter()
@@ -243,7 +243,7 @@ fn who_has_seen_something_else_than_was_sealed_contradicts() {
 }
 
 #[test]
-fn of_two_that_sealed_each_other_one_prevails_for_all_who_ask() {
+fn exactly_one_of_two_mutually_sealed_contexts_prevails() {
     let sealed = |replicas: &[ReplicaId]| {
         let mut context = Context::new();
         for replica in replicas {

@@ -77,7 +77,7 @@ fn doubled<S: Serializer>(n: &u8, serializer: S) -> Result<S::Ok, S::Error> {
 }
 
 #[test]
-fn types_that_need_the_names_of_fields_are_refused_when_they_are_written() {
+fn types_that_need_field_names_are_rejected_on_write() {
     let unreadable = |error| matches!(error, PayloadError::Unreadable(_));
     assert!(unreadable(refused(&Untagged::Number(1))));
     assert!(unreadable(refused(&Untagged::Text("a".to_owned()))));
@@ -90,7 +90,7 @@ fn types_that_need_the_names_of_fields_are_refused_when_they_are_written() {
 }
 
 #[test]
-fn a_field_that_is_skipped_is_refused_when_it_is_skipped() {
+fn a_conditionally_skipped_field_is_rejected_only_when_skipped() {
     let age = 7;
     let skipped = Skips { nick: None, age };
     assert!(matches!(refused(&skipped), PayloadError::Unreadable(_)));
@@ -99,7 +99,7 @@ fn a_field_that_is_skipped_is_refused_when_it_is_skipped() {
 }
 
 #[test]
-fn what_is_written_otherwise_than_read_is_refused() {
+fn asymmetric_serialization_is_rejected() {
     assert_eq!(refused(&OneSided { n: 3 }), PayloadError::ReadsDifferently);
 }
 
@@ -120,7 +120,7 @@ fn a_skipped_field_that_is_filled_from_the_next_goes_unnoticed() {
 }
 
 #[test]
-fn serde_attributes_that_do_no_harm_are_let_through() {
+fn harmless_serde_attributes_are_accepted() {
     #[derive(Serialize, Deserialize)]
     #[serde(rename_all = "camelCase")]
     struct Harmless {
@@ -146,7 +146,7 @@ fn written<V: Payload + WrittenFrom<Q>, Q: ?Sized>(value: &Q) -> [Vec<u8>; 3] {
 }
 
 #[test]
-fn borrowed_forms_are_written_as_what_they_borrow() {
+fn borrowed_forms_encode_like_their_owned_types() {
     fn own<V: Payload>(value: &V) -> [Vec<u8>; 3] {
         written::<V, V>(value)
     }
@@ -172,7 +172,7 @@ fn borrowed_forms_are_written_as_what_they_borrow() {
 
 /// A borrowed form that does not encode like the payload is rejected as unreadable.
 #[test]
-fn a_borrowed_form_with_other_bytes_is_refused() {
+fn a_borrowed_form_with_other_bytes_is_rejected() {
     #[derive(Serialize, Deserialize)]
     struct Name(String);
     impl WrittenFrom<u64> for Name {
@@ -211,7 +211,7 @@ fn the_type_of_a_payload_is_inferred() {
 
 /// Payloads are opaque and need no identity, so they may contain floats.
 #[test]
-fn floats_are_payloads_and_nan_too() {
+fn floats_including_nan_are_valid_payloads() {
     let mut at = empty::<MvRegister<f64>>(1);
     for value in [f64::NAN, -0.0, 0.0, f64::INFINITY] {
         update(&mut at, |r| r.set(&value));
@@ -222,7 +222,7 @@ fn floats_are_payloads_and_nan_too() {
 }
 
 #[test]
-fn hash_maps_are_refused_where_bytes_tell_values_apart() {
+fn hash_maps_are_rejected_where_values_are_compared_by_bytes() {
     let squares: HashMap<u32, u32> = (0..200).map(|n| (n, n * n)).collect();
     let set: HashSet<u32> = (0..200).collect();
     let no_fixed_order = |error| error == Err(EditError::Payload(PayloadError::NoFixedOrder));
@@ -272,7 +272,7 @@ fn reread<Was: Payload, Now: Payload>(written: &Was) -> Result<Option<Now>, Payl
 }
 
 #[test]
-fn an_evolved_struct_or_enum_is_an_error_of_reading() {
+fn reading_an_evolved_struct_or_enum_fails() {
     #[derive(Serialize, Deserialize, Debug, PartialEq)]
     struct WithMail {
         name: String,
@@ -345,7 +345,7 @@ fn an_unreadable_payload_is_kept_and_passed_on() {
 }
 
 /// Asserts that neither a value nor a delta of type `Was` can be loaded as a `Now`.
-fn are_told_apart<Was: Crdt, Now: Crdt>(write: impl FnOnce(&mut Was::Edit<'_>) -> bool) {
+fn have_different_shapes<Was: Crdt, Now: Crdt>(write: impl FnOnce(&mut Was::Edit<'_>) -> bool) {
     assert_ne!(Shape::of::<Was>(), Shape::of::<Now>());
     let mut was = empty::<Was>(1);
     let done = update(&mut was, write);
@@ -356,23 +356,23 @@ fn are_told_apart<Was: Crdt, Now: Crdt>(write: impl FnOnce(&mut Was::Edit<'_>) -
 }
 
 #[test]
-fn widened_elements_and_keys_are_another_type() {
-    are_told_apart::<GSet<u32>, GSet<u64>>(|s| s.insert(&1));
-    are_told_apart::<OrSet<u32>, OrSet<i32>>(|s| s.insert(&1));
-    are_told_apart::<LwwMap<u32, u8>, LwwMap<u64, u8>>(|m| {
+fn widening_an_element_or_key_changes_the_shape() {
+    have_different_shapes::<GSet<u32>, GSet<u64>>(|s| s.insert(&1));
+    have_different_shapes::<OrSet<u32>, OrSet<i32>>(|s| s.insert(&1));
+    have_different_shapes::<LwwMap<u32, u8>, LwwMap<u64, u8>>(|m| {
         m.insert(&1, &1);
         true
     });
-    are_told_apart::<GCounterMap<u8>, GCounterMap<char>>(|m| {
+    have_different_shapes::<GCounterMap<u8>, GCounterMap<char>>(|m| {
         m.entry(&1).add(1);
         true
     });
-    are_told_apart::<GSet<[u8; 16]>, GSet<Vec<u8>>>(|s| s.insert(&[1; 16]));
-    are_told_apart::<GSet<[u8; 16]>, GSet<[u8; 17]>>(|s| s.insert(&[1; 16]));
-    are_told_apart::<GSet<[u8; 16]>, GSet<u128>>(|s| s.insert(&[1; 16]));
-    are_told_apart::<GSet<String>, GSet<Vec<u8>>>(|s| s.insert("a"));
-    are_told_apart::<GSet<(u8, u8)>, GSet<[u8; 2]>>(|s| s.insert(&(1, 2)));
-    are_told_apart::<OrMap<u8, PnCounter>, GCounterMap<u8>>(|m| m.remove(&1));
+    have_different_shapes::<GSet<[u8; 16]>, GSet<Vec<u8>>>(|s| s.insert(&[1; 16]));
+    have_different_shapes::<GSet<[u8; 16]>, GSet<[u8; 17]>>(|s| s.insert(&[1; 16]));
+    have_different_shapes::<GSet<[u8; 16]>, GSet<u128>>(|s| s.insert(&[1; 16]));
+    have_different_shapes::<GSet<String>, GSet<Vec<u8>>>(|s| s.insert("a"));
+    have_different_shapes::<GSet<(u8, u8)>, GSet<[u8; 2]>>(|s| s.insert(&(1, 2)));
+    have_different_shapes::<OrMap<u8, PnCounter>, GCounterMap<u8>>(|m| m.remove(&1));
 }
 
 mod before {
@@ -398,7 +398,7 @@ mod after {
 
 /// Two fields with the same name and different types coexist, as two types do under one store key.
 #[test]
-fn a_field_that_was_widened_stands_beside_what_it_was() {
+fn a_widened_field_is_stored_separately_from_the_original() {
     let mut old = empty::<before::Doc>(1);
     update(&mut old, |d| {
         d.ids().insert(&7);
@@ -438,7 +438,7 @@ fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
 
 /// Merging fails if a replica can tell that another writer has used its id.
 #[test]
-fn what_somebody_else_wrote_under_the_own_id_is_refused() {
+fn foreign_events_with_the_local_id_are_rejected() {
     let taken = DuplicateReplicaId(replica(1));
     let mut a = empty::<OrSet<u8>>(1);
     let mut unheard = empty::<OrSet<u8>>(2);
@@ -535,7 +535,7 @@ fn refused_at_a_server<T: Crdt>(
 }
 
 #[test]
-fn a_server_notices_that_two_resumed_from_the_same_bytes() {
+fn a_server_detects_two_replicas_resumed_from_the_same_bytes() {
     let insert = |element: u8| {
         move |s: &mut OrSetEdit<'_, u8>| {
             s.insert(&element);
@@ -570,7 +570,7 @@ fn a_server_notices_that_two_resumed_from_the_same_bytes() {
 /// A removal's delta has too little information to reveal the duplicate id, and is silently
 /// ignored. The next merge of whole values detects it.
 #[test]
-fn two_who_removed_different_elements_are_noticed() {
+fn different_removals_with_the_same_id_are_detected() {
     let taken = DuplicateReplicaId(replica(1));
     let [mut a, mut b, mut server] = resumed_twice::<OrSet<u8>>(|s| {
         s.insert(&1);
@@ -588,7 +588,7 @@ fn two_who_removed_different_elements_are_noticed() {
 /// A duplicate dot is undetectable once a later event with the same id has superseded it. Only the
 /// replica that generated fewer events gets an error.
 #[test]
-fn of_two_who_write_over_their_own_the_one_with_fewer_events_is_told() {
+fn overwrites_with_the_same_id_are_detected_by_the_replica_with_fewer_events() {
     let [mut a, mut b, mut server] = resumed_twice::<PnCounter>(|c| c.add(1));
     update(&mut a, |c| c.add(10));
     update(&mut b, |c| c.add(100));
@@ -603,7 +603,7 @@ fn of_two_who_write_over_their_own_the_one_with_fewer_events_is_told() {
 /// A backup is missing events that other replicas have seen, so a replica that resumes from it gets
 /// an error at its next merge.
 #[test]
-fn who_resumes_from_a_backup_is_told() {
+fn resuming_from_a_backup_is_detected() {
     let mut now = empty::<OrSet<u8>>(1);
     update(&mut now, |s| s.insert(&1));
     let backup = now.encode();
@@ -623,7 +623,7 @@ fn who_resumes_from_a_backup_is_told() {
 
 /// Identical events with the same id, generated from the same template, do not conflict.
 #[test]
-fn equal_events_of_one_id_are_one_event() {
+fn identical_events_with_the_same_id_are_not_a_conflict() {
     let template = || {
         let mut template = empty::<LwwMap<u8, u8>>(1);
         update(&mut template, |m| m.insert(&1, &1));
@@ -636,7 +636,7 @@ fn equal_events_of_one_id_are_one_event() {
 
 /// Values with no common history merge normally.
 #[test]
-fn values_with_unrelated_histories_are_united() {
+fn values_with_unrelated_histories_can_be_merged() {
     let mut a = empty::<OrSet<u8>>(1);
     update(&mut a, |s| (s.insert(&1), s.insert(&2), s.remove(&1)));
     let mut b = empty::<OrSet<u8>>(2);

@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_small_and_together_the_whole() {
+    fn parts_respect_the_weight_and_reassemble_into_the_unit() {
         let whole = unit();
         for weight in 1..=whole.weight() + 1 {
             let parts = whole.clone().cut(weight);

@@ -381,7 +381,7 @@ mod tests {
 
     /// Runs random insertions and removals on a multi-level B+tree and compares it with a model.
     #[test]
-    fn places_are_found_by_name_and_number_and_in_order_however_many_there_are() {
+    fn lookup_by_name_and_index_and_iteration_match_a_model() {
         let (mut store, mut model) = (DotStore::new(), BTreeMap::new());
         let mut state = 7_u32;
         let mut random = |below: u32| {
@@ -444,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn differences_cost_what_changed() {
+    fn diffing_skips_shared_blocks() {
         let mut store = DotStore::new();
         let mut write = |names: &mut dyn Iterator<Item = u32>, value: u8| {
             let (replica, limits) = (ReplicaId::new(1, 1), Limits::default());

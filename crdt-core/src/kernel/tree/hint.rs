@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_has_its_events_and_few_others() {
+    fn a_window_matches_its_events_with_few_false_positives() {
         let period = (u64::from(SEQ_MASK) + 1) << SEQ_SHIFT;
         for first in [1, 127, 128, 5_000, period - 1, period, 3 * period + 77] {
             for len in [

@@ -277,7 +277,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_search_finds_what_there_is_and_where_anything_else_would_be() {
+    fn search_matches_binary_search() {
         // Covers equal and mixed lengths, shared prefixes from empty to long, zero bytes, and names
         // that are prefixes of other names.
         let prefixes: [&[u8]; 5] = [b"", b"c", b"counter/", b"counter/of-a-long-name/", &[0; 9]];

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_come_back_and_their_bytes_are_in_their_order() {
+    fn numbers_round_trip_and_preserve_their_order() {
         let sizes = [
             0,
             1,
@@ -232,7 +232,7 @@ mod tests {
 
     /// Positions stay short for queues, stacks and logs, and for runs of insertions at one point.
     #[test]
-    fn positions_do_not_grow_where_lists_are_used_as_usual() {
+    fn positions_stay_short_under_common_insertion_patterns() {
         const MANY: usize = 10_000;
         /// Maximum length of a name that is stored without allocating.
         const MAX_INLINE_LEN: usize = 22;
@@ -263,7 +263,7 @@ mod tests {
     /// The worst case: every insertion goes between the previous two. Levels stay short as long as
     /// one replica creates them all.
     #[test]
-    fn positions_grow_by_some_bytes_where_each_is_between_the_last_two() {
+    fn positions_grow_slowly_when_inserting_between_the_last_two() {
         let mut a = Writer::new(1);
         let mut ends = [a.between(&[], None), a.between(&[], None)];
         for n in 0..1000 {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_no_list_made_have_neighbours_too() {
+    fn positions_can_be_created_next_to_malformed_names() {
         let event = Dot::new(ReplicaId::new(1, 1), 7);
         let garbage: [&[u8]; 8] = [
             &[],

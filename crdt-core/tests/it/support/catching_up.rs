@@ -14,7 +14,7 @@ pub(crate) fn staged(from: &DotStore, to: &DotStore) -> Comparison {
 }
 
 /// Returns the live dots in `of` that the sender has seen but did not list as live.
-fn unnamed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
+fn unconfirmed(of: &DotStore, comparison: &Comparison, seen: &Context) -> Vec<(Path, Dot)> {
     let mut out = Vec::new();
     of.root().visit(&mut Vec::new(), &mut |path, entry| {
         if seen.contains(entry.dot) && !comparison.kept().contains(entry.dot) {
@@ -31,25 +31,31 @@ pub(crate) fn commit(
     from: &DotStore,
     follow: &mut dyn Follow,
 ) {
-    let unnamed = unnamed(to, comparison, from.context());
-    to.commit(comparison, from.context(), from.floor(), unnamed, follow);
+    let unconfirmed = unconfirmed(to, comparison, from.context());
+    to.commit(
+        comparison,
+        from.context(),
+        from.floor(),
+        unconfirmed,
+        follow,
+    );
 }
 
 /// Returns the state of `to` after reconciling with `from`, and asserts that the observer was
 /// notified of every change.
 pub(crate) fn caught_up(from: &DotStore, to: &DotStore) -> DotStore {
-    let (mut out, mut followed) = (to.clone(), Followed::of(to));
+    let (mut out, mut followed) = (to.clone(), ObservedEntries::of(to));
     let comparison = staged(from, to);
     commit(&mut out, &comparison, from, &mut followed);
-    assert_eq!(followed, Followed::of(&out));
+    assert_eq!(followed, ObservedEntries::of(&out));
     out
 }
 
 /// A copy of the live entries, maintained only from change notifications.
 #[derive(Debug, PartialEq)]
-struct Followed(BTreeMap<(Path, Dot), Entry>);
+struct ObservedEntries(BTreeMap<(Path, Dot), Entry>);
 
-impl Followed {
+impl ObservedEntries {
     fn of(store: &DotStore) -> Self {
         let mut live = BTreeMap::new();
         store.root().visit(&mut Vec::new(), &mut |path, entry| {
@@ -59,7 +65,7 @@ impl Followed {
     }
 }
 
-impl Follow for Followed {
+impl Follow for ObservedEntries {
     fn follow(
         &mut self,
         path: &[Name],

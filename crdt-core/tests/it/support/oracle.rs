@@ -82,11 +82,11 @@ pub(crate) struct Oracle {
 }
 
 impl Oracle {
-    /// Records the events of one update by `maker`, whose context is `context`. Returns the number
+    /// Records the events of one update by `author`, whose context is `context`. Returns the number
     /// of events.
     pub(crate) fn perform(
         &mut self,
-        maker: ReplicaId,
+        author: ReplicaId,
         context: &Context,
         clock: u64,
         intents: impl IntoIterator<Item = Intent>,
@@ -95,7 +95,7 @@ impl Oracle {
         let mut made = 0;
         for intent in intents {
             for intent in self.basic(intent, &saw) {
-                let dot = Dot::new(maker, context.max(maker) + made + 1);
+                let dot = Dot::new(author, context.max(author) + made + 1);
                 let Some(event) = self.event(intent, dot, &saw, clock) else {
                     continue;
                 };
@@ -188,7 +188,7 @@ impl Oracle {
             }
             Intent::Push(..) | Intent::Join(..) => unreachable!("not basic"),
             Intent::Count(place, n) => {
-                let first = self.run_going_on(&here(&place), &place, dot.replica);
+                let first = self.continued_run(&here(&place), &place, dot.replica);
                 let first = first.unwrap_or(self.events.len());
                 (place, What::Count { n, first })
             }
@@ -214,14 +214,14 @@ impl Oracle {
         stamps.max().unwrap_or(0).max(clock)
     }
 
-    /// Returns the run that a new increment by `maker` continues, or `None` if all its earlier
+    /// Returns the run that a new increment by `author` continues, or `None` if all its earlier
     /// increments were removed.
-    fn run_going_on(&self, live: &[usize], place: &Place, maker: ReplicaId) -> Option<usize> {
+    fn continued_run(&self, live: &[usize], place: &Place, author: ReplicaId) -> Option<usize> {
         live.iter().rev().find_map(|at| {
             let event = &self.events[*at];
             match event.what {
                 What::Count { first, .. }
-                    if event.place == *place && event.dot.replica == maker =>
+                    if event.place == *place && event.dot.replica == author =>
                 {
                     Some(first)
                 }
@@ -260,11 +260,11 @@ impl Oracle {
         self.with_runs(seen)
             .into_iter()
             .filter(|at| !matches!(self.events[*at].what, What::Remove))
-            .filter(|at| !seen.iter().any(|by| self.kills(*by, *at)))
+            .filter(|at| !seen.iter().any(|by| self.removes(*by, *at)))
             .collect()
     }
 
-    fn kills(&self, by: usize, at: usize) -> bool {
+    fn removes(&self, by: usize, at: usize) -> bool {
         let (killer, event) = (&self.events[by], &self.events[at]);
         match (killer.what, event.what) {
             (What::Remove | What::Write { .. }, What::Count { .. }) => killer.cuts.contains(&at),

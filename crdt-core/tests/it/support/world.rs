@@ -36,7 +36,7 @@ pub(crate) fn histories<T: Subject>(most: usize) -> BoxedStrategy<Vec<Step>> {
 }
 
 /// Like [`histories`], but replicas also collect tombstones and restart.
-pub(crate) fn forgetful_histories<T: Subject>(most: usize) -> BoxedStrategy<Vec<Step>> {
+pub(crate) fn histories_with_gc<T: Subject>(most: usize) -> BoxedStrategy<Vec<Step>> {
     let forget = any::<Index>().prop_map(|at| Step::Forget { at });
     let resume = any::<Index>().prop_map(|at| Step::Resume { at });
     let steps = prop_oneof![16 => steps(ops::<T>()), 2 => forget, 1 => resume];
@@ -94,12 +94,12 @@ impl World {
 
     /// Runs `history` and returns the resulting world, checking the specification after every step.
     pub(crate) fn after(mut self, history: &[Step]) -> Result<Self, TestCaseError> {
-        self.go_on(history)?;
+        self.run_history(history)?;
         Ok(self)
     }
 
     /// Runs `history` in place, checking the specification after every step.
-    pub(crate) fn go_on(&mut self, history: &[Step]) -> Result<(), TestCaseError> {
+    pub(crate) fn run_history(&mut self, history: &[Step]) -> Result<(), TestCaseError> {
         for step in history {
             let changed = self.step(step)?;
             self.check(&self.replicas[changed])?;

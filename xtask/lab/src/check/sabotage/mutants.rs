@@ -137,7 +137,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     rule("removed-node-blocks-seal", "nothing is sealed while a node that was removed may return", Machines),
     rule("removed-node-blocks-seal-response", "who knows that a removed node may return says nothing of what was seen", Test("dd-gossip", "writes_of_a_removed_node_are_merged_while_it_may_return")),
     rule("seal-covers-requested-events", "what is sealed is what was seen when the question was asked", Test("dd-gossip", "event_received_after_the_seal_request_prevents_sealing")),
-    rule("adopting-seal-needs-its-events", "a seal is taken over only by who has seen what was sealed", Test("crdt-core", "a_seal_is_taken_over_where_the_same_was_seen")),
+    rule("adopting-seal-needs-its-events", "a seal is taken over only by who has seen what was sealed", Test("crdt-core", "a_seal_is_adopted_only_if_the_same_events_were_seen")),
     rule("missing-sealed-events-reconcile", "who has seen nothing of what was sealed gets a reconciliation", Test("dd-gossip", "node_missing_all_sealed_events_gets_a_reconciliation")),
     rule("contradicting-seal-resets-replica", "who has seen something else than what was sealed is made anew", Test("dd-gossip", "node_with_events_beyond_a_seal_is_reset")),
     rule("tombstone-waits-for-all-members", "a removal is remembered until all members have it", Test("dd-gossip", "tombstones_stay_while_an_acknowledgement_is_missing")),
