@@ -37,7 +37,7 @@ fn deltas_as_bytes() -> Result<(), Box<dyn Error>> {
 
     // An update returns the closure's result and a delta that contains only the changes.
     let done = ann.update(|cart| cart.insert("apple"))?;
-    assert!(done.value, "it was new");
+    assert!(done.value, "the element was new");
     let apple: Vec<u8> = done.delta.encode();
     let pear = ann.update(|cart| cart.insert("pear"))?.delta.encode();
     println!(
@@ -130,7 +130,7 @@ fn a_replica_is_never_copied() -> Result<(), Box<dyn Error>> {
 
     match Causal::<PnCounter>::load(&bytes, ReplicaId::new(1, 1)) {
         Err(error) => println!("loaded under the old id: {error}"),
-        Ok(_) => return Err("two would write under one id".into()),
+        Ok(_) => return Err("two replicas would write with the same id".into()),
     }
     // Restarting from a backup: use the same node number with the next incarnation.
     let mut restarted = Causal::<PnCounter>::load(&bytes, ReplicaId::new(1, 2))?;

@@ -405,7 +405,7 @@ fn load_store(r: &mut Reader<'_>) -> Result<DotStore, DecodeError> {
         .all(|(o, seq)| context.contains(Dot::new(o, seq)))
     {
         return Err(DecodeError::Invalid(
-            "a forgotten tombstone outside of the context",
+            "a collected tombstone outside of the context",
         ));
     }
     let store = DotStore::decode_whole(r, &Limits::default(), context, floor)?;

@@ -193,7 +193,7 @@ mod tests {
             };
             let by = ReplicaId::new(1 + u64::from(step % 17 == 0), 1);
             let done = store.transact(by, Timestamp::ZERO, Limits::default(), write);
-            done.expect("few names");
+            done.expect("the transaction is within the limits");
         }
         store
     }

@@ -267,7 +267,7 @@ mod tests {
             };
             let by = replica(spread % 3);
             let done = store.transact(by, Timestamp::ZERO, Limits::default(), write);
-            done.expect("few names");
+            done.expect("the transaction is within the limits");
         }
     }
 
@@ -402,7 +402,7 @@ mod tests {
                 Ok::<_, EditError>(())
             };
             let done = store.transact(replica(0), Timestamp::ZERO, Limits::default(), count);
-            done.expect("few names");
+            done.expect("the transaction is within the limits");
         }
         let first = (Bound::Unbounded, Bound::Excluded(Dot::new(replica(0), 2)));
         let (found, steps) = found(&store, &Context::new(), &first, 10);
@@ -410,7 +410,7 @@ mod tests {
         let at_once = 10 * SKIPS_PER_VISIT;
         assert!(
             (20..30).contains(&steps),
-            "{steps} steps of {at_once} places"
+            "{steps} steps of {at_once} subtrees"
         );
     }
 }

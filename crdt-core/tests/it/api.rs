@@ -116,7 +116,10 @@ fn ranges_match_std() {
 }
 
 #[test]
-#[expect(clippy::reversed_empty_ranges, reason = "what is tested")]
+#[expect(
+    clippy::reversed_empty_ranges,
+    reason = "reversed ranges are under test"
+)]
 fn ranges_accept_borrowed_forms_and_reversed_bounds() {
     let words = after::<GSet<String>, _>(|s| {
         ["ash", "beech", "birch"].iter().for_each(|word| {
@@ -170,7 +173,7 @@ fn views_implement_copy_into_iterator_eq_and_debug() {
     assert_eq!(
         copied,
         map.fork(crate::support::replica(2))
-            .expect("an id of its own")
+            .expect("the replica ids are distinct")
             .view()
     );
     assert_eq!(format!("{copied:?}"), "{1: {10}, 2: {20}}");
@@ -267,7 +270,7 @@ fn a_map_entry_can_be_read_as_a_register() {
     let at = Timestamp::from_millis;
     a.update_at(at(10), |m| m.insert(&1, &1)).expect("written");
     b.update_at(at(11), |m| m.insert(&1, &2)).expect("written");
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     let register = a.view().register(&1);
     assert_eq!(register.get(), Ok(Some(2)));
     assert_eq!(register.timestamp(), Some(at(11)));

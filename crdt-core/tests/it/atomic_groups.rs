@@ -66,7 +66,11 @@ fn all_for(store: &DotStore, peer: &Context, paths: &[&[&str]]) -> Unit {
 fn a_transaction_at_several_paths_creates_an_atomic_group() {
     let mut store = DotStore::new();
     add_at(&mut store, 1, &[&["k", "x"], &["k", "x"]]);
-    assert_eq!(atomic_groups(&store), [], "one path is shown whole anyway");
+    assert_eq!(
+        atomic_groups(&store),
+        [],
+        "changes to a single path are always atomic"
+    );
     add_at(&mut store, 1, &[]);
     let mut one_key = DotStore::new();
     add_at(&mut one_key, 1, &[&["k", "x"], &["k", "y"]]);

@@ -188,7 +188,7 @@ fn a_truncated_context_has_as_many_origins_as_fit() {
     let mut context = Context::new();
     (1..=3).for_each(|n| context.set(replica(n), Seqs::up_to(n)));
     let is_enough = |size: &usize| context.truncated(*size) == context;
-    let whole = (0..1_000).find(is_enough).expect("a size that is enough");
+    let whole = (0..1_000).find(is_enough).expect("a sufficient size");
     for n in 1..=3 {
         let size = whole * n / 3;
         assert_eq!(context.truncated(size).origins(), n);
@@ -349,7 +349,7 @@ fn version_vectors_are_compared_by_origin() {
     assert_eq!(mine.beyond(&theirs), vector(&[(2, 7), (3, 1)]));
     assert_eq!(theirs.beyond(&mine), vector(&[(1, 6), (4, 9)]));
     assert!(mine.beyond(&mine).is_empty() && !mine.is_empty());
-    assert!(vector(&[(1, 0)]).is_empty(), "zero is what it was");
+    assert!(vector(&[(1, 0)]).is_empty(), "zero entries are not stored");
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn store() -> DotStore {
     transact(&mut store, |tx| {
         tx.at(&path(&["gone"])).remove();
     })
-    .expect("nothing to refuse");
+    .expect("the transaction is within the limits");
     store
 }
 
@@ -216,7 +216,7 @@ fn a_panic_in_the_closure_leaves_the_value_unchanged_and_usable() {
     assert_eq!(format!("{:?}", map.view()), r#"{"a": 1, "c": 3}"#);
     let mut other = empty(2);
     for _ in 0..2 {
-        other.merge(&map).expect("an id of its own");
+        other.merge(&map).expect("the replica ids are distinct");
         assert_eq!(other.apply(&done.delta), Ok(()));
         assert_eq!(kernel_state(&other), kernel_state(&map));
     }
@@ -296,9 +296,9 @@ fn increments_continue_a_run_at_any_position() {
     }
     // Also count next to another replica's run, and after a reset.
     let mut other: Causal<OrMap<String, PnCounter>> = empty(2);
-    other.merge(&map).expect("an id of its own");
+    other.merge(&map).expect("the replica ids are distinct");
     update(&mut other, |m| m.entry("k").add(10));
-    map.merge(&other).expect("an id of its own");
+    map.merge(&other).expect("the replica ids are distinct");
     update(&mut map, |m| m.entry("k").add(100));
     assert_eq!(
         map.view().get("k").map(|counter| counter.value()),
@@ -329,10 +329,14 @@ fn a_delta_covers_the_events_that_its_update_superseded() {
     assert_eq!(kernel_state(&a), kernel_state(&b));
     // The same holds for `delta_since`.
     let mut c: Causal<OrMap<String, OrSet<String>>> = empty(3);
-    let all = a.delta_since(c.context()).expect("nothing was forgotten");
+    let all = a
+        .delta_since(c.context())
+        .expect("no tombstones were collected");
     assert_eq!(c.apply(&all), Ok(()));
     assert_eq!(kernel_state(&a), kernel_state(&c));
-    let nothing = a.delta_since(c.context()).expect("nothing was forgotten");
+    let nothing = a
+        .delta_since(c.context())
+        .expect("no tombstones were collected");
     assert!(nothing.is_empty());
 }
 
@@ -344,14 +348,16 @@ fn a_delta_is_rejected_by_a_replica_that_is_further_behind() {
     let first = update(&mut a, |n| n.add(-1)).delta;
     assert_eq!(c.apply(&first), Ok(()));
     update(&mut a, |n| n.reset());
-    b.merge(&a).expect("an id of its own");
+    b.merge(&a).expect("the replica ids are distinct");
     update(&mut a, |n| n.add(5));
-    let for_b = a.delta_since(b.context()).expect("nothing was forgotten");
+    let for_b = a
+        .delta_since(b.context())
+        .expect("no tombstones were collected");
     assert_eq!(c.apply(&for_b), Err(MissingEvents.into()));
     assert_eq!(c.view().value(), -1);
     assert_eq!(b.apply(&for_b), Ok(()));
     assert_eq!(b.view().value(), 5);
-    c.merge(&b).expect("an id of its own");
+    c.merge(&b).expect("the replica ids are distinct");
     assert_eq!(c.view().value(), 5);
 }
 
@@ -369,10 +375,10 @@ fn excess_tombstones_are_collected_and_stale_replicas_reject_deltas() {
     let mut a: Causal<Set> = empty(1);
     update(&mut a, |s| s.insert("kept"));
     update(&mut a, |s| s.insert("removed"));
-    let stale = a.fork(replica(2)).expect("an id of its own");
-    let mut current = a.fork(replica(3)).expect("an id of its own");
+    let stale = a.fork(replica(2)).expect("the replica ids are distinct");
+    let mut current = a.fork(replica(3)).expect("the replica ids are distinct");
     update(&mut a, |s| s.remove("removed"));
-    current.merge(&a).expect("an id of its own");
+    current.merge(&a).expect("the replica ids are distinct");
     churn(&mut a, 1..MAX_TOMBSTONES);
     assert!(a.delta_since(stale.context()).is_ok(), "at the bound");
     churn(&mut a, 0..1);
@@ -398,7 +404,7 @@ fn a_replica_with_a_gap_above_the_floor_accepts_deltas() {
     let mut a: Causal<Set> = empty(1);
     update(&mut a, |s| s.insert("x"));
     update(&mut a, |s| s.remove("x"));
-    let mut b = a.fork(replica(2)).expect("an id of its own");
+    let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
     assert_eq!(a.forget([b.context()]), 1);
     let lost = update(&mut a, |s| s.insert("y")).delta;
     let next = update(&mut a, |s| s.insert("z")).delta;
@@ -414,7 +420,7 @@ fn collecting_tombstones_never_restores_a_removed_counter() {
     let mut a: Causal<OrMap<u64, PnCounter>> = empty(1);
     let mut b: Causal<OrMap<u64, PnCounter>> = empty(2);
     update(&mut b, |m| m.entry(&0).add(5));
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     update(&mut a, |m| m.remove(&0));
     for key in 1..=MAX_TOMBSTONES as u64 + 10 {
         update(&mut a, |m| m.entry(&key).add(1));
@@ -435,17 +441,25 @@ fn collecting_a_counter_removal_waits_for_all_replicas_and_their_increments() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     update(&mut a, |n| n.reset());
     let on_the_way = update(&mut b, |n| n.add(1)).delta;
-    assert_eq!(a.forget([b.context()]), 0, "it lacks the removal");
-    b.merge(&a).expect("an id of its own");
-    assert_eq!(a.forget([b.context()]), 0, "it counted before it had it");
+    assert_eq!(
+        a.forget([b.context()]),
+        0,
+        "the other replica has not seen the removal"
+    );
+    b.merge(&a).expect("the replica ids are distinct");
+    assert_eq!(
+        a.forget([b.context()]),
+        0,
+        "an increment concurrent with the removal is still missing"
+    );
     assert_eq!(a.apply(&on_the_way), Ok(()));
     assert_eq!(a.view().value(), 1);
     assert_eq!(a.forget([b.context()]), 1);
     update(&mut b, |n| n.add(2));
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     assert_eq!((a.view().value(), b.view().value()), (3, 3));
     assert_eq!(kernel_state(&a), kernel_state(&b));
 }
@@ -484,24 +498,24 @@ fn a_delta_carries_its_senders_floor() {
     let mut a = empty::<Counts>(1);
     update(&mut a, |m| m.entry("c").add(1));
     let (mut b, mut c) = (
-        a.fork(replica(2)).expect("an id of its own"),
-        a.fork(replica(3)).expect("an id of its own"),
+        a.fork(replica(2)).expect("the replica ids are distinct"),
+        a.fork(replica(3)).expect("the replica ids are distinct"),
     );
     // `a` and `b` have seen the removal of "c". `a` collects it without regard for replica `c`.
     update(&mut a, |m| m.remove("c"));
-    b.merge(&a).expect("an id of its own");
+    b.merge(&a).expect("the replica ids are distinct");
     assert_eq!(a.forget([b.context()]), 1);
     // `a` clears the map, and that tombstone does not cover "c". `b` receives it and then writes.
     update(&mut a, |m| m.entry("a").add(1));
     update(&mut a, |m| m.clear());
     let delta = a
         .delta_since(b.context())
-        .expect("b lacks nothing that was forgotten");
+        .expect("b is not behind the floor");
     b.apply(&delta).expect("b has the rest");
     let passed_on = update(&mut b, |m| m.entry("a").add(7)).delta;
     // Replica `c` missed the first removal. With only the second, "c" would wrongly stay live.
     assert_eq!(c.apply(&passed_on), Err(MissingEvents.into()));
-    c.merge(&b).expect("an id of its own");
+    c.merge(&b).expect("the replica ids are distinct");
     assert_eq!(c.view().get("c").map(|n| n.value()), None);
     assert_eq!(c.view().get("a").map(|n| n.value()), Some(7));
 }
@@ -512,16 +526,22 @@ fn a_delta_carries_its_senders_floor() {
 fn a_reset_collected_too_early_is_not_undone_on_other_replicas() {
     let mut counting = empty::<PnCounter>(1);
     update(&mut counting, |c| c.add(5));
-    let mut resetting = counting.fork(replica(2)).expect("an id of its own");
+    let mut resetting = counting
+        .fork(replica(2))
+        .expect("the replica ids are distinct");
     update(&mut resetting, |c| c.reset());
-    let mut forgetful = resetting.fork(replica(3)).expect("an id of its own");
+    let mut forgetful = resetting
+        .fork(replica(3))
+        .expect("the replica ids are distinct");
     assert_eq!(
         forgetful.forget([resetting.context()]),
         1,
-        "without asking who counts"
+        "no other replica has to be waited for"
     );
     update(&mut counting, |c| c.add(2));
-    forgetful.merge(&counting).expect("an id of its own");
+    forgetful
+        .merge(&counting)
+        .expect("the replica ids are distinct");
     for source in [&counting, &forgetful] {
         let both = merged(&resetting, source);
         assert_eq!(both.view().value(), 2);

@@ -27,18 +27,18 @@ fn golden<T: Crdt>(
     let (mut a, mut b): (Causal<T>, Causal<T>) = (empty(1), empty(2));
     a.update_at(at(1), first).expect("within the limits");
     b.update_at(at(2), second).expect("within the limits");
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     let last = a.update_at(at(3), third).expect("within the limits").delta;
     assert_eq!(
         (hex(&a.encode()), hex(&last.encode())),
         (value.to_owned(), delta.to_owned())
     );
-    let loaded = Causal::<T>::load(&a.encode(), replica(3)).expect("its own bytes");
+    let loaded = Causal::<T>::load(&a.encode(), replica(3)).expect("a valid encoding");
     assert_eq!(loaded.encode(), a.encode());
     assert_eq!(kernel_state(&loaded), kernel_state(&a));
-    let loaded = Delta::<T>::load(&last.encode()).expect("its own bytes");
+    let loaded = Delta::<T>::load(&last.encode()).expect("a valid encoding");
     assert_eq!(loaded.encode(), last.encode());
-    b.apply(&loaded).expect("nothing was forgotten");
+    b.apply(&loaded).expect("no tombstones were collected");
 }
 
 #[test]
@@ -342,16 +342,18 @@ fn equal_values_have_equal_encodings() {
     deltas.push(update(&mut a, |s| s.remove("y")).delta);
     deltas.push(update(&mut a, |s| s.insert("x")).delta);
     let mut by_merge: Causal<OrSet<String>> = empty(2);
-    by_merge.merge(&a).expect("an id of its own");
+    by_merge.merge(&a).expect("the replica ids are distinct");
     let mut by_deltas: Causal<OrSet<String>> = empty(3);
     for delta in deltas.iter().rev() {
-        by_deltas.apply(delta).expect("nothing was forgotten");
+        by_deltas
+            .apply(delta)
+            .expect("no tombstones were collected");
     }
     assert_eq!(hex(&by_merge.encode()), hex(&a.encode()));
     assert_eq!(hex(&by_deltas.encode()), hex(&a.encode()));
     assert_eq!(a.forget([by_merge.context(), by_deltas.context()]), 2);
     let mut after: Causal<OrSet<String>> = empty(4);
-    after.merge(&a).expect("an id of its own");
+    after.merge(&a).expect("the replica ids are distinct");
     assert_eq!(hex(&after.encode()), hex(&a.encode()));
     assert_ne!(hex(&after.encode()), hex(&by_deltas.encode()));
     assert_eq!(kernel_state(&after), kernel_state(&by_deltas));

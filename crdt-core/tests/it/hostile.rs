@@ -37,7 +37,7 @@ where
     let mut other = copy(&value);
     let done = update(&mut other, &change);
     let _ = value.apply(&done.delta);
-    value.merge(&other).expect("an id of its own");
+    value.merge(&other).expect("the replica ids are distinct");
     value.forget([other.context()]);
     let _ = value.delta_since(&Context::new());
     assert!(Causal::<T>::load(&value.encode(), replica(77)).is_ok());
@@ -379,7 +379,7 @@ fn unsorted_or_duplicate_items_are_rejected() {
     assert_eq!(
         unused.refused(),
         DecodeError::NotCanonical,
-        "an origin that nobody uses"
+        "an unused origin"
     );
     let unknown = Crafted::with_origins(&[1])
         .ns([0, 1])
@@ -471,22 +471,25 @@ fn groups_have_one_encoding() {
             .decode()
             .is_ok()
     );
-    not_canonical("numbers wider than need be", columns(8, 0b0001_0100));
-    not_canonical("a least number that nobody has", columns(8, 0b1110_0111));
+    not_canonical("numbers wider than necessary", columns(8, 0b0001_0100));
+    not_canonical("a minimum that no member has", columns(8, 0b1110_0111));
     not_canonical(
-        "bits behind the last",
+        "nonzero padding bits",
         group(4).raw(&[2, b'b', b'c', b'd', 1, 0, 5, 1, 0b0001_0010]),
     );
     not_canonical(
-        "a sibling behind it",
+        "an ungrouped sibling after the group",
         group_of(leaves(2), 4).raw(COLUMNS).leaf(0, &["e"]),
     );
     let before = leaves(2).leaf(0, &["Z"]);
-    not_canonical("a sibling before it", group_of(before, 4).raw(COLUMNS));
+    not_canonical(
+        "an ungrouped sibling before the group",
+        group_of(before, 4).raw(COLUMNS),
+    );
     let singles = ["a", "b", "c"]
         .iter()
         .fold(leaves(4), |unit, name| unit.leaf(0, &[*name]));
-    not_canonical("siblings that are no group", singles.leaf(0, &["d"]));
+    not_canonical("siblings that should be a group", singles.leaf(0, &["d"]));
 }
 
 #[test]
@@ -563,7 +566,7 @@ fn a_removal_with_an_entry_has_one_encoding() {
     assert_eq!(
         own.refused(),
         DecodeError::NotCanonical,
-        "it has a short form"
+        "the short form must be used"
     );
     assert_eq!(
         leaf(0, 8).refused(),
@@ -654,7 +657,11 @@ fn invalid_atomic_groups_are_rejected() {
     assert!(at_two(group(9, 8)).decode().is_ok());
     let events = DecodeError::Invalid("events of a transaction");
     assert_eq!(at_two(group(2, 0)).refused(), events, "one event");
-    assert_eq!(at_two(group(2, 2)).refused(), events, "from 0 on");
+    assert_eq!(
+        at_two(group(2, 2)).refused(),
+        events,
+        "starts at sequence number 0"
+    );
     assert_eq!(at_two(group(2, u64::MAX)).refused(), events);
     let beyond = i128::from(MAX_SEQ) + 1;
     let seq = DecodeError::Limit("sequence number");
@@ -664,7 +671,7 @@ fn invalid_atomic_groups_are_rejected() {
     assert_eq!(
         none.refused(),
         DecodeError::NotCanonical,
-        "atomic_groups, and none"
+        "an empty list of atomic groups"
     );
     let one = group(2, 1).n(1).path(0, &["k"]).n(0);
     assert!(one.decode().is_ok());

@@ -79,7 +79,7 @@ fn check(set: &Causal<Set>, model: &BTreeSet<Vec<u8>>) -> Result<(), TestCaseErr
         let name = name(n);
         prop_assert_eq!(view.contains(&name), model.contains(&name));
     }
-    let loaded = Causal::<Set>::load(&set.encode(), replica(99)).expect("its own bytes");
+    let loaded = Causal::<Set>::load(&set.encode(), replica(99)).expect("a valid encoding");
     prop_assert_eq!(kernel_state(&loaded), kernel_state(set));
     prop_assert!(loaded.view().iter().eq(model.iter().cloned()));
     Ok(())
@@ -115,24 +115,26 @@ fn merging_forks_equals_applying_their_deltas() {
     property(60, (ops(), ops(), ops()), |(common, ours, theirs)| {
         let (mut a, mut model) = (empty::<Set>(1), BTreeSet::new());
         common.iter().for_each(|op| run(&mut a, &mut model, op));
-        let mut b = a.fork(replica(2)).expect("an id of its own");
+        let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
         let (mut model_b, base) = (model.clone(), a.context().clone());
         ours.iter().for_each(|op| run(&mut a, &mut model, op));
         theirs.iter().for_each(|op| run(&mut b, &mut model_b, op));
         let (mut ab, mut ba) = (copy(&a), copy(&b));
-        ab.merge(&b).expect("an id of its own");
-        ba.merge(&a).expect("an id of its own");
+        ab.merge(&b).expect("the replica ids are distinct");
+        ba.merge(&a).expect("the replica ids are distinct");
         prop_assert_eq!(kernel_state(&ab), kernel_state(&ba));
         if let Ok(delta) = b.delta_since(&base) {
             let mut by_delta = copy(&a);
-            by_delta.apply(&delta).expect("it has the base");
+            by_delta
+                .apply(&delta)
+                .expect("the receiver has the base state");
             prop_assert_eq!(kernel_state(&by_delta), kernel_state(&ab));
         }
         // The merge contains every element that both sides have, and none that neither has.
         let both: BTreeSet<_> = model.intersection(&model_b).cloned().collect();
         let all: BTreeSet<_> = model.union(&model_b).cloned().collect();
         let merged: BTreeSet<_> = ab.view().iter().collect();
-        prop_assert!(merged.is_subset(&all), "nothing comes back");
+        prop_assert!(merged.is_subset(&all), "no removed element is resurrected");
         let untouched = both.iter().filter(|name| !merged.contains(*name)).count();
         prop_assert_eq!(untouched, 0, "nothing is lost");
         check(&ab, &merged)
@@ -144,10 +146,10 @@ fn merging_forks_equals_applying_their_deltas() {
 fn more_replicas_than_a_block_has_room_for() {
     let mut all = empty::<OrSet<u64>>(0);
     for n in 1..=700u64 {
-        let mut one = all.fork(replica(n)).expect("an id of its own");
+        let mut one = all.fork(replica(n)).expect("the replica ids are distinct");
         // Rewrite the same few elements, so that origins keep entering and leaving one block.
         update(&mut one, |set| set.insert(&(n % 5)));
-        all.merge(&one).expect("an id of its own");
+        all.merge(&one).expect("the replica ids are distinct");
         assert_eq!(all.view().len(), n.min(5) as usize);
     }
     let mut concurrent = empty::<OrSet<u64>>(0);
@@ -157,7 +159,9 @@ fn more_replicas_than_a_block_has_room_for() {
             set.insert(&1);
             set.insert(&n);
         });
-        concurrent.merge(&one).expect("an id of its own");
+        concurrent
+            .merge(&one)
+            .expect("the replica ids are distinct");
     }
     assert_eq!(concurrent.view().len(), 700);
     let loaded = Causal::<OrSet<u64>>::load(&concurrent.encode(), replica(9999)).expect("bytes");
@@ -177,7 +181,7 @@ fn a_large_counter_map_syncs_in_both_directions() {
     update(&mut a, |map| {
         (0..1000u64).for_each(|k| map.entry(&k).add(1))
     });
-    let mut b = a.fork(replica(2)).expect("an id of its own");
+    let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
     update(&mut a, |map| {
         (0..1000u64).step_by(3).for_each(|k| map.entry(&k).add(10))
     });
@@ -190,8 +194,8 @@ fn a_large_counter_map_syncs_in_both_directions() {
         (1000..1500u64).for_each(|k| map.entry(&k).add(5))
     });
     let mut ba = copy(&b);
-    ba.merge(&a).expect("an id of its own");
-    a.merge(&b).expect("an id of its own");
+    ba.merge(&a).expect("the replica ids are distinct");
+    a.merge(&b).expect("the replica ids are distinct");
     assert_eq!(kernel_state(&a), kernel_state(&ba));
     for k in 0..1500 {
         let expected = match k {
@@ -218,22 +222,26 @@ fn blocks_with_different_origins_can_be_merged() {
         });
         // Two new origins write concurrently at the start of the second block.
         let (mut one, mut other) = (
-            set.fork(replica(1001)).expect("an id of its own"),
-            set.fork(replica(1002)).expect("an id of its own"),
+            set.fork(replica(1001))
+                .expect("the replica ids are distinct"),
+            set.fork(replica(1002))
+                .expect("the replica ids are distinct"),
         );
         for n in 60..80u64 {
             update(&mut one, |set| set.insert(&n));
             update(&mut other, |set| set.insert(&n));
         }
-        set.merge(&one).expect("an id of its own");
-        set.merge(&other).expect("an id of its own");
+        set.merge(&one).expect("the replica ids are distinct");
+        set.merge(&other).expect("the replica ids are distinct");
         // In the first block, each new origin overwrites the previous one's entry.
         for n in 1..=gone {
-            let mut next = set.fork(replica(n)).expect("an id of its own");
+            let mut next = set.fork(replica(n)).expect("the replica ids are distinct");
             update(&mut next, |set| set.insert(&5));
             set = next;
         }
-        let mut set = set.fork(replica(1003)).expect("an id of its own");
+        let mut set = set
+            .fork(replica(1003))
+            .expect("the replica ids are distinct");
         update(&mut set, |set| {
             for n in 0..58u64 {
                 set.remove(&n);
@@ -244,7 +252,8 @@ fn blocks_with_different_origins_can_be_merged() {
             set.view().iter().eq(expected.iter().copied()),
             "after {gone}"
         );
-        let loaded = Causal::<OrSet<u64>>::load(&set.encode(), replica(9999)).expect("its bytes");
+        let loaded =
+            Causal::<OrSet<u64>>::load(&set.encode(), replica(9999)).expect("a valid encoding");
         assert_eq!(kernel_state(&loaded), kernel_state(&set));
         update(&mut set, |set| {
             for n in 58..80u64 {
@@ -271,7 +280,7 @@ fn the_maximum_sequence_number_fits_in_a_block() {
             ..Unit::default()
         };
         store.apply(&unit, &mut ());
-        let place = store.root().get(&path).expect("something is there");
+        let place = store.root().get(&path).expect("the path is live");
         assert!(place.entries().eq(entries.iter().map(EntryRef::from)));
     }
 }
@@ -331,7 +340,7 @@ fn a_value_is_visited_in_parts_of_any_size() {
             });
             assert!(
                 found.len() - before < many + 3,
-                "no more than one place more"
+                "exceeded the limit by more than one node"
             );
             if after.is_none() {
                 break;

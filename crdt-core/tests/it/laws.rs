@@ -86,7 +86,7 @@ for_all_types!(laws);
 /// Returns the merge of `into` and `from`, without modifying either.
 fn merged(into: &AnyValue, from: &AnyValue) -> AnyValue {
     let mut out = copy(into);
-    out.merge(from).expect("an id of its own");
+    out.merge(from).expect("the replica ids are distinct");
     out
 }
 
@@ -135,7 +135,7 @@ fn check_deltas(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), 
     let world = world.after(&history)?;
     let mut whole = copy(&world.replicas[0]);
     for other in &world.replicas {
-        whole.merge(other).expect("an id of its own");
+        whole.merge(other).expect("the replica ids are distinct");
     }
     let mut by_deltas = whole.empty(replica(99));
     for _ in 0..2 {
@@ -151,7 +151,9 @@ fn check_deltas(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), 
     for delta in &world.deltas {
         prop_assert!(whole.apply(delta).is_ok());
     }
-    whole.merge(&by_deltas).expect("an id of its own");
+    whole
+        .merge(&by_deltas)
+        .expect("the replica ids are distinct");
     prop_assert_eq!(whole.encode(), before);
     Ok(())
 }
@@ -199,7 +201,8 @@ fn check_is_minimal(
         let mut to = copy(to);
         let delta = to.load_delta(&parts.encode());
         let delta = delta.expect("the bytes of a delta");
-        to.apply(&delta).expect("has what it needs");
+        to.apply(&delta)
+            .expect("the receiver has the delta's dependencies");
         state(&to)
     };
     prop_assert_eq!(&applied(&parts, before), &state(after));

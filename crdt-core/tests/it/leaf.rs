@@ -59,7 +59,9 @@ fn after(steps: &[(u8, Step)]) -> Replicas {
         match *step {
             Step::Deliver(n) if !deltas.is_empty() => {
                 let delta = &deltas[usize::from(n) % deltas.len()];
-                replicas[at].apply(delta).expect("nothing was forgotten");
+                replicas[at]
+                    .apply(delta)
+                    .expect("no tombstones were collected");
             }
             Step::Deliver(_) => {}
             _ => {
@@ -89,8 +91,12 @@ fn mixed_dots_converge_by_merge_and_by_delta() {
                 let whole = store_of(&joined);
                 prop_assert_eq!(compared.root(), whole.root());
                 let mut by_delta = copy(a);
-                let delta = b.delta_since(a.context()).expect("nothing was forgotten");
-                by_delta.apply(&delta).expect("made for it");
+                let delta = b
+                    .delta_since(a.context())
+                    .expect("no tombstones were collected");
+                by_delta
+                    .apply(&delta)
+                    .expect("the delta was created for this replica");
                 prop_assert_eq!(kernel_state(&by_delta), kernel_state(&joined));
             }
         }
@@ -106,9 +112,9 @@ fn a_run_merges_with_its_earlier_version_among_other_dots() {
     let added = update(&mut maker, |place| place.add(Value::Unit)).delta;
     let second = update(&mut maker, |place| place.count(2)).delta;
     let (mut early, mut late) = (empty(2), empty(3));
-    early.apply(&first).expect("nothing was forgotten");
-    late.apply(&added).expect("nothing was forgotten");
-    late.apply(&second).expect("nothing was forgotten");
+    early.apply(&first).expect("no tombstones were collected");
+    late.apply(&added).expect("no tombstones were collected");
+    late.apply(&second).expect("no tombstones were collected");
     for both in [merged(&early, &late), merged(&late, &early)] {
         assert_eq!(kernel_state(&both), kernel_state(&maker));
     }

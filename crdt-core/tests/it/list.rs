@@ -141,7 +141,9 @@ impl World {
                     Op::Insert(at, value) => assert!(list.insert(at.index(len + 1), &new(*value))),
                     Op::Set(at, value) if len > 0 => {
                         let element = list.view().get(at.index(len));
-                        let (id, _) = element.expect("an element").expect("it is there");
+                        let (id, _) = element
+                            .expect("an element")
+                            .expect("the index is in bounds");
                         assert!(list.set(at.index(len), &(id, *value)));
                     }
                     Op::Remove(at) if len > 0 => assert!(list.remove(at.index(len))),
@@ -202,7 +204,7 @@ impl World {
                 let into = into.index(n);
                 self.replicas[into]
                     .merge(&sender)
-                    .expect("an id of its own");
+                    .expect("the replica ids are distinct");
                 into
             }
             Step::Deliver { delta, into } => {
@@ -241,10 +243,10 @@ fn lists_match_the_specification_in_any_history() {
         let mut all = copy(&world.replicas[0]);
         let mut in_turn = copy(&world.replicas[replicas as usize - 1]);
         for other in &world.replicas {
-            all.merge(other).expect("an id of its own");
+            all.merge(other).expect("the replica ids are distinct");
         }
         for other in world.replicas.iter().rev() {
-            in_turn.merge(other).expect("an id of its own");
+            in_turn.merge(other).expect("the replica ids are distinct");
         }
         prop_assert_eq!(kernel_state(&all), kernel_state(&in_turn));
         world.check(&all)
@@ -257,7 +259,11 @@ fn consecutive_insertions_are_not_interleaved() {
     let mut begin = empty::<List<(u8, u8)>>(9);
     update(&mut begin, |list| list.push_back(&(0, 0)));
     let mut all: Vec<_> = (1..4)
-        .map(|n| begin.fork(replica(n)).expect("an id of its own"))
+        .map(|n| {
+            begin
+                .fork(replica(n))
+                .expect("the replica ids are distinct")
+        })
         .collect();
     for round in 0..5u8 {
         for (n, list) in (1..).zip(&mut all) {
@@ -268,8 +274,8 @@ fn consecutive_insertions_are_not_interleaved() {
     let [a, b, c] = &mut all[..] else {
         panic!("three")
     };
-    a.merge(b).expect("an id of its own");
-    a.merge(c).expect("an id of its own");
+    a.merge(b).expect("the replica ids are distinct");
+    a.merge(c).expect("the replica ids are distinct");
     let list: Vec<(u8, u8)> = a.view().iter().map(|e| e.expect("an element")).collect();
     let runs: Vec<u8> = list
         .chunk_by(|a, b| a.0 == b.0)

@@ -72,7 +72,7 @@ fn register<V: Payload>(number: u64) -> Causal<LwwRegister<V>> {
 fn on_a_thread(run: impl FnOnce() + Send + 'static) {
     let thread = std::thread::Builder::new().stack_size(2 * 1024 * 1024);
     let thread = thread.spawn(run).expect("a thread");
-    thread.join().expect("it did not panic");
+    thread.join().expect("the thread did not panic");
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn refused<T: Crdt>(write: impl FnOnce(&mut T::Edit<'_>)) -> PayloadError {
     let mut at = Causal::<T>::new(ReplicaId::new(1, 1));
     match at.update(write).map(drop) {
         Err(EditError::Payload(error)) => error,
-        other => panic!("{other:?} instead of a refusal"),
+        other => panic!("expected a rejection, got {other:?}"),
     }
 }
 

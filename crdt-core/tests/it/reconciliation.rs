@@ -84,7 +84,7 @@ fn a_replica_behind_the_floor_catches_up() {
         m.entry("k").insert("gone");
         m.entry("k").insert("kept");
     });
-    let mut b = a.fork(replica(2)).expect("an id of its own");
+    let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
     update(&mut b, |m| m.entry("k").insert("new"));
     update(&mut a, |m| m.entry("k").remove("gone"));
     assert_eq!(a.forget([a.context().clone()].iter()), 1);
@@ -111,18 +111,19 @@ fn a_reset_cuts_a_run_that_was_incremented_further() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     update(&mut a, |n| n.reset());
     update(&mut b, |n| n.add(1));
-    let intermediate = b.fork(replica(3)).expect("an id of its own");
-    a.merge(&intermediate).expect("an id of its own");
+    let intermediate = b.fork(replica(3)).expect("the replica ids are distinct");
+    a.merge(&intermediate)
+        .expect("the replica ids are distinct");
     update(&mut b, |n| n.add(10));
 
     let with_tombstone = store_of(&a);
     assert_eq!(
         a.forget([intermediate.context()]),
         0,
-        "it lacks the removal"
+        "the other replica has not seen the removal"
     );
     assert_eq!(a.forget([]), 1);
     let without_tombstone = store_of(&a);
@@ -143,11 +144,11 @@ fn a_counter_is_removed_even_if_its_tombstone_was_collected() {
     let mut a: Causal<PnCounter> = empty(1);
     let mut b: Causal<PnCounter> = empty(2);
     update(&mut b, |n| n.add(5));
-    a.merge(&b).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
     update(&mut a, |n| n.add(1));
     update(&mut a, |n| n.reset());
     update(&mut a, |n| n.add(2));
-    assert_eq!(a.forget([]), 1, "as if there was nobody else");
+    assert_eq!(a.forget([]), 1, "no other replica has to be waited for");
     let (a, b) = (store_of(&a), store_of(&b));
     assert!(a.is_behind_floor(b.context()));
     let b = caught_up(&a, &b);
@@ -161,12 +162,12 @@ fn events_that_arrive_during_reconciliation_are_kept() {
     let mut a: Causal<Sets> = empty(1);
     let mut b: Causal<Sets> = empty(2);
     update(&mut a, |m| m.entry("k").insert("early"));
-    b.merge(&a).expect("an id of its own");
+    b.merge(&a).expect("the replica ids are distinct");
     let stated = store_of(&b);
     let late = update(&mut a, |m| m.entry("k").insert("late")).delta;
     let a = store_of(&a);
     let comparison = staged(&a, &stated);
-    b.apply(&late).expect("nothing was forgotten");
+    b.apply(&late).expect("no tombstones were collected");
     let (mut b, mut changes) = (store_of(&b), Changes::default());
     commit(&mut b, &comparison, &a, &mut changes);
     assert_eq!(b, a);

@@ -107,7 +107,10 @@ fn a_seal_is_adopted_only_if_the_same_events_were_seen() {
     less.set(old, crdt_core::Seqs::up_to(7));
     a.seal(old, a.digest_up_to(old));
     assert_eq!((a.origins(), a.seals().len()), (1, 1));
-    assert!(!a.is_subset(&same), "it says that there is no more");
+    assert!(
+        !a.is_subset(&same),
+        "a seal also covers the events that were never seen"
+    );
     assert!(same.adopt_seals(&a) && !same.adopt_seals(&a));
     assert_eq!(same, a);
     assert!(!less.adopt_seals(&a));
@@ -119,7 +122,10 @@ fn a_seal_is_adopted_only_if_the_same_events_were_seen() {
     assert_eq!((a.origins(), a.seals().len()), (0, 1));
     assert!(a.contains(Dot::new(old, 1)) && !a.contains(Dot::new(replica(1, 3), 1)));
     a.seal(old, 5);
-    assert!(a.is_sealed(new), "an earlier one changes nothing");
+    assert!(
+        a.is_sealed(new),
+        "sealing an earlier incarnation has no effect"
+    );
 }
 
 #[test]
@@ -136,7 +142,7 @@ fn a_context_with_only_the_latest_incarnation_adopts_no_seal() {
     assert_eq!(same, a);
     assert!(
         !less.adopt_seals(&a),
-        "of the first one it has seen nothing"
+        "the events of the first incarnation are missing"
     );
     // A context that has all events of both incarnations, but not the first seal, cannot adopt the
     // second seal either. It has to be sent the seal.
@@ -179,7 +185,7 @@ fn non_canonical_seals_are_rejected() {
     assert_eq!(
         decode(&w.finish()),
         Err(DecodeError::NotCanonical),
-        "beside what it covers"
+        "a seal next to an entry that it covers"
     );
     let good = encoded(&context(&[(1, 3, 1)].into(), &[(1, 2)].into()));
     assert!(decode(&good).is_ok());
@@ -225,7 +231,7 @@ fn a_context_with_different_events_contradicts_a_seal() {
     for else_ in [&[(gone, 3)][..], &[(gone, 1)], &[(before, 1)]] {
         let else_ = of(else_);
         assert!(else_.contradicts(&sealed), "{else_:?}");
-        assert!(!else_.contradicts(&seen), "nothing is sealed there");
+        assert!(!else_.contradicts(&seen), "the other context has no seals");
     }
     // An earlier seal, which the later seal may or may not build on.
     let mut first = of(&[(before, 1)]);

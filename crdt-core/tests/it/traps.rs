@@ -166,7 +166,7 @@ fn borrowed_forms_encode_like_their_owned_types() {
     );
     update(&mut a, |r| r.set("x"));
     update(&mut b, |r| r.set(&"x".to_owned()));
-    a.merge(&b).expect("it merges");
+    a.merge(&b).expect("the merge succeeds");
     assert_eq!(a.view().values(), Ok(vec!["x".to_owned()]));
 }
 
@@ -183,7 +183,7 @@ fn a_borrowed_form_with_other_bytes_is_rejected() {
     let mut at = empty::<LwwRegister<Name>>(1);
     let error = at.update(|r| r.set(&5)).map(drop);
     let Err(EditError::Payload(PayloadError::Unreadable(_))) = error else {
-        panic!("{error:?} instead of a refusal");
+        panic!("expected a rejection, got {error:?}");
     };
     assert!(at.view().is_empty());
 }
@@ -267,7 +267,8 @@ struct Person {
 fn reread<Was: Payload, Now: Payload>(written: &Was) -> Result<Option<Now>, PayloadError> {
     let mut was = empty::<LwwRegister<Was>>(1);
     update(&mut was, |r| r.set(written));
-    let now = Causal::<LwwRegister<Now>>::load(&was.encode(), replica(2)).expect("one shape");
+    let now =
+        Causal::<LwwRegister<Now>>::load(&was.encode(), replica(2)).expect("the shapes match");
     now.view().get()
 }
 
@@ -334,11 +335,12 @@ fn a_struct_whose_bytes_fit_both_versions_is_misread() {
 fn an_unreadable_payload_is_kept_and_passed_on() {
     let mut new = empty::<LwwMap<u8, (u8, String)>>(1);
     update(&mut new, |m| m.insert(&1, &(1, "a".to_owned())));
-    let mut old = Causal::<LwwMap<u8, u8>>::load(&new.encode(), replica(2)).expect("one shape");
+    let mut old =
+        Causal::<LwwMap<u8, u8>>::load(&new.encode(), replica(2)).expect("the shapes match");
     assert_eq!(old.view().get(&1), Err(PayloadError::LeftOver(2)));
     update(&mut old, |m| m.insert(&2, &7));
     let again = Causal::<LwwMap<u8, (u8, String)>>::load(&old.encode(), replica(3));
-    let again = again.expect("one shape");
+    let again = again.expect("the shapes match");
     assert_eq!(again.view().get(&1), Ok(Some((1, "a".to_owned()))));
     assert!(again.view().get(&2).is_err());
     assert_eq!(again.view().len(), 2);
@@ -404,16 +406,16 @@ fn a_widened_field_is_stored_separately_from_the_original() {
         d.ids().insert(&7);
         d.name().set("a");
     });
-    let mut new = Causal::<after::Doc>::load(&old.encode(), replica(2)).expect("one shape");
+    let mut new = Causal::<after::Doc>::load(&old.encode(), replica(2)).expect("the shapes match");
     assert!(new.view().ids().is_empty());
     assert_eq!(new.view().name().get(), Ok(Some("a".to_owned())));
     update(&mut new, |d| {
         d.ids().insert(&8);
         d.hits().add(1);
     });
-    let back = Causal::<before::Doc>::load(&new.encode(), replica(3)).expect("one shape");
+    let back = Causal::<before::Doc>::load(&new.encode(), replica(3)).expect("the shapes match");
     assert!(back.view().ids().iter().eq([7]));
-    let forth = Causal::<after::Doc>::load(&back.encode(), replica(4)).expect("one shape");
+    let forth = Causal::<after::Doc>::load(&back.encode(), replica(4)).expect("the shapes match");
     assert!(forth.view().ids().iter().eq([8]));
     assert_eq!(forth.view().hits().value(), 1);
 }
@@ -423,7 +425,7 @@ fn a_widened_field_is_stored_separately_from_the_original() {
 fn a_value_is_not_loaded_under_an_id_that_wrote_to_it() {
     let mut a = empty::<OrSet<u8>>(1);
     update(&mut a, |s| s.insert(&1));
-    let mut b = a.fork(replica(2)).expect("an id of its own");
+    let mut b = a.fork(replica(2)).expect("the replica ids are distinct");
     update(&mut b, |s| s.insert(&2));
     for used in [1, 2] {
         let loaded = Causal::<OrSet<u8>>::load(&b.encode(), replica(used));
@@ -444,7 +446,7 @@ fn foreign_events_with_the_local_id_are_rejected() {
     let mut unheard = empty::<OrSet<u8>>(2);
     assert_eq!(a.fork(replica(1)).err(), Some(taken));
     update(&mut a, |s| s.insert(&1));
-    unheard.merge(&a).expect("an id of its own");
+    unheard.merge(&a).expect("the replica ids are distinct");
     assert_eq!(unheard.fork(replica(1)).err(), Some(taken));
 
     // A twin with the same id, which has generated no events, equally many, or more.
@@ -461,7 +463,7 @@ fn foreign_events_with_the_local_id_are_rejected() {
     let mut twin = empty::<OrSet<u8>>(1);
     let deltas = [10, 11].map(|n| update(&mut twin, |s| s.insert(&n)).delta);
     let mut third = empty::<OrSet<u8>>(3);
-    third.merge(&twin).expect("an id of its own");
+    third.merge(&twin).expect("the replica ids are distinct");
     let before = a.encode();
     assert_eq!(a.merge(&third), Err(taken));
     assert_eq!(a.apply(&deltas[1]), Err(taken.into()));
@@ -471,7 +473,7 @@ fn foreign_events_with_the_local_id_are_rejected() {
     let mut old = empty::<OrSet<u8>>(1);
     update(&mut old, |s| s.insert(&7));
     update(&mut old, |s| s.remove(&7));
-    let mut fourth = old.fork(replica(4)).expect("an id of its own");
+    let mut fourth = old.fork(replica(4)).expect("the replica ids are distinct");
     let done = update(&mut fourth, |s| s.insert(&7));
     let before = a.encode();
     assert_eq!(a.apply(&done.delta), Err(taken.into()));
@@ -480,10 +482,14 @@ fn foreign_events_with_the_local_id_are_rejected() {
     // An id also counts as used if only a tombstone has seen its events.
     let mut fifth = empty::<OrSet<u8>>(5);
     update(&mut fifth, |s| s.insert(&7));
-    let mut remover = fifth.fork(replica(6)).expect("an id of its own");
+    let mut remover = fifth
+        .fork(replica(6))
+        .expect("the replica ids are distinct");
     let done = update(&mut remover, |s| s.remove(&7));
     let mut without = empty::<OrSet<u8>>(8);
-    without.apply(&done.delta).expect("it builds on nothing");
+    without
+        .apply(&done.delta)
+        .expect("the delta has no dependencies");
     assert_eq!(
         without.fork(replica(5)).err(),
         Some(DuplicateReplicaId(replica(5)))
@@ -505,9 +511,9 @@ fn foreign_events_with_the_local_id_are_rejected() {
 fn resumed_twice<T: Crdt>(first: impl FnOnce(&mut T::Edit<'_>)) -> [Causal<T>; 3] {
     let mut before = empty::<T>(1);
     update(&mut before, first);
-    let resume = || Causal::resume(&before.encode(), replica(1)).expect("its own bytes");
+    let resume = || Causal::resume(&before.encode(), replica(1)).expect("a valid encoding");
     let mut server = empty(9);
-    server.merge(&before).expect("an id of its own");
+    server.merge(&before).expect("the replica ids are distinct");
     [resume(), resume(), server]
 }
 
@@ -522,7 +528,7 @@ fn refused_at_a_server<T: Crdt>(
     let [mut a, mut b, mut server] = resumed_twice::<T>(first);
     update(&mut a, one);
     let done = update(&mut b, other);
-    server.merge(&a).expect("nobody else wrote");
+    server.merge(&a).expect("no other replica uses this id");
     let before = server.encode();
     assert_eq!(server.merge(&b), Err(taken));
     assert_eq!(server.apply(&done.delta), Err(taken.into()));
@@ -578,7 +584,7 @@ fn different_removals_with_the_same_id_are_detected() {
     });
     update(&mut a, |s| s.remove(&1));
     let done = update(&mut b, |s| s.remove(&2));
-    server.merge(&a).expect("nobody else wrote");
+    server.merge(&a).expect("no other replica uses this id");
     assert_eq!(server.apply(&done.delta), Ok(()));
     assert!(server.view().iter().eq([2]));
     assert_eq!(server.merge(&b), Err(taken));
@@ -593,7 +599,7 @@ fn overwrites_with_the_same_id_are_detected_by_the_replica_with_fewer_events() {
     update(&mut a, |c| c.add(10));
     update(&mut b, |c| c.add(100));
     update(&mut b, |c| c.add(100));
-    server.merge(&a).expect("nobody else wrote");
+    server.merge(&a).expect("no other replica uses this id");
     assert_eq!(server.merge(&b), Ok(()));
     assert_eq!(server.view().value(), 201);
     assert_eq!(b.merge(&server), Ok(()));
@@ -607,11 +613,12 @@ fn resuming_from_a_backup_is_detected() {
     let mut now = empty::<OrSet<u8>>(1);
     update(&mut now, |s| s.insert(&1));
     let backup = now.encode();
-    let mut other = now.fork(replica(2)).expect("an id of its own");
+    let mut other = now.fork(replica(2)).expect("the replica ids are distinct");
     update(&mut now, |s| s.insert(&2));
-    other.merge(&now).expect("an id of its own");
+    other.merge(&now).expect("the replica ids are distinct");
     for events in 0..3 {
-        let mut restored = Causal::<OrSet<u8>>::resume(&backup, replica(1)).expect("its bytes");
+        let mut restored =
+            Causal::<OrSet<u8>>::resume(&backup, replica(1)).expect("a valid encoding");
         (0..events).for_each(|n| drop(update(&mut restored, |s| s.insert(&(10 + n)))));
         assert_eq!(
             restored.merge(&other),
@@ -629,8 +636,12 @@ fn identical_events_with_the_same_id_are_not_a_conflict() {
         update(&mut template, |m| m.insert(&1, &1));
         template
     };
-    let mut a = template().fork(replica(2)).expect("an id of its own");
-    let b = template().fork(replica(3)).expect("an id of its own");
+    let mut a = template()
+        .fork(replica(2))
+        .expect("the replica ids are distinct");
+    let b = template()
+        .fork(replica(3))
+        .expect("the replica ids are distinct");
     assert_eq!(a.merge(&b), Ok(()));
 }
 
@@ -641,8 +652,8 @@ fn values_with_unrelated_histories_can_be_merged() {
     update(&mut a, |s| (s.insert(&1), s.insert(&2), s.remove(&1)));
     let mut b = empty::<OrSet<u8>>(2);
     update(&mut b, |s| (s.insert(&1), s.insert(&3)));
-    a.merge(&b).expect("an id of its own");
-    b.merge(&a).expect("an id of its own");
+    a.merge(&b).expect("the replica ids are distinct");
+    b.merge(&a).expect("the replica ids are distinct");
     assert!(a.view().iter().eq([1, 2, 3]));
     assert_eq!(a.view(), b.view());
 }

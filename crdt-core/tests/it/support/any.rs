@@ -128,7 +128,7 @@ impl<T: Subject> Value for Causal<T> {
 
     fn resumed(&self) -> AnyValue {
         let resumed = Self::resume(&self.encode(), self.replica());
-        Box::new(resumed.expect("its own bytes"))
+        Box::new(resumed.expect("a valid encoding"))
     }
 
     fn empty(&self, replica: ReplicaId) -> AnyValue {

@@ -49,7 +49,7 @@ pub(crate) fn copy<T: Crdt>(of: &Causal<T>) -> Causal<T> {
 /// Returns the merge of `into` and `from`, without modifying either.
 pub(crate) fn merged<T: Crdt>(into: &Causal<T>, from: &Causal<T>) -> Causal<T> {
     let mut out = copy(into);
-    out.merge(from).expect("an id of its own");
+    out.merge(from).expect("the replica ids are distinct");
     out
 }
 
@@ -70,7 +70,7 @@ impl KernelState {
         let context = Context::decode(&mut r).expect("context");
         VersionVector::decode(&mut r).expect("floor");
         let unit = Unit::decode(&mut r, &Limits::default()).expect("unit");
-        r.finish().expect("nothing behind the unit");
+        r.finish().expect("no trailing bytes");
         Self {
             context,
             live: unit.adds,
@@ -117,7 +117,7 @@ impl DeltaParts {
         let brings = Context::decode(&mut r).expect("brings");
         let floor = VersionVector::decode(&mut r).expect("floor");
         let unit = Unit::decode(&mut r, &Limits::default()).expect("unit");
-        r.finish().expect("nothing behind the unit");
+        r.finish().expect("no trailing bytes");
         Self {
             shape,
             needs,

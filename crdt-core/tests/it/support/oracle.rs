@@ -186,7 +186,7 @@ impl Oracle {
                 cuts = self.cuts(&place, saw);
                 (place, What::Remove)
             }
-            Intent::Push(..) | Intent::Join(..) => unreachable!("not basic"),
+            Intent::Push(..) | Intent::Join(..) => unreachable!("not a basic operation"),
             Intent::Count(place, n) => {
                 let first = self.continued_run(&here(&place), &place, dot.replica);
                 let first = first.unwrap_or(self.events.len());

@@ -149,7 +149,7 @@ impl World {
         let sender = copy(&self.replicas[from]);
         self.replicas[into]
             .merge(&sender)
-            .expect("an id of its own");
+            .expect("the replica ids are distinct");
     }
 
     /// Delivers a delta to replica `into`. If the replica is missing collected removals, it may
