@@ -35,7 +35,7 @@ const LOCKSTEP_THRESHOLD: usize = 8;
 /// ```
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Context {
-    /// Never contains a sealed origin.
+    /// The sequence numbers seen from each origin, excluding sealed origins.
     origins: Origins,
     seals: Seals,
 }

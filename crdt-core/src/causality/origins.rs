@@ -17,8 +17,8 @@ use crate::causality::seqs::Seqs;
 /// Id lists up to this length are stored by value, because sharing them is not worth an `Arc`.
 const SHARING_THRESHOLD: usize = 8;
 
-/// Every push and every tombstone creates contexts. Inline storage keeps the context of a small
-/// cluster to a single allocation.
+/// A list with one item per origin. Every push and every tombstone creates contexts, so inline
+/// storage keeps the context of a small cluster to a single allocation.
 type List<T> = SmallVec<[T; 3]>;
 
 /// A sorted map from each origin to the sequence numbers seen from it.

@@ -37,8 +37,8 @@ impl Transaction<'_> {
                 is_own &= other.origin == event.origin;
                 is_plain &= other.is_plain();
             }
-            // A sealed origin needs the slow path, because the incarnation that its seal names may
-            // not be interned.
+            // A sealed origin needs the slow path: the tombstone refers to the last sealed
+            // incarnation of that node, which may not be in the origin table yet.
             let is_unsealed = |other: Event<'_>| {
                 let origin = rewrite.tables.origin(other.origin);
                 !rewrite.context.is_sealed(origin)

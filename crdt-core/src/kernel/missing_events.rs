@@ -18,12 +18,12 @@ use crate::kernel::tree::walk::{LazyPath, WalkFilter, visit_all};
 use crate::kernel::value::EntryRef;
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Number of skipped subtrees that cost as much as visiting one node.
+/// In the work budget of a walk, visiting one node costs as much as skipping this many subtrees.
 const SKIPS_PER_VISIT: usize = 16;
 
 /// A walk filter that selects the events a peer is missing, within a work budget.
 struct MissingEvents {
-    /// Sorted by origin index.
+    /// The missing events of each origin, sorted by origin index.
     missing: Vec<MissingRange>,
     /// Remaining budget, in skipped subtrees. At zero, the filter selects the next subtree
     /// regardless of its contents.
@@ -142,8 +142,8 @@ impl WalkFilter for MissingEvents {
 
 impl DotStore {
     /// Calls `visit` in path order for each path with a live dot or tombstone that is missing from
-    /// the context `peer`. It receives the first missing dot at that path, and is only called if
-    /// that dot is in the range `within`.
+    /// the context `peer`. `visit` receives the first missing dot at that path, and is only called
+    /// if that dot is in the range `within`.
     ///
     /// The walk starts at the lower bound `from`. `budget` is the work budget in visited nodes, and
     /// is updated to the remaining amount. If it runs out, returns the last visited path, so that

@@ -12,6 +12,15 @@
 //! `DotSet`), a payload (a `DotFun`) or a counter [`Run`]. Removals leave [`Tombstone`]s.
 //!
 //! The kernel knows nothing about specific data types. Those are built on top of it in `types`.
+//!
+//! # Terms
+//!
+//! * A *run* is one replica's share of a counter. A removal *cuts* the run at the newest increment
+//!   that it saw.
+//! * An *heir* is a run that takes over the runs of its node's earlier incarnations.
+//! * A [`Unit`] is a delta that the receiver applies atomically. It consists of *pieces*, each of
+//!   which holds the receiver's missing events at one path.
+//! * The *floor* is, for each origin, the newest event whose tombstone has been garbage collected.
 
 mod cursor;
 mod delta;

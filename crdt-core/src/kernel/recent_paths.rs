@@ -9,10 +9,10 @@ use smallvec::SmallVec;
 use crate::encoding::name::Path;
 use crate::{Context, Dot, ReplicaId};
 
-/// Number of paths at which a list is full. The older of the two lists is dropped when the newer
-/// one fills up. For more paths than this, a tree walk is just as fast.
+/// Number of paths at which a generation of the index is full. The older of the two generations is
+/// dropped when the newer one fills up. For more paths than this, a tree walk is just as fast.
 const MAX_PATHS: usize = 2048;
-/// Total length of names, in bytes, at which a list is full.
+/// Total length of names, in bytes, at which a generation of the index is full.
 const MAX_NAME_BYTES: usize = 256 * 1024;
 
 /// Number of paths per list segment. A lookup scans the whole segment that holds a missing event.
@@ -21,7 +21,7 @@ const SEGMENT_LEN: usize = 32;
 /// Maximum number of event ranges in one lookup. A peer that is missing more is far behind.
 const MAX_RANGES: usize = 64;
 
-/// Maximum number of gaps in one origin's events. With more, paths are not tracked.
+/// Maximum number of gaps in one origin's events. If an origin has more gaps, the index is cleared.
 const MAX_GAPS: usize = 256;
 
 /// Two generations of recent paths. Clones share the existing entries and then grow independently.

@@ -179,8 +179,8 @@ impl DotStore {
         };
         let is_dead = |(path, dot): &(Path, Dot)| {
             // If the sender sent a later version of a run, we merge the two instead of removing
-            // ours. It can also send an earlier version, if a seal marks events as seen that it
-            // never saw.
+            // ours. The sender can also send an earlier version, if one of its seals covers events
+            // that it never received.
             let newest = runs.get(&(path, dot.replica));
             let joined = newest.is_some_and(|newest| *newest > dot.seq) && is_run(path, *dot);
             holds!("reconciliation-removes-dropped-events") && !received.contains(*dot) && !joined

@@ -18,8 +18,8 @@ use crate::kernel::tree::walk::{LazyPath, Visit, WalkFilter, visit_all};
 use crate::kernel::value::{EntryRef, Run, ValueRef};
 use crate::{Context, Dot, ReplicaId, holds};
 
-/// Lower bound for the threshold at which collected cuts are deduplicated. Deduplication runs when
-/// their number exceeds twice the threshold.
+/// While a removal gathers the cuts of counter runs, it deduplicates them whenever their number has
+/// doubled, but not before there are twice this many.
 pub(super) const MIN_DEDUP_THRESHOLD: usize = 1024;
 
 /// The node at a path, live or not, and the tombstones above it. Usually there are no such
@@ -30,7 +30,7 @@ pub(super) struct PathLookup<'a> {
 }
 
 impl PathLookup<'_> {
-    /// Walks the descendants of the traced node, which is at `path`.
+    /// Walks the descendants of the node that was looked up at `path`.
     pub(super) fn walk_below<'a>(
         &'a self,
         path: &[Name],

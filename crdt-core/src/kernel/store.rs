@@ -58,7 +58,8 @@ pub struct DotStore {
     pub(super) scratch: Scratch,
     /// The undo log's buffers, reused between transactions.
     pub(super) undo: Undo,
-    /// `None` for a standalone value, which is not polled repeatedly for new events.
+    /// An index of the paths of recent events. `None` for a standalone value, which is not polled
+    /// repeatedly for new events.
     pub(super) recent: Option<RecentPaths>,
 }
 

@@ -1,5 +1,5 @@
-//! The encoding of a whole store. It is that of a single unit with all of the store's contents, and
-//! excludes the context and the floor.
+//! The encoding of a whole store. A store is encoded as a single unit with all of its contents,
+//! excluding the context and the floor.
 
 use alloc::vec::Vec;
 

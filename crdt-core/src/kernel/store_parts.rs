@@ -31,7 +31,7 @@ pub struct NextPart(Position);
 enum Position {
     #[default]
     Start,
-    /// After this key.
+    /// The part starts after this key.
     After(Name),
     Groups,
 }

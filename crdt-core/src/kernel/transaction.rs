@@ -73,7 +73,7 @@ pub(super) struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Atomic {
     No,
-    /// Only if they span at most [`MAX_LINK_PATHS`] distinct keys.
+    /// Atomic only if the changes span at most [`MAX_LINK_PATHS`] distinct keys.
     IfFew,
     Yes,
 }
@@ -220,7 +220,8 @@ impl DotStore {
         Ok(value)
     }
 
-    /// Starts a transaction that the caller must commit. This part does not depend on the closure.
+    /// Starts a transaction that the caller must commit. This is separate from `transact` so that
+    /// it is not compiled again for every closure type.
     pub(crate) fn begin<'s>(
         &'s mut self,
         replica: ReplicaId,
@@ -343,7 +344,8 @@ impl Transaction<'_> {
     }
 
     /// Returns `true` if the last [overwritten](Cursor::write) path is known to be the only branch
-    /// under its first name. This check is free, whereas a lookup has to descend the tree.
+    /// under its first name. The answer was recorded during the write, so this does not descend the
+    /// tree.
     pub fn is_only_place(&self) -> bool {
         self.state.is_only
     }

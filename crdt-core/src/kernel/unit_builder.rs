@@ -24,8 +24,8 @@ pub struct UnitBuilder<'a> {
     peer: &'a Context,
     known_tombstones_too: bool,
     unit: Unit,
-    /// The already added tombstones of paths that have descendants. Without this set, every piece
-    /// below them would add them again.
+    /// The dots of the ancestor tombstones that are already in the unit. Without this set, every
+    /// piece below such a tombstone would add it again.
     above: BTreeSet<Dot>,
     weight: usize,
 }
@@ -119,7 +119,8 @@ impl<'a> UnitBuilder<'a> {
                 }
             } else if tombstone.saw_all_before() && adds.iter().any(|add| add.dot == tombstone.dot)
             {
-                // This adds no weight, because it is encoded as a single bit in its entry.
+                // The tombstone of an overwrite adds no weight, because it is encoded as a single
+                // bit in its entry.
                 self.unit.tombstones.push((path.clone(), tombstone));
             } else {
                 self.tombstone(path, tombstone);

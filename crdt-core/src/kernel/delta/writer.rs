@@ -81,7 +81,7 @@ impl Origins {
 /// same path.
 pub(in crate::kernel) struct Removals<'a> {
     standalone: Vec<(&'a Path, &'a Tombstone)>,
-    /// Sorted by dot.
+    /// The tombstones to encode inside their entries, sorted by dot.
     with_leaves: SmallVec<[&'a Tombstone; 4]>,
 }
 

@@ -33,8 +33,8 @@ pub(in crate::kernel) struct Block {
     /// The packed subtrees, concatenated.
     packed: Vec<u8>,
     ends: Vec<End>,
-    /// The out-of-line subtrees, each with its index in the block. Their range in `packed` is
-    /// empty.
+    /// The subtrees that are too large to pack, each with its index in the block. Their range in
+    /// `packed` is empty.
     out_of_line: Vec<(u8, Arc<Subtree>)>,
     /// The index of the last insertion. `ascending` counts how many insertions in a row went
     /// directly after the previous one.

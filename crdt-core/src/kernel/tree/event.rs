@@ -52,12 +52,13 @@ pub(in crate::kernel) enum Removal<'a> {
     /// All earlier events from the same origin, and nothing else.
     OwnOrigin,
     Packed(&'a [u8]),
-    /// Like `Packed`, for an event that started an heir's run.
+    /// Like `Packed`, for an event that inherited the counter runs of earlier incarnations.
     Heir(&'a [u8]),
 }
 
 impl Removal<'_> {
-    /// Returns `true` if the event started an heir's run.
+    /// Returns `true` if the event started an [heir's run](Tombstone::is_heirs), which takes over
+    /// the counter runs of earlier incarnations.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
         matches!(self, Self::Heir(_))
     }
@@ -257,7 +258,7 @@ impl EventHeader {
         self.is_live() && self.kind & REMOVES_OWN != 0
     }
 
-    /// Returns `true` if the event started an heir's run.
+    /// Returns `true` if the event inherited the counter runs of earlier incarnations.
     pub(in crate::kernel) fn is_heirs(&self) -> bool {
         self.kind & HEIR != 0
     }

@@ -10,8 +10,8 @@ pub(in crate::kernel) struct Hint(u16);
 
 const TOMBSTONES: u16 = 1 << 15;
 const SEVERAL: u16 = 1 << 14;
-/// Mask for the remaining bits, which hold the sequence number in steps of 128. It wraps around
-/// after 2 097 152 events.
+/// Mask for the low bits of a hint, which hold the sequence number divided by 128. This value wraps
+/// around after 2 097 152 events.
 const SEQ_MASK: u16 = SEVERAL - 1;
 const SEQ_SHIFT: u32 = 7;
 

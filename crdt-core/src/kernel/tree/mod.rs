@@ -1,12 +1,11 @@
 //! The in-memory tree that holds a store's live values and tombstones, indexed by path.
 //!
 //! A path is a sequence of names. Each node of the tree holds the events at its path that are still
-//! needed, and its children by name. A node together with its descendants is a *subtree*, or a
-//! "place" in identifiers.
+//! needed, and its children by name. A node together with its descendants is a *subtree*.
 //!
 //! A small subtree is *packed*: it is serialized into its parent's block. A large one is stored
-//! *out of line* ("apart") and has its own B+tree of children. Every B+tree node carries a summary
-//! of its contents, which lets walks skip the irrelevant parts.
+//! *out of line* and has its own B+tree of children. Every B+tree node carries a summary of its
+//! contents, which lets walks skip the irrelevant parts.
 
 pub(super) mod block;
 pub(super) mod btree;

@@ -71,8 +71,8 @@ pub(in crate::kernel) struct Names {
     len: u32,
     /// Length of a prefix that all names share, though not necessarily the longest.
     shared: u32,
-    /// For each name, the [`head`] of the bytes after the shared prefix. This is usually enough to
-    /// locate it.
+    /// For each name, the [`head`] of the bytes after the shared prefix. A search can usually
+    /// locate a name from this alone.
     heads: Vec<u32>,
 }
 

@@ -23,10 +23,10 @@ pub(in crate::kernel) struct Rewrite<'r> {
     path: &'r [Name],
     /// Whether the path has no events above it and no descendants.
     pub(in crate::kernel) is_alone: bool,
-    /// Whether there are also no other branches under the first name of the path.
+    /// Whether the path is the only branch under its first name, which is its key.
     pub(in crate::kernel) is_only: bool,
     observer: &'r mut dyn Follow,
-    /// The amount to add to the store's sum.
+    /// The amount to add to the store's checksum, as reported by the observer.
     pub(in crate::kernel) sum: u128,
     pub(in crate::kernel) scratch: &'r mut Scratch,
     /// Changes in the number of live dots, tombstones and heir tombstones, respectively.

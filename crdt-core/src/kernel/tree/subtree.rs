@@ -13,7 +13,7 @@ use crate::kernel::tree::event::any_live;
 use crate::kernel::tree::packed::{MAX_PACKED, Packed, PackedChildren, close, write_child};
 use crate::kernel::tree::tables::Tables;
 
-/// Maximum number of children for a subtree to be packed again.
+/// An out-of-line subtree is packed again only if it has at most this many children.
 const MAX_REPACKED_CHILDREN: usize = 4;
 
 /// An out-of-line subtree: the events at its root, and a B+tree of its children.

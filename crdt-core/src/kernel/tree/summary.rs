@@ -16,7 +16,7 @@ pub(in crate::kernel) struct Summary {
     pub(in crate::kernel) dots: u32,
     /// Number of tombstones.
     pub(in crate::kernel) tombstones: u32,
-    /// Number of tombstones from events that started an heir's run.
+    /// Number of tombstones from events that inherited the counter runs of earlier incarnations.
     pub(in crate::kernel) heirs: u32,
     /// Whether there may be a counter run. Stays set after the run is removed.
     pub(in crate::kernel) has_runs: bool,

@@ -111,7 +111,7 @@ impl BTree {
                 sweep.stopped_at = Some(alloc::vec![Name::new(block.name(0))]);
                 return;
             }
-            // Descending to the resume position is free, so that every pass makes progress.
+            // Descending to the resume position costs no budget, so that every pass makes progress.
             if from.len() <= 1 {
                 sweep.budget = sweep.budget.saturating_sub(block.len());
             }

@@ -1,4 +1,4 @@
-//! Interning tables, which let packed data refer to origins and frequent names ("words") by index.
+//! Interning tables, which let packed data refer to origins and frequent names by index.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
