@@ -152,8 +152,8 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`DuplicateReplicaId`] if it [detects](crate#duplicate-ids) that two replicas wrote with the
-    /// same id, whether this replica's or a third one's. It also fails if `other` has this
+    /// Returns [`DuplicateReplicaId`] if it [detects](crate#duplicate-ids) that two replicas wrote
+    /// with the same id, whether this replica's or a third one's. It also fails if `other` has this
     /// replica's id and either of them has written, so even a value that is loaded only to be
     /// merged needs its own id.
     pub fn merge(&mut self, other: &Self) -> Result<(), DuplicateReplicaId> {
@@ -164,9 +164,9 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// * [`MissingEvents`] if the sender has collected tombstones that this replica is missing, or if
-    ///   [`delta_since`](Self::delta_since) created the delta for a replica with events that this
-    ///   one is missing.
+    /// * [`MissingEvents`] if the sender has collected tombstones that this replica is missing, or
+    ///   if [`delta_since`](Self::delta_since) created the delta for a replica with events that
+    ///   this one is missing.
     /// * [`DuplicateReplicaId`] if the delta reveals that two replicas wrote with the same id. See
     ///   [`merge`](Self::merge).
     pub fn apply(&mut self, delta: &Delta<T>) -> Result<(), ApplyError> {
@@ -207,7 +207,8 @@ impl<T: Crdt> Causal<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`DuplicateReplicaId`] if `replica` is this replica's id or has already written to the value.
+    /// Returns [`DuplicateReplicaId`] if `replica` is this replica's id or has already written to
+    /// the value.
     pub fn fork(&self, replica: ReplicaId) -> Result<Self, DuplicateReplicaId> {
         let Untyped { store, clock, .. } = &self.untyped;
         if replica == self.replica() || self.untyped.has_seen_replica(replica) {

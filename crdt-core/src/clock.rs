@@ -143,8 +143,8 @@ impl HybridClock {
     ///
     /// # Errors
     ///
-    /// Returns [`ClockDriftError`] if `seen` is ahead of the time source by more than the drift limit. The
-    /// clock then advances only to the limit.
+    /// Returns [`ClockDriftError`] if `seen` is ahead of the time source by more than the drift
+    /// limit. The clock then advances only to the limit.
     pub fn observe(
         &mut self,
         seen: Timestamp,

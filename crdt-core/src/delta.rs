@@ -97,8 +97,8 @@ impl<T: Crdt> Delta<T> {
     /// This is the join decomposition from Enes, Almeida, Baquero and Leitão, *Efficient
     /// Synchronization of State-based CRDTs* (2019). Pieces can be applied in any order and more
     /// than once, and applying all of them is equivalent to applying the delta. The final piece is
-    /// rejected with [`MissingEvents`](crate::MissingEvents) until the rest have been applied. Decomposing a
-    /// piece returns that same piece.
+    /// rejected with [`MissingEvents`](crate::MissingEvents) until the rest have been applied.
+    /// Decomposing a piece returns that same piece.
     ///
     /// ```
     /// use crdt_core::{Causal, Context, Delta, OrSet, ReplicaId};

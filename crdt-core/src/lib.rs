@@ -161,8 +161,8 @@
 //! ## Duplicate ids
 //!
 //! If [`Causal::merge`] or [`Causal::apply`] finds evidence that two replicas wrote with the same
-//! id, it returns [`DuplicateReplicaId`] and changes nothing. Any replica can detect this, including a server
-//! that merges the data from both:
+//! id, it returns [`DuplicateReplicaId`] and changes nothing. Any replica can detect this,
+//! including a server that merges the data from both:
 //!
 //! | two replicas resume from the same state, and | this is detected |
 //! | --- | --- |

@@ -466,8 +466,8 @@ impl Context {
         out
     }
 
-    /// Returns the update for a peer that already knows the context `known`: the entries that differ
-    /// from `known`, plus all seals if the seals differ.
+    /// Returns the update for a peer that already knows the context `known`: the entries that
+    /// differ from `known`, plus all seals if the seals differ.
     pub fn untold(&self, known: &Self) -> Self {
         let mut out = Self::new();
         for (origin, seqs) in self.iter() {

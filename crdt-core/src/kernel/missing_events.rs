@@ -286,8 +286,8 @@ mod tests {
         all
     }
 
-    /// Runs `each_lacking` to completion with a budget of `budget` per call. Also returns the number
-    /// of calls.
+    /// Runs `each_lacking` to completion with a budget of `budget` per call. Also returns the
+    /// number of calls.
     fn found(
         store: &DotStore,
         peer: &Context,

@@ -110,8 +110,8 @@ impl DotStore {
     /// Removes the dots that the sender has seen but no longer holds, adds the entries, tombstones
     /// and atomic groups that it sent, and merges its `context` and `floor`.
     ///
-    /// `unconfirmed` must list, with their paths, our live dots that the sender has seen but that are
-    /// not in [`kept`](Comparison::kept). The caller takes them from an index, so that the cost
+    /// `unconfirmed` must list, with their paths, our live dots that the sender has seen but that
+    /// are not in [`kept`](Comparison::kept). The caller takes them from an index, so that the cost
     /// does not depend on the size of the store.
     pub fn commit(
         &mut self,
@@ -155,7 +155,8 @@ impl DotStore {
         self.take_over(context, floor);
     }
 
-    /// Returns the dots in `unconfirmed` that are dead, because the sender did not send them either.
+    /// Returns the dots in `unconfirmed` that are dead, because the sender did not send them
+    /// either.
     fn dead_dots(
         &self,
         comparison: &Comparison,

@@ -140,7 +140,8 @@ fn check_deltas(world: World, (history, order): (Vec<Step>, u64)) -> Result<(), 
     let mut by_deltas = whole.empty(replica(99));
     for _ in 0..2 {
         for at in shuffled(world.deltas.len(), order) {
-            // This can fail with `MissingEvents` if the delta depends on events that have not arrived yet.
+            // This can fail with `MissingEvents` if the delta depends on events that have not
+            // arrived yet.
             let _ = by_deltas.apply(&world.deltas[at]);
             world.check(&by_deltas)?;
         }

@@ -68,8 +68,8 @@ impl<'e> Edit<'e> {
         self.rewrite.tables
     }
 
-    /// Runs the change on the events `previous`, unless it has already run, and returns the replaced
-    /// byte range. `below` computes the summary of the path's descendants.
+    /// Runs the change on the events `previous`, unless it has already run, and returns the
+    /// replaced byte range. `below` computes the summary of the path's descendants.
     pub(in crate::kernel) fn run(
         &mut self,
         previous: &[u8],
@@ -93,8 +93,8 @@ impl<'e> Edit<'e> {
         self.rewrite.written()
     }
 
-    /// Returns the result of applying the change to `previous` as three slices: the unchanged prefix,
-    /// the new events and the unchanged suffix.
+    /// Returns the result of applying the change to `previous` as three slices: the unchanged
+    /// prefix, the new events and the unchanged suffix.
     pub(in crate::kernel) fn outcome<'s>(&'s self, previous: &'s [u8]) -> [&'s [u8]; 3] {
         let replaced = self.replaced.clone().unwrap_or_default();
         [

@@ -312,8 +312,8 @@ impl Iterator for EventHeaders<'_> {
     }
 }
 
-/// Clears the removal bit of each [overwrite](EventHeader::is_overwrite) for which `should_drop` returns `true`.
-/// No bytes move.
+/// Clears the removal bit of each [overwrite](EventHeader::is_overwrite) for which `should_drop`
+/// returns `true`. No bytes move.
 pub(in crate::kernel) fn drop_removals(
     events: &mut [u8],
     mut should_drop: impl FnMut(&EventHeader) -> bool,

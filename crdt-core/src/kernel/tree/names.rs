@@ -14,8 +14,8 @@ pub(in crate::kernel) fn growth_step(len: usize) -> usize {
     len.clamp(1, MAX_GROWTH)
 }
 
-/// Returns the bytes to reserve for `names` names as long as `name`: at most `MAX_RESERVED_BYTES`, but always
-/// enough for one.
+/// Returns the bytes to reserve for `names` names as long as `name`: at most `MAX_RESERVED_BYTES`,
+/// but always enough for one.
 fn bytes_to_reserve(name: &[u8], names: usize) -> usize {
     name.len().max((name.len() * names).min(MAX_RESERVED_BYTES))
 }

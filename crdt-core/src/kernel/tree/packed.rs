@@ -107,8 +107,8 @@ pub(in crate::kernel) struct Found {
     pub(in crate::kernel) is_only: bool,
 }
 
-/// Locates `path` in the packed subtree `subtree`. Clears `is_alone` if the path has events above it
-/// or any descendants.
+/// Locates `path` in the packed subtree `subtree`. Clears `is_alone` if the path has events above
+/// it or any descendants.
 pub(in crate::kernel) fn find(
     tables: &Tables,
     subtree: &[u8],

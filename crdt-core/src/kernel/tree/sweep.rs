@@ -1,7 +1,7 @@
 //! In-place garbage collection of the tombstones left by overwrites.
 //!
-//! Most tombstones come from [overwrites](EventHeader::is_overwrite) and are stored as a single bit.
-//! Clearing that bit requires neither repacking the subtree nor building its path.
+//! Most tombstones come from [overwrites](EventHeader::is_overwrite) and are stored as a single
+//! bit. Clearing that bit requires neither repacking the subtree nor building its path.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
