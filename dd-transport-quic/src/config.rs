@@ -16,7 +16,7 @@ const UNI_STREAMS: u32 = 1;
 const BIDI_STREAMS: u32 = 0;
 /// Size in bytes of each peer's datagram send and receive buffers. When full, older datagrams are
 /// dropped.
-const DATAGRAMS: usize = 64 * 1024;
+const DATAGRAM_BUFFER: usize = 64 * 1024;
 /// Bytes buffered for a connection attempt that has not been accepted yet. Enough for a few
 /// packets.
 const INCOMING_BUFFER: u64 = 16 * 1024;
@@ -136,7 +136,7 @@ impl QuicConfig {
     ///
     /// Returns a [`ConfigError`] naming the invalid setting and the rule that it breaks.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let holds_frame = "must be large enough for a 64 KiB frame";
+        let must_fit_frame = "must be large enough for a 64 KiB frame";
         ConfigError::unless(
             self.max_connections > 0,
             "max_connections",
@@ -145,12 +145,12 @@ impl QuicConfig {
         ConfigError::unless(
             self.send_queue_bytes >= MAX_FRAME && self.send_queue_frames > 0,
             "send_queue_bytes and send_queue_frames",
-            holds_frame,
+            must_fit_frame,
         )?;
         ConfigError::unless(
             self.inbox_bytes >= MAX_FRAME && self.inbox_frames > 0,
             "inbox_bytes and inbox_frames",
-            holds_frame,
+            must_fit_frame,
         )?;
         ConfigError::unless(
             self.receive_window >= 1024 && self.send_window >= 1024,
@@ -168,8 +168,8 @@ impl QuicConfig {
             ("close_timeout", self.close_timeout),
         ];
         for (setting, duration) in durations {
-            let keeps = (Duration::from_millis(1)..=MAX_DURATION).contains(&duration);
-            ConfigError::unless(keeps, setting, "must be between 1 ms and 24 h")?;
+            let is_valid = (Duration::from_millis(1)..=MAX_DURATION).contains(&duration);
+            ConfigError::unless(is_valid, setting, "must be between 1 ms and 24 h")?;
         }
         ConfigError::unless(
             self.keep_alive < self.idle_timeout,
@@ -201,8 +201,8 @@ impl QuicConfig {
             .stream_receive_window(window)
             .receive_window(window)
             .send_window(SendWindow::new(self.send_window).size())
-            .datagram_receive_buffer_size(Some(DATAGRAMS))
-            .datagram_send_buffer_size(DATAGRAMS)
+            .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
+            .datagram_send_buffer_size(DATAGRAM_BUFFER)
             .enable_segmentation_offload(self.segmentation_offload);
         Ok(Arc::new(config))
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dd_gossip::MAX_FRAME;
 
 /// Size of the length prefix, in bytes.
-pub(crate) const PREFIX: usize = 4;
+pub(crate) const PREFIX_LEN: usize = 4;
 
 /// Error for a length prefix that is zero or too large.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,70 +19,70 @@ pub(crate) struct FrameLength(pub(crate) u32);
 /// Incrementally splits a byte stream into frames.
 #[derive(Debug, Default)]
 pub(crate) struct FrameParser {
-    prefix: [u8; PREFIX],
+    prefix: [u8; PREFIX_LEN],
     prefix_filled: usize,
     body: Vec<u8>,
     /// Length of the frame being read, once its prefix is complete.
-    wanted: Option<usize>,
+    frame_len: Option<usize>,
 }
 
 impl FrameParser {
-    /// Consumes `piece` and appends any completed frames to `frames`.
+    /// Consumes `chunk` and appends any completed frames to `frames`.
     pub(crate) fn feed(
         &mut self,
-        mut piece: &[u8],
+        mut chunk: &[u8],
         frames: &mut VecDeque<Bytes>,
     ) -> Result<(), FrameLength> {
         loop {
-            let wanted = match self.wanted {
-                Some(wanted) => wanted,
-                None => match self.take_prefix(&mut piece)? {
-                    Some(wanted) => wanted,
+            let frame_len = match self.frame_len {
+                Some(frame_len) => frame_len,
+                None => match self.take_prefix(&mut chunk)? {
+                    Some(frame_len) => frame_len,
                     None => return Ok(()),
                 },
             };
-            let missing = wanted - self.body.len();
-            if self.body.is_empty() && piece.len() >= missing {
-                let (frame, rest) = piece.split_at(missing);
+            let missing = frame_len - self.body.len();
+            if self.body.is_empty() && chunk.len() >= missing {
+                let (frame, rest) = chunk.split_at(missing);
                 frames.push_back(Bytes::copy_from_slice(frame));
-                piece = rest;
+                chunk = rest;
             } else {
                 // `take_prefix` has checked that this is at most `MAX_FRAME`.
                 self.body.reserve_exact(missing);
-                let (part, rest) = piece.split_at(missing.min(piece.len()));
+                let (part, rest) = chunk.split_at(missing.min(chunk.len()));
                 self.body.extend_from_slice(part);
-                piece = rest;
-                if self.body.len() < wanted {
+                chunk = rest;
+                if self.body.len() < frame_len {
                     return Ok(());
                 }
                 frames.push_back(std::mem::take(&mut self.body).into());
             }
-            self.wanted = None;
+            self.frame_len = None;
         }
     }
 
     /// Returns `true` if a frame has been partially read.
     pub(crate) fn is_inside_frame(&self) -> bool {
-        self.prefix_filled > 0 || self.wanted.is_some()
+        self.prefix_filled > 0 || self.frame_len.is_some()
     }
 
     /// Reads the length prefix and returns the length once it is complete. Validates the length
     /// before anything is allocated for the frame.
-    fn take_prefix(&mut self, piece: &mut &[u8]) -> Result<Option<usize>, FrameLength> {
-        let take = (PREFIX - self.prefix_filled).min(piece.len());
-        let (part, rest) = piece.split_at(take);
+    fn take_prefix(&mut self, chunk: &mut &[u8]) -> Result<Option<usize>, FrameLength> {
+        let take = (PREFIX_LEN - self.prefix_filled).min(chunk.len());
+        let (part, rest) = chunk.split_at(take);
         self.prefix[self.prefix_filled..][..take].copy_from_slice(part);
         self.prefix_filled += take;
-        *piece = rest;
-        if self.prefix_filled < PREFIX {
+        *chunk = rest;
+        if self.prefix_filled < PREFIX_LEN {
             return Ok(None);
         }
         self.prefix_filled = 0;
         let length = u32::from_be_bytes(self.prefix);
         match usize::try_from(length) {
-            Ok(wanted) if (1..=MAX_FRAME).contains(&wanted) => {
-                self.wanted = Some(wanted);
-                Ok(Some(wanted))
+            Ok(frame_len) if (1..=MAX_FRAME).contains(&frame_len) => {
+                self.frame_len = Some(frame_len);
+                Ok(Some(frame_len))
             }
             _ => Err(FrameLength(length)),
         }
@@ -103,8 +103,8 @@ mod tests {
         let stream: Vec<u8> = frames.iter().flat_map(|frame| prefixed(frame)).collect();
         for size in 1..=stream.len() {
             let (mut parser, mut out) = (FrameParser::default(), VecDeque::new());
-            for piece in stream.chunks(size) {
-                parser.feed(piece, &mut out).unwrap();
+            for chunk in stream.chunks(size) {
+                parser.feed(chunk, &mut out).unwrap();
             }
             assert!(!parser.is_inside_frame());
             assert!(

@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut};
 use dd_gossip::{ClusterId, NodeId};
 
 /// Size of the header, in bytes.
-pub(crate) const HEADER: usize = 7;
+pub(crate) const HEADER_LEN: usize = 7;
 const MAGIC: [u8; 4] = *b"ddqt";
 const VERSION: u8 = 1;
 /// Maximum body size in bytes, which leaves room for future fields.
@@ -57,7 +57,7 @@ impl Hello {
         let (node, cluster) = (self.node.as_str(), self.cluster.as_str());
         // Names are at most 63 bytes long, so the casts below cannot truncate.
         let body = 2 + node.len() + cluster.len() + 3 * 8;
-        let mut out = Vec::with_capacity(HEADER + body);
+        let mut out = Vec::with_capacity(HEADER_LEN + body);
         out.put_slice(&MAGIC);
         out.put_u8(VERSION);
         out.put_u16(body as u16);
@@ -72,7 +72,7 @@ impl Hello {
     }
 
     /// Validates `header` and returns the body length.
-    pub(crate) fn body_length(header: [u8; HEADER]) -> Result<usize, HelloError> {
+    pub(crate) fn body_length(header: [u8; HEADER_LEN]) -> Result<usize, HelloError> {
         let [m0, m1, m2, m3, version, high, low] = header;
         if [m0, m1, m2, m3] != MAGIC {
             return Err(HelloError::Magic);
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn reads_what_it_writes_and_nothing_shorter() {
         let bytes = hello().encode();
-        let (header, body) = bytes.split_first_chunk::<HEADER>().unwrap();
+        let (header, body) = bytes.split_first_chunk::<HEADER_LEN>().unwrap();
         assert_eq!(Hello::body_length(*header), Ok(body.len()));
         assert_eq!(Hello::decode(body), Ok(hello()));
         for short in 0..body.len() {

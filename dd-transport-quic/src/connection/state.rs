@@ -37,7 +37,7 @@ pub(crate) struct LinkState {
     outbox: VecDeque<Bytes>,
     outbox_bytes: usize,
     /// Outbox limit in bytes, derived from the congestion window. Unlimited until first measured.
-    queue: usize,
+    outbox_limit: usize,
     wants_writable: bool,
     inbox_frames: usize,
     inbox_bytes: usize,
@@ -63,7 +63,7 @@ impl LinkState {
             peer_finished: false,
             outbox: VecDeque::new(),
             outbox_bytes: 0,
-            queue: usize::MAX,
+            outbox_limit: usize::MAX,
             wants_writable: false,
             inbox_frames: 0,
             inbox_bytes: 0,
@@ -84,12 +84,12 @@ impl LinkState {
     }
 
     /// Sets the outbox limit that is derived from the congestion window.
-    pub(crate) fn set_queue(&mut self, bytes: usize) {
-        self.queue = bytes;
+    pub(crate) fn set_queue_size(&mut self, bytes: usize) {
+        self.outbox_limit = bytes;
     }
 
     fn queue_bytes(&self, limits: &QuicConfig) -> usize {
-        self.queue.min(limits.send_queue_bytes)
+        self.outbox_limit.min(limits.send_queue_bytes)
     }
 
     /// Moves the frames for the next write into `batch`.
@@ -108,13 +108,13 @@ impl LinkState {
     /// Returns `true` if the sender is blocked and the outbox is at most half full. Clears the
     /// blocked flag in that case, so the sender is notified only once.
     pub(crate) fn take_writable(&mut self, limits: &QuicConfig) -> bool {
-        let room = self.outbox_bytes <= self.queue_bytes(limits) / 2
+        let has_space = self.outbox_bytes <= self.queue_bytes(limits) / 2
             && self.outbox.len() <= limits.send_queue_frames / 2;
-        room && std::mem::take(&mut self.wants_writable)
+        has_space && std::mem::take(&mut self.wants_writable)
     }
 
     /// Returns `true` if the sender is blocked on a full outbox, so another `Writable` will follow.
-    pub(crate) fn waits_for_room(&self) -> bool {
+    pub(crate) fn is_blocked(&self) -> bool {
         self.wants_writable
     }
 

@@ -7,7 +7,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::endpoint::handshake::{self, GreetingError};
+use crate::endpoint::handshake::{self, HandshakeError};
 use crate::endpoint::shared::Shared;
 use dd_identity::network::CloseCode;
 use dd_identity::network::canonical;
@@ -56,9 +56,9 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
         Err(_) => return debug!(%address, "handshake timed out"),
     };
     let left = limit.saturating_duration_since(tokio::time::Instant::now());
-    let result = match timeout(left, handshake::accepted(shared, &connection)).await {
+    let result = match timeout(left, handshake::run_server(shared, &connection)).await {
         Ok(result) => result,
-        Err(_) => Err(GreetingError::Refused(
+        Err(_) => Err(HandshakeError::Refused(
             CloseCode::Slow,
             "the greeting timed out; is it another service?".to_owned(),
         )),
@@ -68,7 +68,7 @@ async fn handshake(shared: &Arc<Shared>, incoming: Incoming) {
         Ok(name) => format!("{} at {address}", name.node),
         Err(_) => address.to_string(),
     };
-    if let Some(reason) = error.conclude(shared, &connection) {
+    if let Some(reason) = error.close_and_report(shared, &connection) {
         shared.with(|registry| registry.refuse(whom, reason));
     }
 }

@@ -57,8 +57,8 @@ mod tests {
         let (min, max) = (Duration::from_millis(100), Duration::from_secs(1));
         let mut backoff = Backoff::new(min, max, 1);
         for full in [100, 200, 400, 800, 1000, 1000].map(Duration::from_millis) {
-            let pause = backoff.after_failure();
-            assert!(pause >= full / 2 && pause <= full, "{pause:?} of {full:?}");
+            let delay = backoff.after_failure();
+            assert!(delay >= full / 2 && delay <= full, "{delay:?} of {full:?}");
         }
         assert!(backoff.after_failure() > max / 3);
         backoff.reset();
@@ -67,9 +67,9 @@ mod tests {
 
     #[test]
     fn seeds_give_different_pauses() {
-        let pause = |seed| {
+        let delay = |seed| {
             Backoff::new(Duration::from_secs(1), Duration::from_secs(1), seed).after_failure()
         };
-        assert_ne!(pause(1), pause(2));
+        assert_ne!(delay(1), delay(2));
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    pub(crate) fn of(identity: &Identity, config: &QuicConfig) -> Result<Self, BindError> {
+    pub(crate) fn new(identity: &Identity, config: &QuicConfig) -> Result<Self, BindError> {
         let limits = config.quinn()?;
         let mut server = ServerConfig::with_crypto(tls::server(identity)?);
         server.transport_config(Arc::clone(&limits));
@@ -47,7 +47,7 @@ impl Credentials {
 pub struct Renewal(Weak<Shared>);
 
 impl Renewal {
-    pub(crate) fn of(shared: &Arc<Shared>) -> Self {
+    pub(crate) fn new(shared: &Arc<Shared>) -> Self {
         Self(Arc::downgrade(shared))
     }
 
@@ -78,11 +78,11 @@ impl Renewal {
         if identity.loopback_only() && !address.ip().is_loopback() {
             return Err(BindError::DevBeyondLoopback { address }.into());
         }
-        let credentials = Credentials::of(identity, &shared.config)?;
+        let credentials = Credentials::new(identity, &shared.config)?;
         let server = credentials.server.clone();
         shared.endpoint.set_server_config(Some(server));
         shared.set_credentials(credentials);
-        shared.end_untrusted();
+        shared.close_untrusted();
         tracing::info!(%node, %cluster, "identity renewed");
         Ok(())
     }

@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
 use crate::connection::hello::Confirmation;
-use crate::endpoint::dial_errors::{Complaints, DialError};
-use crate::endpoint::handshake::{self, GreetingError};
+use crate::endpoint::dial_errors::{DialError, DialErrorFilter};
+use crate::endpoint::handshake::{self, HandshakeError};
 use crate::endpoint::registry::DialState;
 use crate::endpoint::shared::Shared;
 use dd_identity::PeerName;
@@ -27,7 +27,7 @@ pub(crate) struct Dialler {
     shared: Arc<Shared>,
     node: NodeId,
     address: watch::Receiver<Address>,
-    complaints: Complaints,
+    error_filter: DialErrorFilter,
 }
 
 impl Dialler {
@@ -40,62 +40,62 @@ impl Dialler {
             shared,
             node,
             address,
-            complaints: Complaints::default(),
+            error_filter: DialErrorFilter::default(),
         }
     }
 
     /// Runs until the transport is closed or dropped.
     pub(crate) async fn run(mut self) {
         // An earlier dialler may have tried this node at another address, so respect its backoff.
-        if !self.may_hurry() && !self.pause().await {
+        if !self.may_skip_backoff() && !self.wait_for_backoff().await {
             return;
         }
         loop {
             match self.shared.with(|registry| registry.begin_dial(&self.node)) {
                 DialState::Closed => return,
-                DialState::Standing => {}
-                DialState::Free(known) => {
+                DialState::Connected => {}
+                DialState::Disconnected(known) => {
                     if let Err(error) = self.attempt(known).await {
-                        self.tell(error);
+                        self.report_error(error);
                     }
                 }
             }
-            if !self.stands().await || !self.pause().await {
+            if !self.wait_for_disconnect().await || !self.wait_for_backoff().await {
                 return;
             }
         }
     }
 
     /// Waits until the node is disconnected. Returns `false` if the transport is gone.
-    async fn stands(&mut self) -> bool {
+    async fn wait_for_disconnect(&mut self) -> bool {
         let mut changes = self.shared.changes();
         while self
             .shared
-            .with(|registry| registry.is_standing(&self.node))
+            .with(|registry| registry.is_connected(&self.node))
         {
             if changes.changed().await.is_err() {
                 return false;
             }
-            self.complaints.connected();
+            self.error_filter.connected();
         }
         true
     }
 
     /// Waits until the node may be redialled. Returns `false` if the transport is gone.
-    async fn pause(&mut self) -> bool {
-        let pause = self
+    async fn wait_for_backoff(&mut self) -> bool {
+        let delay = self
             .shared
-            .with(|registry| registry.redials.pause(&self.node));
-        let due = Instant::now() + pause;
+            .with(|registry| registry.redials.next_delay(&self.node));
+        let due = Instant::now() + delay;
         loop {
             tokio::select! {
                 () = sleep_until(due) => return true,
                 changed = self.address.changed() => {
-                    self.complaints.start_over();
+                    self.error_filter.reset();
                     if changed.is_err() {
                         return false;
                     }
-                    if self.may_hurry() {
+                    if self.may_skip_backoff() {
                         return true;
                     }
                 }
@@ -103,15 +103,15 @@ impl Dialler {
         }
     }
 
-    fn may_hurry(&self) -> bool {
+    fn may_skip_backoff(&self) -> bool {
         let now = Instant::now();
         self.shared
-            .with(|registry| registry.redials.may_hurry(&self.node, now))
+            .with(|registry| registry.redials.may_skip_backoff(&self.node, now))
     }
 
-    fn tell(&mut self, error: DialError) {
+    fn report_error(&mut self, error: DialError) {
         debug!(node = %self.node, ?error, "failed to connect");
-        if let Some(reason) = self.complaints.reason(error) {
+        if let Some(reason) = self.error_filter.reason(error) {
             let whom = format!("{} at {}", self.node, &*self.address.borrow());
             self.shared.with(|registry| registry.refuse(whom, reason));
         }
@@ -165,16 +165,16 @@ impl Drop for Handshake {
     }
 }
 
-/// Resolves `address` to at most `most` socket addresses.
+/// Resolves `address` to at most `max` socket addresses.
 pub(crate) async fn targets(
     shared: &Shared,
     address: &Address,
-    most: usize,
+    max: usize,
 ) -> Result<Vec<SocketAddr>, DialError> {
     let limit = shared.config.handshake_timeout;
-    let found = timeout(limit, address.resolve(shared.local, most)).await;
-    let late = |_| Err("name resolution timed out; check DNS".to_owned());
-    found.unwrap_or_else(late).map_err(DialError::Refused)
+    let found = timeout(limit, address.resolve(shared.local, max)).await;
+    let timed_out = |_| Err("name resolution timed out; check DNS".to_owned());
+    found.unwrap_or_else(timed_out).map_err(DialError::Refused)
 }
 
 /// Connects to `target` and performs the handshake. If `expected` is `None`, accepts any node of
@@ -185,7 +185,7 @@ pub(crate) async fn dial(
     expected: Option<&NodeId>,
     known: Confirmation,
 ) -> Result<(), DialError> {
-    let limit = Instant::now() + shared.config.handshake_timeout;
+    let deadline = Instant::now() + shared.config.handshake_timeout;
     let cluster = shared.name.cluster.clone();
     let credentials = shared.credentials();
     let (client, name) = match expected {
@@ -200,7 +200,7 @@ pub(crate) async fn dial(
         .connect_with(client, target, &name)
         .map_err(|e| DialError::Refused(format!("failed to dial: {e}")))?;
     let mut handshake = Handshake(Some(connecting));
-    let connection = match tokio::time::timeout_at(limit, &mut handshake).await {
+    let connection = match tokio::time::timeout_at(deadline, &mut handshake).await {
         Ok(Ok(connection)) => connection,
         Ok(Err(error)) if is_away(&error) => return Err(DialError::Away(connection_error(&error))),
         Ok(Err(error)) => return Err(DialError::Refused(connection_error(&error))),
@@ -212,15 +212,15 @@ pub(crate) async fn dial(
             ));
         }
     };
-    let greeting = handshake::dialled(shared, &connection, expected, known);
-    let error = match tokio::time::timeout_at(limit, greeting).await {
+    let greeting = handshake::run_client(shared, &connection, expected, known);
+    let error = match tokio::time::timeout_at(deadline, greeting).await {
         Ok(Ok(())) => return Ok(()),
         Ok(Err(error)) => error,
-        Err(_) => GreetingError::Refused(
+        Err(_) => HandshakeError::Refused(
             CloseCode::Slow,
             "the greeting timed out; is the peer overloaded?".to_owned(),
         ),
     };
-    let reason = error.conclude(shared, &connection);
+    let reason = error.close_and_report(shared, &connection);
     Err(reason.map_or(DialError::NotNeeded, DialError::Refused))
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 /// Grace period before a previously connected peer is reported as unreachable. It may be
 /// restarting, and otherwise the membership layer reports it as down.
-const RESTART: Duration = Duration::from_secs(30);
+const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The reason why a dial attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,38 +22,42 @@ pub(crate) enum DialError {
 
 /// Tracks the last failure reported for a peer or seed, so a persistent error is reported once.
 #[derive(Debug, Default)]
-pub(crate) struct Complaints {
-    told: Option<String>,
+pub(crate) struct DialErrorFilter {
+    last_reported: Option<String>,
     last_seen: Option<Instant>,
 }
 
-impl Complaints {
+impl DialErrorFilter {
     /// Records that the peer is connected.
     pub(crate) fn connected(&mut self) {
-        self.told = None;
+        self.last_reported = None;
         self.last_seen = Some(Instant::now());
     }
 
     /// Forgets the last reported failure after an address change. The restart grace period still
     /// applies.
-    pub(crate) fn start_over(&mut self) {
-        self.told = None;
+    pub(crate) fn reset(&mut self) {
+        self.last_reported = None;
     }
 
     /// Returns the message for `error`, or `None` if it should not be reported.
     pub(crate) fn reason(&mut self, error: DialError) -> Option<String> {
         let reason = match error {
             DialError::NotNeeded => return None,
-            DialError::Away(_) if self.last_seen.is_some_and(|seen| seen.elapsed() < RESTART) => {
+            DialError::Away(_)
+                if self
+                    .last_seen
+                    .is_some_and(|seen| seen.elapsed() < RESTART_GRACE_PERIOD) =>
+            {
                 return None;
             }
             DialError::Away(reason) => format!("{NOBODY_ANSWERED}: {reason}"),
             DialError::Refused(reason) => reason,
         };
-        if self.told.as_ref() == Some(&reason) {
+        if self.last_reported.as_ref() == Some(&reason) {
             return None;
         }
-        self.told = Some(reason.clone());
+        self.last_reported = Some(reason.clone());
         Some(reason)
     }
 }
@@ -66,15 +70,15 @@ mod tests {
     async fn a_restart_is_quiet_and_a_lasting_reason_is_told_once() {
         let away = || DialError::Away("is it on?".to_owned());
         let refused = || DialError::Refused("who".to_owned());
-        let mut complaints = Complaints::default();
+        let mut error_filter = DialErrorFilter::default();
         let nobody = Some("nobody answered: is it on?".to_owned());
-        assert_eq!(complaints.reason(away()), nobody);
-        assert_eq!(complaints.reason(away()), None);
-        complaints.connected();
-        assert_eq!(complaints.reason(away()), None);
-        assert_eq!(complaints.reason(refused()).as_deref(), Some("who"));
-        tokio::time::advance(RESTART).await;
-        assert_eq!(complaints.reason(away()), nobody);
-        assert_eq!(complaints.reason(DialError::NotNeeded), None);
+        assert_eq!(error_filter.reason(away()), nobody);
+        assert_eq!(error_filter.reason(away()), None);
+        error_filter.connected();
+        assert_eq!(error_filter.reason(away()), None);
+        assert_eq!(error_filter.reason(refused()).as_deref(), Some("who"));
+        tokio::time::advance(RESTART_GRACE_PERIOD).await;
+        assert_eq!(error_filter.reason(away()), nobody);
+        assert_eq!(error_filter.reason(DialError::NotNeeded), None);
     }
 }

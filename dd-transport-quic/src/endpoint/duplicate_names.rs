@@ -11,24 +11,24 @@ use std::net::SocketAddr;
 use dd_gossip::NodeId;
 
 /// Maximum number of replaced processes, and of concurrent processes, remembered per node.
-const MOST_PROCESSES: usize = 16;
+const MAX_PROCESSES: usize = 16;
 
 /// How to handle a process that connects under the name of an already connected one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Namesake {
+pub(crate) enum DuplicateNameAction {
     /// The new process replaces the connected one.
-    Replaces,
+    Replace,
     /// A replaced process has returned, so both are running. Both are notified and may reconnect.
-    Found,
+    Report,
     /// The new process is a known duplicate, and the connected one takes precedence.
-    Refused,
+    Refuse,
 }
 
 /// The known processes for each node name. An evicted process is treated as a restart again.
 #[derive(Debug)]
-pub(crate) struct Namesakes {
+pub(crate) struct DuplicateNames {
     /// Maximum number of nodes to remember.
-    most: usize,
+    max: usize,
     nodes: BTreeMap<NodeId, Processes>,
 }
 
@@ -36,59 +36,64 @@ pub(crate) struct Namesakes {
 #[derive(Debug, Default)]
 struct Processes {
     /// Processes that have been replaced, oldest first.
-    gave_way: VecDeque<u64>,
-    side_by_side: BTreeSet<u64>,
+    superseded: VecDeque<u64>,
+    concurrent: BTreeSet<u64>,
 }
 
-impl Namesakes {
-    pub(crate) fn new(most: usize) -> Self {
+impl DuplicateNames {
+    pub(crate) fn new(max: usize) -> Self {
         Self {
-            most,
+            max,
             nodes: BTreeMap::new(),
         }
     }
 
-    /// Decides what to do when process `new` connects as `node` while process `standing` is
+    /// Decides what to do when process `new` connects as `node` while process `established` is
     /// connected.
-    pub(crate) fn judge(&mut self, node: &NodeId, standing: u64, new: u64) -> Namesake {
-        if self.are_known(node, standing, new) {
-            return if new > standing {
-                Namesake::Replaces
+    pub(crate) fn classify(
+        &mut self,
+        node: &NodeId,
+        established: u64,
+        new: u64,
+    ) -> DuplicateNameAction {
+        if self.are_concurrent(node, established, new) {
+            return if new > established {
+                DuplicateNameAction::Replace
             } else {
-                Namesake::Refused
+                DuplicateNameAction::Refuse
             };
         }
-        if !self.nodes.contains_key(node) && self.nodes.len() >= self.most {
+        if !self.nodes.contains_key(node) && self.nodes.len() >= self.max {
             self.nodes.pop_first();
         }
         let processes = self.nodes.entry(node.clone()).or_default();
-        if processes.gave_way.contains(&new) {
-            while processes.side_by_side.len() + 2 > MOST_PROCESSES {
-                processes.side_by_side.pop_first();
+        if processes.superseded.contains(&new) {
+            while processes.concurrent.len() + 2 > MAX_PROCESSES {
+                processes.concurrent.pop_first();
             }
-            processes.side_by_side.extend([standing, new]);
-            return Namesake::Found;
+            processes.concurrent.extend([established, new]);
+            return DuplicateNameAction::Report;
         }
-        if processes.gave_way.len() == MOST_PROCESSES {
-            processes.gave_way.pop_front();
+        if processes.superseded.len() == MAX_PROCESSES {
+            processes.superseded.pop_front();
         }
-        processes.gave_way.push_back(standing);
-        Namesake::Replaces
+        processes.superseded.push_back(established);
+        DuplicateNameAction::Replace
     }
 
-    /// Returns `true` if `standing` and `new` are known to be running concurrently.
-    pub(crate) fn are_known(&self, node: &NodeId, standing: u64, new: u64) -> bool {
+    /// Returns `true` if `established` and `new` are known to be running concurrently.
+    pub(crate) fn are_concurrent(&self, node: &NodeId, established: u64, new: u64) -> bool {
         self.nodes.get(node).is_some_and(|processes| {
-            let known = &processes.side_by_side;
-            known.contains(&standing) && known.contains(&new)
+            let known = &processes.concurrent;
+            known.contains(&established) && known.contains(&new)
         })
     }
 }
 
 /// Builds the error message that is sent to both processes.
-pub(crate) fn explain(node: &NodeId, standing: SocketAddr, new: SocketAddr) -> String {
+pub(crate) fn explain(node: &NodeId, established: SocketAddr, new: SocketAddr) -> String {
     // Sort the addresses so that the message is always the same and each process logs it once.
-    let (one, other) = (standing.min(new), standing.max(new));
+    let (one, other) = (established.min(new), established.max(new));
     format!(
         "two processes are running as node {node}, one at {one} and one at {other}; stop one, or \
          give it a certificate with a unique name"
@@ -102,41 +107,46 @@ mod tests {
     #[test]
     fn restarts_replace_and_two_that_run_come_to_rest() {
         let node: NodeId = "b".parse().unwrap();
-        let mut known = Namesakes::new(4);
-        assert_eq!(known.judge(&node, 1, 7), Namesake::Replaces);
-        assert_eq!(known.judge(&node, 7, 5), Namesake::Replaces);
-        assert_eq!(known.judge(&node, 5, 9), Namesake::Replaces);
-        assert!(!known.are_known(&node, 9, 5));
-        assert_eq!(known.judge(&node, 9, 5), Namesake::Found);
+        let mut known = DuplicateNames::new(4);
+        assert_eq!(known.classify(&node, 1, 7), DuplicateNameAction::Replace);
+        assert_eq!(known.classify(&node, 7, 5), DuplicateNameAction::Replace);
+        assert_eq!(known.classify(&node, 5, 9), DuplicateNameAction::Replace);
+        assert!(!known.are_concurrent(&node, 9, 5));
+        assert_eq!(known.classify(&node, 9, 5), DuplicateNameAction::Report);
         for _ in 0..3 {
-            assert_eq!(known.judge(&node, 9, 5), Namesake::Refused);
-            assert_eq!(known.judge(&node, 5, 9), Namesake::Replaces);
+            assert_eq!(known.classify(&node, 9, 5), DuplicateNameAction::Refuse);
+            assert_eq!(known.classify(&node, 5, 9), DuplicateNameAction::Replace);
         }
-        assert_eq!(known.judge(&node, 9, 3), Namesake::Replaces, "a restart");
+        assert_eq!(
+            known.classify(&node, 9, 3),
+            DuplicateNameAction::Replace,
+            "a restart"
+        );
     }
 
     #[test]
     fn any_number_of_processes_comes_to_rest() {
         let node: NodeId = "b".parse().unwrap();
-        let (mut known, mut standing, mut changes) = (Namesakes::new(4), 0, Vec::new());
+        let (mut known, mut established, mut changes) = (DuplicateNames::new(4), 0, Vec::new());
         for round in 0..40 {
             for process in 1..=5 {
-                if process != standing && known.judge(&node, standing, process) != Namesake::Refused
+                if process != established
+                    && known.classify(&node, established, process) != DuplicateNameAction::Refuse
                 {
-                    standing = process;
+                    established = process;
                     changes.push(round);
                 }
             }
         }
-        assert_eq!(standing, 5);
+        assert_eq!(established, 5);
         assert!(changes.iter().all(|round| *round < 10), "{changes:?}");
     }
 
     #[test]
     fn so_many_nodes_are_remembered_at_most() {
-        let mut known = Namesakes::new(2);
+        let mut known = DuplicateNames::new(2);
         for name in ["a", "b", "c"] {
-            known.judge(&name.parse().unwrap(), 1, 2);
+            known.classify(&name.parse().unwrap(), 1, 2);
         }
         assert_eq!(known.nodes.len(), 2);
     }

@@ -13,8 +13,8 @@ use quinn::{
 use rustls::pki_types::CertificateDer;
 use tracing::debug;
 
-use crate::connection::hello::{Confirmation, HEADER, Hello};
-use crate::endpoint::registry::{Admitted, Verdict};
+use crate::connection::hello::{Confirmation, HEADER_LEN, Hello};
+use crate::endpoint::registry::{Admission, Admitted};
 use crate::endpoint::shared::Shared;
 use crate::endpoint::tasks;
 use dd_identity::PeerName;
@@ -24,7 +24,7 @@ use dd_identity::network::remote;
 
 /// The reason why a connection was not established.
 #[derive(Debug)]
-pub(crate) enum GreetingError {
+pub(crate) enum HandshakeError {
     /// The connection was lost during the handshake.
     Lost(ConnectionError),
     /// We rejected the peer.
@@ -32,34 +32,38 @@ pub(crate) enum GreetingError {
     /// The two nodes are already connected.
     Duplicate,
     /// Another process is running under the peer's name.
-    Namesake(String),
+    DuplicateName(String),
     /// This transport is shutting down.
     Closed,
 }
 
-impl GreetingError {
+impl HandshakeError {
     /// Closes `connection` with this error's code and reason, and returns the error.
     ///
     /// Call this before dropping the streams. Dropping ends them, and a peer that sees that first
     /// would report a truncated hello instead of the real reason.
-    fn told(self, connection: &Connection) -> Self {
+    fn close_connection(self, connection: &Connection) -> Self {
         match &self {
             Self::Lost(_) => {}
             Self::Refused(code, reason) => code.close(connection, reason),
             Self::Duplicate => {
                 CloseCode::Duplicate.close(connection, "the nodes are already connected");
             }
-            Self::Namesake(reason) => CloseCode::Namesake.close(connection, reason),
+            Self::DuplicateName(reason) => CloseCode::Namesake.close(connection, reason),
             Self::Closed => CloseCode::Bye.close(connection, "shutting down"),
         }
         self
     }
 
     /// Closes `connection` and returns the reason to report to the application, if any.
-    pub(crate) fn conclude(self, shared: &Shared, connection: &Connection) -> Option<String> {
-        let told = self.told(connection);
-        shared.with(|registry| registry.count_wire(connection));
-        match told {
+    pub(crate) fn close_and_report(
+        self,
+        shared: &Shared,
+        connection: &Connection,
+    ) -> Option<String> {
+        let closed = self.close_connection(connection);
+        shared.with(|registry| registry.record_wire_bytes(connection));
+        match closed {
             Self::Lost(ConnectionError::ApplicationClosed(close))
                 // quinn sends code 0 when the peer drops the connection.
                 if CloseCode::Duplicate.is(close.error_code)
@@ -72,23 +76,23 @@ impl GreetingError {
             Self::Lost(ConnectionError::LocallyClosed) => None,
             Self::Lost(error) => {
                 let reason = connection_error(&error);
-                shared.with(|registry| registry.note_namesake(&error, &reason));
+                shared.with(|registry| registry.log_duplicate_name(&error, &reason));
                 Some(reason)
             }
             Self::Refused(_, reason) => Some(reason),
             // A duplicate name was already reported when it was detected.
-            Self::Duplicate | Self::Namesake(_) | Self::Closed => None,
+            Self::Duplicate | Self::DuplicateName(_) | Self::Closed => None,
         }
     }
 }
 
 /// Runs the dialling side of the handshake. `expected` is `None` if any node may answer.
-pub(crate) async fn dialled(
+pub(crate) async fn run_client(
     shared: &Arc<Shared>,
     connection: &Connection,
     expected: Option<&NodeId>,
     known: Confirmation,
-) -> Result<(), GreetingError> {
+) -> Result<(), HandshakeError> {
     let name = certificate_name(shared, connection)?;
     // TLS has already verified the server name, but this check is important enough to repeat.
     if let Some(expected) = expected.filter(|expected| **expected != name.node) {
@@ -97,32 +101,32 @@ pub(crate) async fn dialled(
              address or the name in the configuration",
             name.node
         );
-        return Err(GreetingError::Refused(CloseCode::Refused, reason));
+        return Err(HandshakeError::Refused(CloseCode::Refused, reason));
     }
     let mut send = connection.open_uni().await?;
     send.write_all(&shared.hello(known).encode()).await?;
     let mut recv = connection.accept_uni().await?;
     let hello = read_hello(shared, &name, &mut recv).await;
-    let hello = hello.map_err(|error| error.told(connection))?;
-    conclude(shared, connection, name.node, &hello, None, send, recv).await
+    let hello = hello.map_err(|error| error.close_connection(connection))?;
+    establish(shared, connection, name.node, &hello, None, send, recv).await
 }
 
 /// Runs the accepting side of the handshake.
-pub(crate) async fn accepted(
+pub(crate) async fn run_server(
     shared: &Arc<Shared>,
     connection: &Connection,
-) -> Result<(), GreetingError> {
+) -> Result<(), HandshakeError> {
     let name = certificate_name(shared, connection)?;
     let mut recv = connection.accept_uni().await?;
     let hello = read_hello(shared, &name, &mut recv).await?;
     shared
-        .with(|registry| registry.room_for(&name.node))
+        .with(|registry| registry.check_capacity(&name.node))
         .map_err(busy)?;
     let mut send = connection.open_uni().await?;
     send.write_all(&shared.hello(Confirmation::default()).encode())
         .await?;
     let known = Some(hello.known);
-    conclude(shared, connection, name.node, &hello, known, send, recv).await
+    establish(shared, connection, name.node, &hello, known, send, recv).await
 }
 
 /// Returns the peer's certificate chain, starting with its own certificate.
@@ -136,8 +140,8 @@ pub(crate) fn peer_chain(connection: &Connection) -> Option<Vec<CertificateDer<'
 pub(crate) fn certificate_name(
     shared: &Shared,
     connection: &Connection,
-) -> Result<PeerName, GreetingError> {
-    let refused = |reason| Err(GreetingError::Refused(CloseCode::Refused, reason));
+) -> Result<PeerName, HandshakeError> {
+    let refused = |reason| Err(HandshakeError::Refused(CloseCode::Refused, reason));
     let chain = peer_chain(connection).unwrap_or_default();
     let Some(certificate) = chain.first() else {
         return refused("no certificate was presented".to_owned());
@@ -170,7 +174,7 @@ pub(crate) fn certificate_name(
 
 /// Decides whether to keep the connection, or waits for the peer's decision, and then spawns the
 /// connection's tasks.
-async fn conclude(
+async fn establish(
     shared: &Arc<Shared>,
     connection: &Connection,
     peer: NodeId,
@@ -178,10 +182,10 @@ async fn conclude(
     known: Option<Confirmation>,
     send: SendStream,
     mut recv: RecvStream,
-) -> Result<(), GreetingError> {
+) -> Result<(), HandshakeError> {
     let process = hello.process;
     let deciding = shared.name.node < peer;
-    let verdict = if deciding {
+    let admission = if deciding {
         shared.with(|registry| registry.decide(&peer, process, known, connection))
     } else {
         let mut number = [0; 8];
@@ -190,22 +194,22 @@ async fn conclude(
             process,
             number: u64::from_be_bytes(number),
         };
-        shared.with(|registry| registry.follow(&peer, confirmation, connection))
+        shared.with(|registry| registry.apply_confirmation(&peer, confirmation, connection))
     };
-    let admitted: Result<Admitted, GreetingError> = match verdict {
-        Verdict::Stands(admitted) => Ok(admitted),
-        Verdict::Duplicate => Err(GreetingError::Duplicate),
-        Verdict::Closed => Err(GreetingError::Closed),
-        Verdict::Busy(reason) => Err(busy(reason)),
-        Verdict::Namesake(reason) => Err(GreetingError::Namesake(reason)),
+    let admitted: Result<Admitted, HandshakeError> = match admission {
+        Admission::Accepted(admitted) => Ok(admitted),
+        Admission::Duplicate => Err(HandshakeError::Duplicate),
+        Admission::Closed => Err(HandshakeError::Closed),
+        Admission::Busy(reason) => Err(busy(reason)),
+        Admission::DuplicateName(reason) => Err(HandshakeError::DuplicateName(reason)),
     };
-    let admitted = admitted.map_err(|error| error.told(connection))?;
+    let admitted = admitted.map_err(|error| error.close_connection(connection))?;
     // Do not await between admission and spawning. If the dialler were aborted there, it would
     // leave a registered connection without tasks.
     let (link, confirm) = (admitted.link, deciding.then_some(admitted.number));
     tasks::spawn(shared, peer, admitted, connection, send, recv, confirm);
     // The trusted authorities may have changed since TLS verified the certificate.
-    shared.end_if_untrusted(link, connection);
+    shared.close_if_untrusted(link, connection);
     Ok(())
 }
 
@@ -213,12 +217,12 @@ async fn read_hello(
     shared: &Shared,
     name: &PeerName,
     recv: &mut RecvStream,
-) -> Result<Hello, GreetingError> {
-    let mut header = [0; HEADER];
+) -> Result<Hello, HandshakeError> {
+    let mut header = [0; HEADER_LEN];
     read_exact(recv, &mut header).await?;
     let violation = |error: crate::connection::hello::HelloError| {
         let reason = format!("invalid greeting from node {}: {error}", name.node);
-        GreetingError::Refused(CloseCode::Violation, reason)
+        HandshakeError::Refused(CloseCode::Violation, reason)
     };
     let length = Hello::body_length(header).map_err(violation)?;
     let mut body = vec![0; length];
@@ -230,35 +234,35 @@ async fn read_hello(
              cluster {}; give the peer its own certificate",
             name.node, name.cluster, hello.node, hello.cluster
         );
-        return Err(GreetingError::Refused(CloseCode::Refused, reason));
+        return Err(HandshakeError::Refused(CloseCode::Refused, reason));
     }
     Ok(hello)
 }
 
-async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), GreetingError> {
+async fn read_exact(recv: &mut RecvStream, buffer: &mut [u8]) -> Result<(), HandshakeError> {
     recv.read_exact(buffer).await.map_err(|error| match error {
-        ReadExactError::ReadError(ReadError::ConnectionLost(error)) => GreetingError::Lost(error),
-        other => GreetingError::Refused(
+        ReadExactError::ReadError(ReadError::ConnectionLost(error)) => HandshakeError::Lost(error),
+        other => HandshakeError::Refused(
             CloseCode::Violation,
             format!("failed to read the greeting ({other}); is it another service?"),
         ),
     })
 }
 
-fn busy(reason: &'static str) -> GreetingError {
-    GreetingError::Refused(
+fn busy(reason: &'static str) -> HandshakeError {
+    HandshakeError::Refused(
         CloseCode::Busy,
         format!("the dialled node is busy: {reason}"),
     )
 }
 
-impl From<ConnectionError> for GreetingError {
+impl From<ConnectionError> for HandshakeError {
     fn from(error: ConnectionError) -> Self {
         Self::Lost(error)
     }
 }
 
-impl From<WriteError> for GreetingError {
+impl From<WriteError> for HandshakeError {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::ConnectionLost(error) => Self::Lost(error),

@@ -47,7 +47,7 @@ use dd_identity::{PeerName, network};
 ///
 /// A timeout is needed because quinn-proto 0.11 never finishes draining a connection that was
 /// closed by its first packet.
-const DRAINED: Duration = Duration::from_millis(500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A transport that carries frames over QUIC. See the [crate documentation](crate) for its
 /// guarantees.
@@ -99,7 +99,7 @@ impl QuicTransport {
         }
         let socket_error = |source| BindError::Socket { address, source };
 
-        let credentials = Credentials::of(&identity, &config)?;
+        let credentials = Credentials::new(&identity, &config)?;
         let socket = network::bind(address).map_err(socket_error)?;
         let endpoint = Endpoint::new(
             EndpointConfig::default(),
@@ -156,7 +156,7 @@ impl QuicTransport {
 
     /// Returns a handle for replacing the certificate while the transport is running.
     pub fn renewal(&self) -> Renewal {
-        Renewal::of(&self.shared)
+        Renewal::new(&self.shared)
     }
 
     fn stop_dialling(&mut self) {
@@ -353,7 +353,10 @@ async fn finish(shared: Arc<Shared>, mut writers: mpsc::Receiver<()>) {
 
 /// Waits briefly for the final packets to be sent, then releases the address.
 async fn release(shared: Arc<Shared>) {
-    if timeout(DRAINED, shared.endpoint.wait_idle()).await.is_err() {
+    if timeout(DRAIN_TIMEOUT, shared.endpoint.wait_idle())
+        .await
+        .is_err()
+    {
         tracing::debug!("connections were still draining");
     }
     if let Err(error) = free_address(&shared.endpoint) {

@@ -20,7 +20,7 @@ pub(crate) struct Redials {
     stable_after: Duration,
     seed: u64,
     /// Maximum number of nodes to remember.
-    most: usize,
+    max_nodes: usize,
     nodes: BTreeMap<NodeId, Redial>,
 }
 
@@ -28,31 +28,31 @@ pub(crate) struct Redials {
 struct Redial {
     backoff: Backoff,
     /// When an address change last bypassed the backoff.
-    hurried: Option<Instant>,
+    last_bypass: Option<Instant>,
 }
 
 impl Redials {
-    pub(crate) fn new(config: &QuicConfig, seed: u64, most: usize) -> Self {
+    pub(crate) fn new(config: &QuicConfig, seed: u64, max_nodes: usize) -> Self {
         Self {
             min: config.backoff_min,
             max: config.backoff_max,
             stable_after: config.stable_after,
             seed,
-            most,
+            max_nodes,
             nodes: BTreeMap::new(),
         }
     }
 
-    /// Records that a connection closed after lasting for `stood`. Resets the backoff if the
+    /// Records that a connection closed after lasting for `lifetime`. Resets the backoff if the
     /// connection was stable and did not end with a fault.
-    pub(crate) fn ended(&mut self, node: &NodeId, stood: Duration, fault: bool) {
-        if !fault && stood >= self.stable_after {
+    pub(crate) fn record_close(&mut self, node: &NodeId, lifetime: Duration, fault: bool) {
+        if !fault && lifetime >= self.stable_after {
             self.nodes.remove(node);
         }
     }
 
     /// Returns the delay before the next attempt to dial `node`, and increases the backoff.
-    pub(crate) fn pause(&mut self, node: &NodeId) -> Duration {
+    pub(crate) fn next_delay(&mut self, node: &NodeId) -> Duration {
         self.node(node).backoff.after_failure()
     }
 
@@ -61,26 +61,26 @@ impl Redials {
     ///
     /// This is allowed only once per maximum delay, because two processes that share a name make
     /// the address change constantly.
-    pub(crate) fn may_hurry(&mut self, node: &NodeId, now: Instant) -> bool {
+    pub(crate) fn may_skip_backoff(&mut self, node: &NodeId, now: Instant) -> bool {
         let max = self.max;
         let redial = self.node(node);
-        let recent = redial.hurried.is_some_and(|last| now - last < max);
+        let recent = redial.last_bypass.is_some_and(|last| now - last < max);
         if !recent {
-            redial.hurried = Some(now);
+            redial.last_bypass = Some(now);
             redial.backoff.reset();
         }
         !recent
     }
 
     fn node(&mut self, node: &NodeId) -> &mut Redial {
-        if !self.nodes.contains_key(node) && self.nodes.len() >= self.most {
+        if !self.nodes.contains_key(node) && self.nodes.len() >= self.max_nodes {
             self.nodes.pop_first();
         }
         self.seed = self.seed.wrapping_add(1);
         let (min, max, seed) = (self.min, self.max, self.seed);
         self.nodes.entry(node.clone()).or_insert_with(|| Redial {
             backoff: Backoff::new(min, max, seed),
-            hurried: None,
+            last_bypass: None,
         })
     }
 }
@@ -94,14 +94,14 @@ mod tests {
         (Redials::new(&config, 1, 2), "b".parse().unwrap())
     }
 
-    /// Counts the connections made in an hour if each one lasts for `stood`.
-    fn in_an_hour(stood: Duration, fault: bool) -> usize {
+    /// Counts the connections made in an hour if each one lasts for `lifetime`.
+    fn connections_per_hour(lifetime: Duration, fault: bool) -> usize {
         let (mut redials, node) = redials();
         let (mut time, mut connections) = (Duration::ZERO, 0);
         while time < Duration::from_secs(3600) {
             connections += 1;
-            redials.ended(&node, stood, fault);
-            time += stood + redials.pause(&node);
+            redials.record_close(&node, lifetime, fault);
+            time += lifetime + redials.next_delay(&node);
         }
         connections
     }
@@ -109,28 +109,31 @@ mod tests {
     #[test]
     fn connections_that_end_at_once_or_for_a_fault_become_rare() {
         // The delay grows to 10 s, or 7.5 s on average with jitter.
-        assert!(in_an_hour(Duration::ZERO, false) < 600);
-        assert!(in_an_hour(Duration::from_secs(4), false) < 400);
-        assert!(in_an_hour(Duration::from_secs(6), true) < 400);
-        assert!(in_an_hour(Duration::from_secs(6), false) > 500, "it stood");
+        assert!(connections_per_hour(Duration::ZERO, false) < 600);
+        assert!(connections_per_hour(Duration::from_secs(4), false) < 400);
+        assert!(connections_per_hour(Duration::from_secs(6), true) < 400);
+        assert!(
+            connections_per_hour(Duration::from_secs(6), false) > 500,
+            "it stood"
+        );
     }
 
     #[test]
     fn addresses_that_change_without_end_are_not_dialled_without_end() {
         let (mut redials, node) = redials();
         let start = Instant::now();
-        let hurried = (0..600).filter(|n| {
+        let last_bypass = (0..600).filter(|n| {
             let now = start + Duration::from_millis(100 * n);
-            redials.may_hurry(&node, now)
+            redials.may_skip_backoff(&node, now)
         });
-        assert_eq!(hurried.count(), 6);
+        assert_eq!(last_bypass.count(), 6);
     }
 
     #[test]
     fn so_many_nodes_are_remembered_at_most() {
         let (mut redials, _) = redials();
         for name in ["a", "b", "c"] {
-            redials.pause(&name.parse().unwrap());
+            redials.next_delay(&name.parse().unwrap());
         }
         assert_eq!(redials.nodes.len(), 2);
     }

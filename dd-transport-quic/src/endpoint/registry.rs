@@ -18,7 +18,7 @@ use tracing::{debug, error, info};
 use crate::QuicConfig;
 use crate::connection::hello::Confirmation;
 use crate::connection::state::{LinkId, LinkState, LinkWakers};
-use crate::endpoint::duplicate_names::{self, Namesake, Namesakes};
+use crate::endpoint::duplicate_names::{self, DuplicateNameAction, DuplicateNames};
 use crate::endpoint::event_queue::{Event, EventQueue};
 use crate::endpoint::redials::Redials;
 use dd_identity::network::CloseCode;
@@ -27,26 +27,26 @@ use dd_identity::network::{canonical, remote};
 
 /// Maximum number of queued connect and disconnect events, as a multiple of `max_connections`. At
 /// the limit, new connections are refused until the application polls its events.
-const WAITING_CHANGES: usize = 4;
+const QUEUED_CHANGES_PER_CONNECTION: usize = 4;
 /// Number of nodes for which we remember confirmations, backoff state and replaced processes, as a
 /// multiple of `max_connections`. Evicting a confirmation delays that peer by at most one idle
 /// timeout.
-const REMEMBERED: usize = 4;
+const REMEMBERED_NODES_PER_CONNECTION: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Registry {
     config: QuicConfig,
-    own: NodeId,
+    local_node: NodeId,
     /// Our random process id.
     process: u64,
     pub(crate) closed: bool,
     pub(crate) done: bool,
     links: HashMap<LinkId, LinkState>,
-    standing: BTreeMap<NodeId, LinkId>,
+    established: BTreeMap<NodeId, LinkId>,
     confirmed: BTreeMap<NodeId, Confirmation>,
-    namesakes: Namesakes,
+    duplicate_names: DuplicateNames,
     /// The last message logged about another process using our name, to avoid repeating it.
-    told_of_namesake: Option<String>,
+    last_duplicate_name_logged: Option<String>,
     pub(crate) redials: Redials,
     next_link: LinkId,
     next_number: u64,
@@ -62,14 +62,14 @@ pub(crate) struct Registry {
 
 /// The outcome of a handshake.
 #[derive(Debug)]
-pub(crate) enum Verdict {
-    Stands(Admitted),
+pub(crate) enum Admission {
+    Accepted(Admitted),
     /// The two nodes are already connected.
     Duplicate,
     /// A limit has been reached.
     Busy(&'static str),
     /// Another process is running under the peer's name.
-    Namesake(String),
+    DuplicateName(String),
     /// This transport is shutting down.
     Closed,
 }
@@ -87,18 +87,18 @@ pub(crate) struct Admitted {
 #[derive(Debug)]
 pub(crate) enum DialState {
     /// Already connected.
-    Standing,
+    Connected,
     /// This transport is shutting down.
     Closed,
     /// Not connected. Dial, and include the peer's last confirmation in the hello.
-    Free(Confirmation),
+    Disconnected(Confirmation),
 }
 
 /// The result of queueing received frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Delivery {
     /// All frames were queued, or discarded because the transport is shutting down.
-    Taken,
+    Queued,
     /// The inbox is full. The reader must retry the remaining frames when it is woken.
     Full,
     /// The connection has been removed.
@@ -121,22 +121,22 @@ pub(crate) enum WriteStep {
 impl Registry {
     pub(crate) fn new(
         config: QuicConfig,
-        own: NodeId,
+        local_node: NodeId,
         process: u64,
         writers: mpsc::Sender<()>,
     ) -> Self {
-        let remembered = REMEMBERED.saturating_mul(config.max_connections);
+        let remembered = REMEMBERED_NODES_PER_CONNECTION.saturating_mul(config.max_connections);
         Self {
-            namesakes: Namesakes::new(remembered),
-            told_of_namesake: None,
+            duplicate_names: DuplicateNames::new(remembered),
+            last_duplicate_name_logged: None,
             redials: Redials::new(&config, process, remembered),
             config,
-            own,
+            local_node,
             process,
             closed: false,
             done: false,
             links: HashMap::new(),
-            standing: BTreeMap::new(),
+            established: BTreeMap::new(),
             confirmed: BTreeMap::new(),
             next_link: 0,
             next_number: 0,
@@ -153,12 +153,12 @@ impl Registry {
         !self.events.is_empty()
     }
 
-    pub(crate) fn is_standing(&self, peer: &NodeId) -> bool {
-        self.standing.contains_key(peer)
+    pub(crate) fn is_connected(&self, peer: &NodeId) -> bool {
+        self.established.contains_key(peer)
     }
 
     pub(crate) fn has_connections(&self) -> bool {
-        !self.standing.is_empty()
+        !self.established.is_empty()
     }
 
     /// Returns all established connections.
@@ -182,25 +182,25 @@ impl Registry {
     pub(crate) fn begin_dial(&self, peer: &NodeId) -> DialState {
         if self.closed {
             DialState::Closed
-        } else if self.is_standing(peer) {
-            DialState::Standing
+        } else if self.is_connected(peer) {
+            DialState::Connected
         } else {
-            DialState::Free(self.confirmed.get(peer).copied().unwrap_or_default())
+            DialState::Disconnected(self.confirmed.get(peer).copied().unwrap_or_default())
         }
     }
 
     /// Returns QUIC's round-trip time estimate for `peer`, if it is connected.
     pub(crate) fn round_trip(&self, peer: &NodeId) -> Option<Duration> {
-        let link = self.links.get(self.standing.get(peer)?)?;
+        let link = self.links.get(self.established.get(peer)?)?;
         Some(link.connection.rtt())
     }
 
     /// Checks that the limits allow a new connection to `peer`.
-    pub(crate) fn room_for(&self, peer: &NodeId) -> Result<(), &'static str> {
-        if !self.is_standing(peer) && self.standing.len() >= self.config.max_connections {
+    pub(crate) fn check_capacity(&self, peer: &NodeId) -> Result<(), &'static str> {
+        if !self.is_connected(peer) && self.established.len() >= self.config.max_connections {
             return Err("it has reached max_connections; raise the setting or connect fewer peers");
         }
-        if self.events.changes() >= WAITING_CHANGES * self.config.max_connections {
+        if self.events.changes() >= QUEUED_CHANGES_PER_CONNECTION * self.config.max_connections {
             return Err("its application is not consuming transport events");
         }
         Ok(())
@@ -213,12 +213,12 @@ impl Registry {
         process: u64,
         known: Option<Confirmation>,
         connection: &Connection,
-    ) -> Verdict {
+    ) -> Admission {
         if self.closed {
-            return Verdict::Closed;
+            return Admission::Closed;
         }
         if let Some(old) = self
-            .standing
+            .established
             .get(peer)
             .and_then(|link| self.links.get(link))
         {
@@ -227,42 +227,42 @@ impl Registry {
             let lost = known
                 .is_some_and(|known| known.process == self.process && known.number >= old.number);
             if old.process == process && !lost && old.connection.close_reason().is_none() {
-                return Verdict::Duplicate;
+                return Admission::Duplicate;
             }
         }
-        if let Some(reason) = self.refuse_namesake(peer, process, connection) {
-            return Verdict::Namesake(reason);
+        if let Some(reason) = self.refuse_duplicate_name(peer, process, connection) {
+            return Admission::DuplicateName(reason);
         }
-        if let Err(reason) = self.room_for(peer) {
-            return Verdict::Busy(reason);
+        if let Err(reason) = self.check_capacity(peer) {
+            return Admission::Busy(reason);
         }
         self.next_number += 1;
         self.admit(peer, process, self.next_number, connection)
     }
 
     /// Applies a confirmation received from the node with the smaller name.
-    pub(crate) fn follow(
+    pub(crate) fn apply_confirmation(
         &mut self,
         peer: &NodeId,
         confirmation: Confirmation,
         connection: &Connection,
-    ) -> Verdict {
+    ) -> Admission {
         if self.closed {
-            return Verdict::Closed;
+            return Admission::Closed;
         }
         let last = self.confirmed.get(peer).copied().unwrap_or_default();
         // Confirmations sent on different connections can arrive out of order.
         let stale = last.process == confirmation.process && last.number >= confirmation.number;
         if stale || connection.close_reason().is_some() {
-            return Verdict::Duplicate;
+            return Admission::Duplicate;
         }
-        if let Some(reason) = self.refuse_namesake(peer, confirmation.process, connection) {
-            return Verdict::Namesake(reason);
+        if let Some(reason) = self.refuse_duplicate_name(peer, confirmation.process, connection) {
+            return Admission::DuplicateName(reason);
         }
-        if let Err(reason) = self.room_for(peer) {
-            return Verdict::Busy(reason);
+        if let Err(reason) = self.check_capacity(peer) {
+            return Admission::Busy(reason);
         }
-        if self.confirmed.len() >= REMEMBERED * self.config.max_connections {
+        if self.confirmed.len() >= REMEMBERED_NODES_PER_CONNECTION * self.config.max_connections {
             self.confirmed.pop_first();
         }
         self.confirmed.insert(peer.clone(), confirmation);
@@ -275,12 +275,12 @@ impl Registry {
         process: u64,
         number: u64,
         connection: &Connection,
-    ) -> Verdict {
+    ) -> Admission {
         let Some(writer) = self.writers.clone() else {
-            return Verdict::Closed;
+            return Admission::Closed;
         };
-        if let Some(&old) = self.standing.get(peer) {
-            let (code, reason) = self.why_replaced(peer, old, process, connection);
+        if let Some(&old) = self.established.get(peer) {
+            let (code, reason) = self.replacement_reason(peer, old, process, connection);
             self.close_link(old, code, &reason);
         }
         let link = self.next_link;
@@ -288,11 +288,11 @@ impl Registry {
         let state = LinkState::new(peer.clone(), process, number, connection.clone());
         let wakers = state.wakers.clone();
         self.links.insert(link, state);
-        self.standing.insert(peer.clone(), link);
+        self.established.insert(peer.clone(), link);
         self.changed = true;
-        info!(own = %self.own, %peer, address = %remote(connection), "connected");
+        info!(own = %self.local_node, %peer, address = %remote(connection), "connected");
         self.push_change(TransportEvent::Connected { peer: peer.clone() });
-        Verdict::Stands(Admitted {
+        Admission::Accepted(Admitted {
             link,
             number,
             wakers,
@@ -301,7 +301,7 @@ impl Registry {
     }
 
     /// Returns the close code and reason for connection `old`, which a newer one is replacing.
-    fn why_replaced(
+    fn replacement_reason(
         &self,
         peer: &NodeId,
         old: LinkId,
@@ -312,7 +312,10 @@ impl Registry {
             let reason = "the peer lost this connection and reconnected";
             return (CloseCode::Replaced, reason.to_owned());
         };
-        if self.namesakes.are_known(peer, old.process, process) {
+        if self
+            .duplicate_names
+            .are_concurrent(peer, old.process, process)
+        {
             let reason =
                 duplicate_names::explain(peer, remote(&old.connection), remote(connection));
             return (CloseCode::Namesake, reason);
@@ -324,24 +327,24 @@ impl Registry {
     /// Returns the reason to refuse `process` if another process is running under the same name.
     ///
     /// When the duplicate is first detected, also reports it and closes the existing connection.
-    fn refuse_namesake(
+    fn refuse_duplicate_name(
         &mut self,
         peer: &NodeId,
         process: u64,
         connection: &Connection,
     ) -> Option<String> {
-        let &link = self.standing.get(peer)?;
+        let &link = self.established.get(peer)?;
         let old = self.links.get(&link)?;
         if old.process == process || old.connection.close_reason().is_some() {
             return None;
         }
         let addresses = (remote(&old.connection), remote(connection));
-        let judged = self.namesakes.judge(peer, old.process, process);
-        if judged == Namesake::Replaces {
+        let action = self.duplicate_names.classify(peer, old.process, process);
+        if action == DuplicateNameAction::Replace {
             return None;
         }
         let reason = duplicate_names::explain(peer, addresses.0, addresses.1);
-        if judged == Namesake::Found {
+        if action == DuplicateNameAction::Report {
             self.refuse(peer.to_string(), reason.clone());
             self.close_link(link, CloseCode::Namesake, &reason);
         }
@@ -350,14 +353,14 @@ impl Registry {
 
     /// Closes the connection to `peer` because the application rejected its frames.
     pub(crate) fn disconnect(&mut self, peer: &NodeId, reason: &str) {
-        if let Some(&link) = self.standing.get(peer) {
+        if let Some(&link) = self.established.get(peer) {
             self.close_link(link, CloseCode::Violation, reason);
         }
     }
 
     /// Closes the connection to a node that is no longer a peer.
     pub(crate) fn forget(&mut self, peer: &NodeId) {
-        if let Some(&link) = self.standing.get(peer) {
+        if let Some(&link) = self.established.get(peer) {
             self.close_link(link, CloseCode::Bye, "the node is no longer a peer");
         }
     }
@@ -366,46 +369,47 @@ impl Registry {
     pub(crate) fn close_link(&mut self, link: LinkId, code: CloseCode, reason: &str) {
         if let Some(state) = self.links.get(&link) {
             code.close(&state.connection, reason);
-            self.end(link, reason, code.is_fault());
+            self.remove_link(link, reason, code.is_fault());
         }
     }
 
     /// Handles a connection that was lost or closed by the peer.
     pub(crate) fn lost(&mut self, link: LinkId, error: &ConnectionError) {
         let reason = connection_error(error);
-        self.note_namesake(error, &reason);
-        self.end(link, &reason, CloseCode::is_fault_of(error));
+        self.log_duplicate_name(error, &reason);
+        self.remove_link(link, &reason, CloseCode::is_fault_of(error));
     }
 
     /// Logs an error, once, if a peer closed the connection because another process is using our
     /// name.
-    pub(crate) fn note_namesake(&mut self, error: &ConnectionError, reason: &str) {
-        if CloseCode::Namesake.has_closed(error) && self.told_of_namesake.as_deref() != Some(reason)
+    pub(crate) fn log_duplicate_name(&mut self, error: &ConnectionError, reason: &str) {
+        if CloseCode::Namesake.has_closed(error)
+            && self.last_duplicate_name_logged.as_deref() != Some(reason)
         {
-            error!(own = %self.own, reason, "another process is running under this node's name");
-            self.told_of_namesake = Some(reason.to_owned());
+            error!(own = %self.local_node, reason, "another process is running under this node's name");
+            self.last_duplicate_name_logged = Some(reason.to_owned());
         }
     }
 
     /// Removes `link` and queues a `Disconnected` event. Does nothing if it was already removed. If
     /// `fault` is set, the reconnect backoff keeps growing.
-    fn end(&mut self, link: LinkId, reason: &str, fault: bool) {
+    fn remove_link(&mut self, link: LinkId, reason: &str, fault: bool) {
         let Some(state) = self.links.remove(&link) else {
             return;
         };
-        self.count_wire(&state.connection);
+        self.record_wire_bytes(&state.connection);
         state.wakers.read.notify_one();
         state.wakers.write.notify_one();
-        if self.standing.get(&state.peer) == Some(&link) {
-            self.standing.remove(&state.peer);
+        if self.established.get(&state.peer) == Some(&link) {
+            self.established.remove(&state.peer);
         }
         self.redials
-            .ended(&state.peer, state.since.elapsed(), fault);
+            .record_close(&state.peer, state.since.elapsed(), fault);
         self.changed = true;
         if self.closed {
-            debug!(own = %self.own, peer = %state.peer, reason, "disconnected");
+            debug!(own = %self.local_node, peer = %state.peer, reason, "disconnected");
         } else {
-            info!(own = %self.own, peer = %state.peer, reason, "disconnected");
+            info!(own = %self.local_node, peer = %state.peer, reason, "disconnected");
         }
         let reason = reason.to_owned();
         self.push_change(TransportEvent::Disconnected {
@@ -415,7 +419,7 @@ impl Registry {
     }
 
     /// Adds the UDP byte counts of a closing connection to the totals.
-    pub(crate) fn count_wire(&mut self, connection: &Connection) {
+    pub(crate) fn record_wire_bytes(&mut self, connection: &Connection) {
         let stats = connection.stats();
         self.stats.wire_bytes_sent += stats.udp_tx.bytes;
         self.stats.wire_bytes_received += stats.udp_rx.bytes;
@@ -437,7 +441,7 @@ impl Registry {
             return Err(SendError::NotConnected);
         }
         let link = self
-            .standing
+            .established
             .get(peer)
             .and_then(|link| self.links.get_mut(link));
         let link = link.ok_or(SendError::NotConnected)?;
@@ -454,7 +458,7 @@ impl Registry {
             return Err(SendError::NotConnected);
         }
         let link = self
-            .standing
+            .established
             .get(peer)
             .and_then(|link| self.links.get(link));
         let link = link.ok_or(SendError::NotConnected)?;
@@ -491,9 +495,9 @@ impl Registry {
     }
 
     /// Sets the send queue size of `link`, in bytes. The configured limit still applies.
-    pub(crate) fn set_queue(&mut self, link: LinkId, bytes: usize) {
+    pub(crate) fn set_queue_size(&mut self, link: LinkId, bytes: usize) {
         if let Some(state) = self.links.get_mut(&link) {
-            state.set_queue(bytes);
+            state.set_queue_size(bytes);
         }
     }
 
@@ -504,7 +508,7 @@ impl Registry {
         };
         if self.closed {
             frames.clear();
-            return Delivery::Taken;
+            return Delivery::Queued;
         }
         while let Some(frame) = frames.front() {
             if !state.admit_received(frame.len(), &self.config) {
@@ -515,7 +519,7 @@ impl Registry {
                     .push(Event::Frame(link, state.peer.clone(), frame));
             }
         }
-        Delivery::Taken
+        Delivery::Queued
     }
 
     /// Records that the peer has finished its stream. Returns `true` if we are shutting down too,
@@ -538,7 +542,7 @@ impl Registry {
     /// Logs a refusal, and queues a `Refused` event unless `max_refusals` are already queued.
     pub(crate) fn refuse(&mut self, whom: String, reason: String) {
         // Log at debug level, and let the consumer of the event choose the severity.
-        debug!(own = %self.own, whom, reason, "refused");
+        debug!(own = %self.local_node, whom, reason, "refused");
         if !self.closed && self.events.refusals() < self.config.max_refusals {
             self.events
                 .push(Event::Refused(TransportEvent::Refused { whom, reason }));
@@ -565,7 +569,7 @@ impl Registry {
                         continue;
                     };
                     state.writable_queued = false;
-                    if !state.waits_for_room() {
+                    if !state.is_blocked() {
                         return Some(TransportEvent::Writable { peer });
                     }
                 }

@@ -10,31 +10,34 @@ use tracing::debug;
 use crate::connection::hello::Confirmation;
 use crate::endpoint::backoff::Backoff;
 use crate::endpoint::dial::{dial, targets};
-use crate::endpoint::dial_errors::{Complaints, DialError};
+use crate::endpoint::dial_errors::{DialError, DialErrorFilter};
 use crate::endpoint::shared::Shared;
 use dd_identity::network::{Address, MAX_SEED_ADDRESSES, canonical};
 
 /// Interval between seed retries while we have connections. This lets the two sides of a
 /// partitioned cluster find each other again.
-const AGAIN: Duration = Duration::from_secs(30);
+const SEED_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Keeps dialling the seed at `address` until the transport closes.
 pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
     let (min, max) = (shared.config.backoff_min, shared.config.backoff_max);
     let mut backoff = Backoff::new(min, max, seed);
-    let mut complaints = Complaints::default();
+    let mut error_filter = DialErrorFilter::default();
     while !shared.with(|registry| registry.closed) {
         match attempt(&shared, &address).await {
-            Ok(()) => complaints.connected(),
+            Ok(()) => error_filter.connected(),
             Err(error) => {
                 debug!(%address, ?error, "failed to connect to a seed");
-                if let Some(reason) = complaints.reason(error) {
+                if let Some(reason) = error_filter.reason(error) {
                     let whom = format!("seed {address}");
                     shared.with(|registry| registry.refuse(whom, reason));
                 }
             }
         }
-        if tokio::time::timeout(AGAIN, alone(&shared)).await.is_err() {
+        if tokio::time::timeout(SEED_RETRY_INTERVAL, wait_until_isolated(&shared))
+            .await
+            .is_err()
+        {
             // Only reset the backoff after staying connected. Connections that closed sooner are
             // likely to do so again.
             backoff.reset();
@@ -45,7 +48,7 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
 }
 
 /// Waits until no peer is connected.
-async fn alone(shared: &Shared) {
+async fn wait_until_isolated(shared: &Shared) {
     let mut changes = shared.changes();
     while shared.with(|registry| registry.has_connections()) {
         if changes.changed().await.is_err() {

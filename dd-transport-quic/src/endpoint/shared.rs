@@ -86,19 +86,19 @@ impl Shared {
     }
 
     pub(crate) fn set_credentials(&self, credentials: Credentials) {
-        let former = self.credentials.lock();
-        *former.unwrap_or_else(PoisonError::into_inner) = credentials;
+        let previous = self.credentials.lock();
+        *previous.unwrap_or_else(PoisonError::into_inner) = credentials;
     }
 
     /// Closes all connections to peers whose certificate issuer we no longer trust.
-    pub(crate) fn end_untrusted(&self) {
+    pub(crate) fn close_untrusted(&self) {
         for (link, connection) in self.with(|registry| registry.connections()) {
-            self.end_if_untrusted(link, &connection);
+            self.close_if_untrusted(link, &connection);
         }
     }
 
     /// Closes `connection` if we no longer trust the issuer of the peer's certificate.
-    pub(crate) fn end_if_untrusted(&self, link: LinkId, connection: &Connection) {
+    pub(crate) fn close_if_untrusted(&self, link: LinkId, connection: &Connection) {
         let chain = handshake::peer_chain(connection).unwrap_or_default();
         if !self.credentials().trust.has_issued(&chain) {
             self.with(|registry| registry.close_link(link, CloseCode::Refused, UNTRUSTED));

@@ -12,7 +12,7 @@ use quinn::{Connection, ReadError, RecvStream, SendStream, WriteError};
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use crate::connection::framing::{FrameParser, PREFIX};
+use crate::connection::framing::{FrameParser, PREFIX_LEN};
 use crate::connection::state::{LinkId, LinkWakers};
 use crate::endpoint::registry::{Admitted, Delivery, WriteStep};
 use crate::endpoint::shared::Shared;
@@ -68,7 +68,7 @@ impl Link {
             Ok(()) | Err(WriteError::ConnectionLost(_)) => {}
             Err(error) => {
                 let reason = format!("node {} stopped accepting frames ({error})", self.peer);
-                self.violation(&reason);
+                self.close_for_violation(&reason);
             }
         }
         // Signals to a closing transport that this writer is done.
@@ -91,11 +91,11 @@ impl Link {
                 .with(|registry| registry.write_step(self.link, &mut batch))
             {
                 WriteStep::Write => {
-                    let piece = coalesce(&mut batch);
-                    if window.write(piece.len()) {
-                        self.follow_path(&mut window);
+                    let chunk = coalesce(&mut batch);
+                    if window.record_write(chunk.len()) {
+                        self.resize_window(&mut window);
                     }
-                    send.write_chunk(piece).await?;
+                    send.write_chunk(chunk).await?;
                 }
                 WriteStep::Wait => self.wakers.write.notified().await,
                 WriteStep::Gone => return Ok(()),
@@ -108,11 +108,11 @@ impl Link {
     }
 
     /// Resizes the send window and send queue to match the current congestion window.
-    fn follow_path(&self, window: &mut SendWindow) {
-        if window.follow(self.connection.stats().path.cwnd) {
+    fn resize_window(&self, window: &mut SendWindow) {
+        if window.resize(self.connection.stats().path.cwnd) {
             self.connection.set_send_window(window.size());
             self.shared
-                .with(|registry| registry.set_queue(self.link, window.queue()));
+                .with(|registry| registry.set_queue_size(self.link, window.queue_size()));
         }
     }
 
@@ -152,7 +152,7 @@ impl Link {
                 }
                 Err(error) => {
                     let reason = format!("node {} aborted its stream ({error})", self.peer);
-                    return self.violation(&reason);
+                    return self.close_for_violation(&reason);
                 }
             };
             let parsed = parser.feed(&chunk, &mut frames);
@@ -161,7 +161,7 @@ impl Link {
                 return;
             }
             if let Err(error) = parsed {
-                return self.violation(&format!("node {} sent {error}", self.peer));
+                return self.close_for_violation(&format!("node {} sent {error}", self.peer));
             }
         }
     }
@@ -192,7 +192,7 @@ impl Link {
                 .shared
                 .with(|registry| registry.deliver(self.link, frames))
             {
-                Delivery::Taken => return true,
+                Delivery::Queued => return true,
                 Delivery::Gone => return false,
                 Delivery::Full => self.wakers.read.notified().await,
             }
@@ -203,7 +203,7 @@ impl Link {
     /// receive everything.
     async fn finished(&self, parser: &FrameParser) {
         if parser.is_inside_frame() {
-            return self.violation(&format!(
+            return self.close_for_violation(&format!(
                 "node {} closed its stream in the middle of a frame",
                 self.peer
             ));
@@ -224,7 +224,7 @@ impl Link {
         }
     }
 
-    fn violation(&self, reason: &str) {
+    fn close_for_violation(&self, reason: &str) {
         tracing::warn!(peer = %self.peer, reason, "violation");
         self.shared.with(|registry| {
             registry.close_link(self.link, CloseCode::Violation, reason);
@@ -235,12 +235,12 @@ impl Link {
 /// Drains `batch` into one buffer of length-prefixed frames, so that many small frames need only
 /// one write and few packets.
 fn coalesce(batch: &mut Vec<Bytes>) -> Bytes {
-    let size = batch.iter().map(|frame| PREFIX + frame.len()).sum();
-    let mut piece = BytesMut::with_capacity(size);
+    let size = batch.iter().map(|frame| PREFIX_LEN + frame.len()).sum();
+    let mut chunk = BytesMut::with_capacity(size);
     for frame in batch.drain(..) {
         // `send` has checked that the length is at most `MAX_FRAME`.
-        piece.put_u32(frame.len() as u32);
-        piece.put_slice(&frame);
+        chunk.put_u32(frame.len() as u32);
+        chunk.put_slice(&frame);
     }
-    piece.freeze()
+    chunk.freeze()
 }

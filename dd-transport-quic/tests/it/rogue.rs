@@ -18,7 +18,7 @@ pub(crate) const DUPLICATE: u32 = 3;
 pub(crate) const REPLACED: u32 = 4;
 pub(crate) const VIOLATION: u32 = 5;
 pub(crate) const SLOW: u32 = 8;
-pub(crate) const NAMESAKE: u32 = 9;
+pub(crate) const DUPLICATE_NAME: u32 = 9;
 
 pub(crate) struct Rogue {
     pub(crate) endpoint: Endpoint,

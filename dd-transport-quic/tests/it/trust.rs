@@ -4,7 +4,7 @@ use dd_gossip::{Transport, TransportEvent};
 use dd_transport_quic::{Authority, BindError, Identity, QuicConfig, QuicTransport};
 
 use crate::node::{Node, cluster, config, id, issued};
-use crate::rogue::{NAMESAKE, REFUSED, REPLACED, Rogue, closed, hello};
+use crate::rogue::{DUPLICATE_NAME, REFUSED, REPLACED, Rogue, closed, hello};
 
 /// Asserts that both sides report a refusal containing `word`, without first seeing a connection.
 async fn refuse_each_other(a: &mut Node, b: &mut Node, word: &str) {
@@ -282,7 +282,7 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
         assert_eq!(whom, "b");
         for link in [&back, &third] {
             let (code, told) = link.closed().await;
-            assert_eq!((code, &told), (NAMESAKE, &reason));
+            assert_eq!((code, &told), (DUPLICATE_NAME, &reason));
         }
         assert!(
             reason.contains("two processes are running as node b"),
@@ -295,7 +295,7 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
         let _third = greet(3).await;
         node.connected("b").await;
         for _ in 0..3 {
-            assert_eq!(greet(2).await.closed().await.0, NAMESAKE);
+            assert_eq!(greet(2).await.closed().await.0, DUPLICATE_NAME);
         }
         let mut fourth = greet(4).await;
         assert!(node.disconnected("b").await.contains("restarted"));

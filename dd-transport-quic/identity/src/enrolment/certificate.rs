@@ -12,65 +12,66 @@ use crate::identity::tls::{key_error, provider};
 use crate::{Authority, IdentityError};
 
 /// Delay before retrying a failed renewal.
-const PAUSE: Duration = Duration::from_secs(60);
+const RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Holds and renews the service's certificate. The private key is never exported.
-pub(super) struct OwnCertificate {
+pub(super) struct CertificateResolver {
     authority: Arc<Authority>,
-    present: Mutex<Present>,
+    current: Mutex<Current>,
 }
 
-struct Present {
+struct Current {
     certificate: Arc<CertifiedKey>,
     /// Unix time in seconds at which to renew, when a third of the lifetime remains.
-    until: u64,
+    renew_at: u64,
 }
 
-impl Present {
+impl Current {
     fn new(authority: &Authority, now: SystemTime) -> Result<Self, IdentityError> {
-        let made = authority.service_certificate(now)?;
-        let certificate = CertifiedKey::from_der(made.chain, made.key, &provider());
-        let left = made.ends.saturating_sub(seconds(now));
+        let issued = authority.service_certificate(now)?;
+        let certificate = CertifiedKey::from_der(issued.chain, issued.key, &provider());
+        let remaining = issued.expires_at.saturating_sub(seconds(now));
         Ok(Self {
             certificate: Arc::new(certificate.map_err(key_error)?),
-            until: made.ends - left / 3,
+            renew_at: issued.expires_at - remaining / 3,
         })
     }
 }
 
-impl OwnCertificate {
+impl CertificateResolver {
     pub(super) fn new(authority: Arc<Authority>, now: SystemTime) -> Result<Self, IdentityError> {
-        let present = Mutex::new(Present::new(&authority, now)?);
-        Ok(Self { authority, present })
+        let current = Mutex::new(Current::new(&authority, now)?);
+        Ok(Self { authority, current })
     }
 
     /// Returns the certificate to present at `now`, renewing it if due. If renewal fails, keeps
     /// presenting the old one, and clients report any problem with it.
     fn at(&self, now: SystemTime) -> Arc<CertifiedKey> {
-        let present = self.present.lock();
-        let mut present = present.unwrap_or_else(PoisonError::into_inner);
-        if seconds(now) >= present.until {
-            match Present::new(&self.authority, now) {
-                Ok(next) => *present = next,
+        let current = self.current.lock();
+        let mut current = current.unwrap_or_else(PoisonError::into_inner);
+        if seconds(now) >= current.renew_at {
+            match Current::new(&self.authority, now) {
+                Ok(next) => *current = next,
                 Err(error) => {
                     tracing::error!(target: "dd_transport_quic::enrolment::certificate", %error, "failed to renew the enrolment service's certificate");
-                    present.until = seconds(now) + PAUSE.as_secs();
+                    current.renew_at = seconds(now) + RENEWAL_RETRY_DELAY.as_secs();
                 }
             }
         }
-        Arc::clone(&present.certificate)
+        Arc::clone(&current.certificate)
     }
 }
 
-impl ResolvesServerCert for OwnCertificate {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.at(SystemTime::now()))
     }
 }
 
-impl fmt::Debug for OwnCertificate {
+impl fmt::Debug for CertificateResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OwnCertificate").finish_non_exhaustive()
+        f.debug_struct("CertificateResolver")
+            .finish_non_exhaustive()
     }
 }
 
@@ -78,7 +79,7 @@ impl fmt::Debug for OwnCertificate {
 mod tests {
     use super::*;
     use crate::TokenOptions;
-    use crate::enrolment::tls::{Expected, Impostor};
+    use crate::enrolment::tls::{ServerRejection, ServiceVerifier};
     use rustls::pki_types::UnixTime;
 
     #[test]
@@ -87,14 +88,16 @@ mod tests {
         let token = authority.token(TokenOptions::new("*".parse().unwrap()));
         let claims = token.unwrap().claims;
         let begin = SystemTime::now();
-        let own = OwnCertificate::new(authority, begin).unwrap();
+        let own = CertificateResolver::new(authority, begin).unwrap();
         let day = Duration::from_secs(24 * 60 * 60);
         let joins_after = |days: u32| {
             let now = begin + day * days;
-            let shown = own.at(now);
-            let (leaf, rest) = shown.cert.split_first().unwrap();
+            let presented = own.at(now);
+            let (leaf, rest) = presented.cert.split_first().unwrap();
             let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds(now)));
-            Expected::of(&claims).check(leaf, rest, now).map(drop)
+            ServiceVerifier::new(&claims)
+                .check(leaf, rest, now)
+                .map(drop)
         };
         let first = own.at(begin);
         for days in [0, 1, 200] {
@@ -104,7 +107,7 @@ mod tests {
         for days in [300, 366, 1000, 3600] {
             assert_eq!(joins_after(days), Ok(()), "after {days} days");
         }
-        let Err(Impostor::Certificate(why)) = joins_after(3700) else {
+        let Err(ServerRejection::Certificate(why)) = joins_after(3700) else {
             panic!("the authority had run out");
         };
         assert!(

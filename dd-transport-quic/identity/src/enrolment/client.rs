@@ -11,10 +11,10 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::enrolment::message::{Answer, MAX_ANSWER, Question, Refusal};
-use crate::enrolment::proof::{JoinerKey, transcript};
+use crate::enrolment::message::{MAX_RESPONSE, Refusal, Request, Response};
+use crate::enrolment::proof::{ClientKey, transcript};
 use crate::enrolment::service::limits;
-use crate::enrolment::tls::{self, Expected, Impostor};
+use crate::enrolment::tls::{self, ServerRejection, ServiceVerifier};
 use crate::identity::join_token::{JoinToken, TokenError, is_token};
 use crate::identity::peer_name::service_name;
 use crate::network::connection_error;
@@ -22,9 +22,9 @@ use crate::network::{Address, MAX_SEED_ADDRESSES};
 use crate::{AuthorityError, Identity, IdentityError};
 
 /// Timeout for the whole enrolment, from the DNS lookup to the response.
-const PATIENCE: Duration = Duration::from_secs(10);
+const ENROLMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before trying the next resolved address in parallel (RFC 8305, section 5).
-const STAGGER: Duration = Duration::from_millis(250);
+const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// An error obtaining a certificate. The message suggests a remedy.
 #[derive(Debug, thiserror::Error)]
@@ -149,7 +149,7 @@ pub enum EnrolError {
 }
 
 impl EnrolError {
-    fn of(refusal: Refusal, token: &JoinToken, node: &NodeId) -> Self {
+    fn from_refusal(refusal: Refusal, token: &JoinToken, node: &NodeId) -> Self {
         let node = node.clone();
         match refusal {
             Refusal::Expired => Self::Expired,
@@ -208,9 +208,13 @@ impl Identity {
         };
         // The service checks this too, but failing early avoids spending the token.
         if !token.names().allow(&node) {
-            return Err(EnrolError::of(Refusal::NameNotAllowed, token, &node));
+            return Err(EnrolError::from_refusal(
+                Refusal::NameNotAllowed,
+                token,
+                &node,
+            ));
         }
-        let joiner = Arc::new(Joiner {
+        let client = Arc::new(Client {
             address: address.to_owned(),
             token: token.clone(),
             node,
@@ -219,15 +223,15 @@ impl Identity {
         let attempt = async {
             let any: SocketAddr = ([0u16; 8], 0).into();
             let targets = parsed.resolve(any, MAX_SEED_ADDRESSES).await;
-            let targets = targets.map_err(|reason| joiner.unreachable(reason))?;
-            joiner.try_all(targets).await
+            let targets = targets.map_err(|reason| client.unreachable(reason))?;
+            client.try_all(targets).await
         };
-        let attempt = timeout(PATIENCE, attempt).await;
-        attempt.unwrap_or_else(|_| Err(joiner.unreachable("the request timed out".to_owned())))
+        let attempt = timeout(ENROLMENT_TIMEOUT, attempt).await;
+        attempt.unwrap_or_else(|_| Err(client.unreachable("the request timed out".to_owned())))
     }
 }
 
-struct Joiner {
+struct Client {
     address: String,
     token: JoinToken,
     node: NodeId,
@@ -235,13 +239,13 @@ struct Joiner {
 }
 
 /// An authenticated connection to the enrolment service.
-struct Met {
+struct ServiceConnection {
     endpoint: Endpoint,
     connection: Connection,
-    expected: Arc<Expected>,
+    expected: Arc<ServiceVerifier>,
 }
 
-impl Joiner {
+impl Client {
     fn unreachable(&self, reason: String) -> EnrolError {
         EnrolError::Unreachable {
             address: self.address.clone(),
@@ -256,16 +260,20 @@ impl Joiner {
         let mut failed = None;
         loop {
             if let Some(target) = targets.next() {
-                let joiner = Arc::clone(self);
-                attempts.spawn(async move { joiner.meet(target).await });
+                let client = Arc::clone(self);
+                attempts.spawn(async move { client.connect(target).await });
             }
-            let pause = if targets.len() > 0 { STAGGER } else { PATIENCE };
-            let error = match timeout(pause, attempts.join_next()).await {
+            let delay = if targets.len() > 0 {
+                CONNECTION_ATTEMPT_DELAY
+            } else {
+                ENROLMENT_TIMEOUT
+            };
+            let error = match timeout(delay, attempts.join_next()).await {
                 Err(_) => continue,
                 Ok(None) => break,
                 Ok(Some(Err(error))) => self.unreachable(error.to_string()),
                 Ok(Some(Ok(Err(error)))) => error,
-                Ok(Some(Ok(Ok(met)))) => match self.enrol_at(&met).await {
+                Ok(Some(Ok(Ok(service)))) => match self.enrol_at(&service).await {
                     Err(error @ EnrolError::Unreachable { .. }) => error,
                     answered => return answered,
                 },
@@ -280,7 +288,7 @@ impl Joiner {
     }
 
     /// Connects to `target` and authenticates the service, without sending the token.
-    async fn meet(&self, target: SocketAddr) -> Result<Met, EnrolError> {
+    async fn connect(&self, target: SocketAddr) -> Result<ServiceConnection, EnrolError> {
         let local: SocketAddr = if target.is_ipv4() {
             ([0, 0, 0, 0], 0).into()
         } else {
@@ -288,7 +296,7 @@ impl Joiner {
         };
         let socket = |error: std::io::Error| self.unreachable(error.to_string());
         let endpoint = Endpoint::client(local).map_err(socket)?;
-        let expected = Expected::of(&self.token.claims);
+        let expected = ServiceVerifier::new(&self.token.claims);
         let mut config = quinn::ClientConfig::new(tls::client(Arc::clone(&expected))?);
         config.transport_config(limits());
         let name = service_name(&self.token.claims.cluster);
@@ -297,40 +305,42 @@ impl Joiner {
             .map_err(|error| self.unreachable(error.to_string()))?;
         let connection = connecting
             .await
-            .map_err(|error| match expected.impostor() {
-                Some(Impostor::Authority) => EnrolError::OtherAuthority {
+            .map_err(|error| match expected.rejection() {
+                Some(ServerRejection::Authority) => EnrolError::OtherAuthority {
                     address: self.address.clone(),
                 },
-                Some(Impostor::Certificate(reason)) => EnrolError::OtherService {
+                Some(ServerRejection::Certificate(reason)) => EnrolError::OtherService {
                     address: self.address.clone(),
                     cluster: self.token.cluster().to_string(),
                     reason: reason.clone(),
                 },
                 None => self.unreachable(connection_error(&error)),
             })?;
-        Ok(Met {
+        Ok(ServiceConnection {
             endpoint,
             connection,
             expected,
         })
     }
 
-    async fn enrol_at(&self, met: &Met) -> Result<Identity, EnrolError> {
-        let answer = self.ask(&met.connection).await?;
-        met.connection.close(0u32.into(), b"thanks");
-        met.endpoint.wait_idle().await;
-        match answer {
-            Answer::Refused(refusal) => Err(EnrolError::of(refusal, &self.token, &self.node)),
-            Answer::Issued {
+    async fn enrol_at(&self, service: &ServiceConnection) -> Result<Identity, EnrolError> {
+        let response = self.send_request(&service.connection).await?;
+        service.connection.close(0u32.into(), b"thanks");
+        service.endpoint.wait_idle().await;
+        match response {
+            Response::Refused(refusal) => {
+                Err(EnrolError::from_refusal(refusal, &self.token, &self.node))
+            }
+            Response::Issued {
                 certificate,
                 authority,
-            } => self.take(met, certificate.into(), authority.into()),
+            } => self.build_identity(service, certificate.into(), authority.into()),
         }
     }
 
-    async fn ask(&self, connection: &Connection) -> Result<Answer, EnrolError> {
+    async fn send_request(&self, connection: &Connection) -> Result<Response, EnrolError> {
         let failed = |what: &str| EnrolError::Failed(what.to_owned());
-        let mut point = [0; crate::enrolment::proof::POINT];
+        let mut point = [0; crate::enrolment::proof::POINT_LEN];
         let public = self.key.der_bytes();
         if public.len() != point.len() {
             return Err(failed("unsupported key type"));
@@ -341,10 +351,10 @@ impl Joiner {
             "could not export keying material from the connection",
         ))?;
         let signature = self.key.sign(&signed).map_err(AuthorityError::from)?;
-        let question = Question {
+        let request = Request {
             token: text.to_owned(),
             node: self.node.to_string(),
-            key: JoinerKey(point),
+            key: ClientKey(point),
             signature,
         };
         let broken = |reason: String| self.unreachable(reason);
@@ -352,32 +362,33 @@ impl Joiner {
             .open_bi()
             .await
             .map_err(|error| broken(connection_error(&error)))?;
-        send.write_all(&question.encode())
+        send.write_all(&request.encode())
             .await
             .map_err(|error| broken(error.to_string()))?;
         send.finish().map_err(|error| broken(error.to_string()))?;
-        let answer = recv
-            .read_to_end(MAX_ANSWER)
+        let response = recv
+            .read_to_end(MAX_RESPONSE)
             .await
             .map_err(|error| broken(error.to_string()))?;
-        Answer::decode(&answer).ok_or(failed("the service sent a malformed response"))
+        Response::decode(&response).ok_or(failed("the service sent a malformed response"))
     }
 
     /// Validates the issued certificate as untrusted input and builds the identity. Any additional
     /// authorities in the service's chain become trusted too.
-    fn take(
+    fn build_identity(
         &self,
-        met: &Met,
+        service: &ServiceConnection,
         certificate: CertificateDer<'static>,
         authority: CertificateDer<'static>,
     ) -> Result<Identity, EnrolError> {
-        let wrong = |what: &str| EnrolError::Failed(what.to_owned());
-        if !met.expected.is_authority(&authority) {
-            return Err(wrong("the service returned a different authority"));
+        let invalid = |what: &str| EnrolError::Failed(what.to_owned());
+        if !service.expected.is_authority(&authority) {
+            return Err(invalid("the service returned a different authority"));
         }
-        let shown = met.connection.peer_identity();
-        let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
-        let others = shown
+        let presented = service.connection.peer_identity();
+        let presented = presented
+            .and_then(|presented| presented.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let others = presented
             .into_iter()
             .flat_map(|chain| chain.into_iter().skip(1));
         let others = others.filter(|other| *other != authority);
@@ -385,7 +396,7 @@ impl Joiner {
         let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(self.key.serialize_der()));
         let identity = Identity::from_der(authorities, vec![certificate], key)?;
         if *identity.cluster() != self.token.claims.cluster || *identity.node() != self.node {
-            return Err(wrong("the service returned another node's certificate"));
+            return Err(invalid("the service returned another node's certificate"));
         }
         Ok(identity)
     }
@@ -406,7 +417,7 @@ mod tests {
         let other = Authority::new(&"shop".parse().unwrap()).unwrap();
         let other = Enrolment::serve(other, listen, EnrolmentOptions::default()).unwrap();
         let silent: Vec<_> = (0..4).map(|_| UdpSocket::bind(listen).unwrap()).collect();
-        let joiner = Arc::new(Joiner {
+        let client = Arc::new(Client {
             address: "join.example:7399".to_owned(),
             token: token.unwrap(),
             node: "b".parse().unwrap(),
@@ -416,10 +427,14 @@ mod tests {
         let silent: Vec<_> = silent.collect();
         let with = |last: &[SocketAddr]| [&silent[..], &[other.local_addr()], last].concat();
         let all = with(&[service.local_addr()]);
-        let enrolled = timeout(PATIENCE, joiner.try_all(all)).await.unwrap();
+        let enrolled = timeout(ENROLMENT_TIMEOUT, client.try_all(all))
+            .await
+            .unwrap();
         assert_eq!(enrolled.unwrap().node().as_str(), "b");
         // The error reports the wrong server, not the unreachable ones.
-        let none = timeout(PATIENCE, joiner.try_all(with(&[]))).await.unwrap();
+        let none = timeout(ENROLMENT_TIMEOUT, client.try_all(with(&[])))
+            .await
+            .unwrap();
         assert!(
             matches!(none, Err(EnrolError::OtherAuthority { .. })),
             "{none:?}"

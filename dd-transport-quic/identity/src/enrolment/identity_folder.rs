@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use dd_gossip::NodeId;
 
-use crate::identity::new_file::{NewFile, Readers, make_folder};
+use crate::identity::new_file::{NewFile, Readers, create_key_directory};
 use crate::identity::peer_name::PeerName;
 use crate::identity::pem;
 use crate::{EnrolError, Identity, IdentityError, JoinToken};
@@ -24,14 +24,14 @@ const FILE: &str = "identity.key";
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let place = tempfile::tempdir()?;
-/// # let place = place.path();
+/// # let dir = tempfile::tempdir()?;
+/// # let dir = dir.path();
 /// let authority = Authority::new(&"shop".parse()?)?;
 /// let token = authority.token(TokenOptions::new("pod-*".parse()?))?;
 /// let service = Enrolment::serve(authority, "127.0.0.1:0".parse()?, EnrolmentOptions::default())?;
 /// let address = service.local_addr().to_string();
 ///
-/// let folder = IdentityFolder::new(place);
+/// let folder = IdentityFolder::new(dir);
 /// let identity = folder.enrol(&address, Some(&token), None).await?;
 /// let after_a_restart = folder.enrol(&address, None, None).await?;
 /// assert_eq!(identity.node(), after_a_restart.node());
@@ -44,12 +44,12 @@ pub struct IdentityFolder {
 }
 
 /// The parsed identity file.
-struct Kept {
+struct StoredIdentity {
     name: PeerName,
     /// The identity, or an error if peers would currently reject it.
     identity: Result<Identity, IdentityError>,
     /// Whether the identity is valid and not yet [due for renewal](Identity::renew_from).
-    lasts: bool,
+    is_fresh: bool,
 }
 
 impl IdentityFolder {
@@ -64,7 +64,7 @@ impl IdentityFolder {
     ///
     /// Returns [`EnrolError::Kept`] if the file cannot be read.
     pub fn identity(&self) -> Result<Option<Identity>, EnrolError> {
-        Ok(self.kept()?.and_then(|kept| kept.identity.ok()))
+        Ok(self.stored()?.and_then(|stored| stored.identity.ok()))
     }
 
     /// Returns the stored identity, enrolling first if it is missing or [due for
@@ -84,21 +84,21 @@ impl IdentityFolder {
         token: Option<&JoinToken>,
         node: Option<NodeId>,
     ) -> Result<Identity, EnrolError> {
-        let kept = self.kept()?;
-        if let Some(kept) = &kept {
-            self.check_name(kept, node.as_ref())?;
+        let stored = self.stored()?;
+        if let Some(stored) = &stored {
+            self.check_name(stored, node.as_ref())?;
         }
-        let name = kept.as_ref().map(|kept| kept.name.node.clone());
-        let valid = match kept {
-            Some(Kept {
+        let name = stored.as_ref().map(|stored| stored.name.node.clone());
+        let valid = match stored {
+            Some(StoredIdentity {
                 identity: Ok(identity),
-                lasts,
+                is_fresh,
                 ..
             }) => {
                 // A token from a different authority means that the cluster was recreated under the
                 // same name, so the stored identity is obsolete.
-                let is_current = token.is_none_or(|token| token.is_of(&identity));
-                if lasts && is_current {
+                let is_current = token.is_none_or(|token| token.is_trusted_by(&identity));
+                if is_fresh && is_current {
                     return Ok(identity);
                 }
                 Some(identity)
@@ -106,7 +106,7 @@ impl IdentityFolder {
             _ => None,
         };
         let enrolled = match token {
-            Some(token) => self.enrol_anew(address, token, name.or(node)).await,
+            Some(token) => self.enrol_and_store(address, token, name.or(node)).await,
             None => Err(EnrolError::NoToken {
                 path: self.path.display().to_string(),
             }),
@@ -131,15 +131,15 @@ impl IdentityFolder {
         token: &JoinToken,
         node: Option<NodeId>,
     ) -> Result<Identity, EnrolError> {
-        let kept = self.kept()?;
-        if let Some(kept) = &kept {
-            self.check_name(kept, node.as_ref())?;
+        let stored = self.stored()?;
+        if let Some(stored) = &stored {
+            self.check_name(stored, node.as_ref())?;
         }
-        let name = kept.map(|kept| kept.name.node).or(node);
-        self.enrol_anew(address, token, name).await
+        let name = stored.map(|stored| stored.name.node).or(node);
+        self.enrol_and_store(address, token, name).await
     }
 
-    async fn enrol_anew(
+    async fn enrol_and_store(
         &self,
         address: &str,
         token: &JoinToken,
@@ -147,26 +147,26 @@ impl IdentityFolder {
     ) -> Result<Identity, EnrolError> {
         // Check that the directory is writable before spending the token.
         let failed = |source| self.failed(source);
-        make_folder(&self.path).map_err(failed)?;
+        create_key_directory(&self.path).map_err(failed)?;
         let file = NewFile::new(&self.path, Readers::Owner).map_err(failed)?;
         let identity = Identity::enrol(address, token, node).await?;
         let file = file.write(&identity.to_text()).map_err(failed)?;
-        file.name(&self.file(), true).map_err(failed)?;
+        file.persist(&self.file(), true).map_err(failed)?;
         Ok(identity)
     }
 
-    fn check_name(&self, kept: &Kept, node: Option<&NodeId>) -> Result<(), EnrolError> {
+    fn check_name(&self, stored: &StoredIdentity, node: Option<&NodeId>) -> Result<(), EnrolError> {
         match node {
-            Some(node) if *node != kept.name.node => Err(EnrolError::KeptName {
+            Some(node) if *node != stored.name.node => Err(EnrolError::KeptName {
                 path: self.path.display().to_string(),
-                kept: kept.name.node.clone(),
+                kept: stored.name.node.clone(),
                 node: node.clone(),
             }),
             _ => Ok(()),
         }
     }
 
-    fn kept(&self) -> Result<Option<Kept>, EnrolError> {
+    fn stored(&self) -> Result<Option<StoredIdentity>, EnrolError> {
         let text = match pem::read(&self.file()) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -175,15 +175,17 @@ impl IdentityFolder {
         let unreadable = |reason| self.unreadable(reason);
         let key = pem::private_key(&text).map_err(unreadable)?;
         let mut authorities = pem::certificates(&text).map_err(unreadable)?;
-        let own = authorities.remove(0);
-        let name = PeerName::of_certificate(&own).map_err(unreadable)?;
-        let identity = Identity::from_der(authorities, vec![own], key);
+        let certificate = authorities.remove(0);
+        let name = PeerName::of_certificate(&certificate).map_err(unreadable)?;
+        let identity = Identity::from_der(authorities, vec![certificate], key);
         let now = SystemTime::now();
-        let lasts = identity.as_ref().is_ok_and(|own| now < own.renew_from());
-        Ok(Some(Kept {
+        let is_fresh = identity
+            .as_ref()
+            .is_ok_and(|identity| now < identity.renew_from());
+        Ok(Some(StoredIdentity {
             name,
             identity,
-            lasts,
+            is_fresh,
         }))
     }
 
@@ -242,7 +244,7 @@ mod tests {
     }
 
     /// Stores an identity that was issued `ago` in the past.
-    fn keep(folder: &IdentityFolder, authority: &Authority, node: &str, ago: Duration) {
+    fn store_identity(folder: &IdentityFolder, authority: &Authority, node: &str, ago: Duration) {
         let key = rcgen::KeyPair::generate().unwrap();
         let day = Duration::from_secs(24 * 60 * 60);
         let then = SystemTime::now() - ago;
@@ -257,8 +259,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_comes_back_under_its_name_without_a_token() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = IdentityFolder::new(place.path().join("identity"));
+        let dir = tempfile::tempdir().unwrap();
+        let folder = IdentityFolder::new(dir.path().join("identity"));
         let authority = authority();
         let (service, address) = serve(&authority, MINUTE * 60);
         assert!(folder.identity().unwrap().is_none());
@@ -289,19 +291,19 @@ mod tests {
 
     #[tokio::test]
     async fn what_ends_soon_or_has_ended_is_renewed_under_the_same_name() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = IdentityFolder::new(place.path());
+        let dir = tempfile::tempdir().unwrap();
+        let folder = IdentityFolder::new(dir.path());
         let authority = authority();
         let (_service, address) = serve(&authority, MINUTE * 60 * 24);
         let (pods, others) = (token(&authority, "pod-*"), token(&authority, "other-*"));
         // A 24-hour certificate is due for renewal after 17 hours, and expired after 25.
         for (ago, is_valid) in [(MINUTE * 60 * 17, true), (MINUTE * 60 * 25, false)] {
-            keep(&folder, &authority, "pod-a", ago);
+            store_identity(&folder, &authority, "pod-a", ago);
             assert_eq!(folder.identity().unwrap().is_some(), is_valid);
             // Without a token for this name, the stored identity is used until it expires.
             for token in [None, Some(&others)] {
-                let kept = folder.enrol(&address, token, None).await;
-                assert_eq!(kept.is_ok(), is_valid, "{kept:?}");
+                let stored = folder.enrol(&address, token, None).await;
+                assert_eq!(stored.is_ok(), is_valid, "{stored:?}");
             }
             let renewed = folder.enrol(&address, Some(&pods), None).await.unwrap();
             assert_eq!(renewed.node().as_str(), "pod-a");
@@ -309,24 +311,24 @@ mod tests {
             assert!(left.unwrap() > MINUTE * 60 * 23);
         }
         // A fresh identity is only renewed on request.
-        let kept = folder.identity().unwrap().unwrap();
+        let stored = folder.identity().unwrap().unwrap();
         let same = folder.enrol(&address, Some(&pods), None).await.unwrap();
-        assert_eq!(same.chain(), kept.chain());
+        assert_eq!(same.chain(), stored.chain());
         let renewed = folder.renew(&address, &pods, None).await.unwrap();
-        assert_ne!(renewed.chain(), kept.chain());
-        assert_eq!(renewed.node(), kept.node());
+        assert_ne!(renewed.chain(), stored.chain());
+        assert_eq!(renewed.node(), stored.node());
     }
 
     #[tokio::test]
     async fn an_identity_of_a_former_authority_is_replaced() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = IdentityFolder::new(place.path());
-        keep(&folder, &authority(), "pod-a", Duration::ZERO);
-        let present = authority();
-        let (_service, address) = serve(&present, MINUTE * 60);
-        let pods = token(&present, "pod-*");
+        let dir = tempfile::tempdir().unwrap();
+        let folder = IdentityFolder::new(dir.path());
+        store_identity(&folder, &authority(), "pod-a", Duration::ZERO);
+        let current = authority();
+        let (_service, address) = serve(&current, MINUTE * 60);
+        let pods = token(&current, "pod-*");
         let renewed = folder.enrol(&address, Some(&pods), None).await.unwrap();
         assert_eq!(renewed.node().as_str(), "pod-a");
-        assert!(pods.is_of(&renewed));
+        assert!(pods.is_trusted_by(&renewed));
     }
 }

@@ -1,6 +1,6 @@
 //! Enrolment messages. Each connection carries one request and one response.
 //!
-//! The request (`Question`) consists of:
+//! A `Request` consists of:
 //!
 //! * the version (1 byte)
 //! * the token (2-byte length prefix)
@@ -8,34 +8,35 @@
 //! * the public key (65 bytes)
 //! * the signature (1-byte length prefix)
 //!
-//! The response (`Answer`) is the version and a 1-byte status code. Code 0 is followed by the
-//! node's certificate and the authority's certificate, each as DER with a 2-byte length prefix.
+//! A `Response` is the version and a 1-byte status code. Code 0 is followed by the node's
+//! certificate and the authority's certificate, each as DER with a 2-byte length prefix.
 
 use std::fmt;
 
 use bytes::{Buf, BufMut};
 
-use crate::enrolment::proof::{JoinerKey, MAX_SIGNATURE, POINT};
+use crate::enrolment::proof::{ClientKey, MAX_SIGNATURE, POINT_LEN};
 use crate::identity::join_token::MAX_TOKEN;
 
 const VERSION: u8 = 1;
 /// Maximum request size, in bytes.
-pub(super) const MAX_QUESTION: usize = 5 + MAX_TOKEN + dd_gossip::MAX_NAME + POINT + MAX_SIGNATURE;
+pub(super) const MAX_REQUEST: usize =
+    5 + MAX_TOKEN + dd_gossip::MAX_NAME + POINT_LEN + MAX_SIGNATURE;
 /// Maximum response size, in bytes.
-pub(super) const MAX_ANSWER: usize = 8 * 1024;
+pub(super) const MAX_RESPONSE: usize = 8 * 1024;
 
 /// An enrolment request. The `Debug` output omits the token.
 #[derive(Clone, PartialEq, Eq)]
-pub(super) struct Question {
+pub(super) struct Request {
     pub(super) token: String,
     pub(super) node: String,
-    pub(super) key: JoinerKey,
+    pub(super) key: ClientKey,
     pub(super) signature: Vec<u8>,
 }
 
 /// An enrolment response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum Response {
     Issued {
         certificate: Vec<u8>,
         authority: Vec<u8>,
@@ -76,15 +77,15 @@ impl Refusal {
     ];
 }
 
-impl fmt::Debug for Question {
+impl fmt::Debug for Request {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Question")
+        f.debug_struct("Request")
             .field("node", &self.node)
             .finish_non_exhaustive()
     }
 }
 
-impl Question {
+impl Request {
     pub(super) fn encode(&self) -> Vec<u8> {
         // The casts cannot truncate: the token and name were validated, and the signature is P-256.
         let mut out = vec![VERSION];
@@ -104,20 +105,20 @@ impl Question {
         }
         let token = text(&mut bytes, 2)?;
         let node = text(&mut bytes, 1)?;
-        let mut key = [0; POINT];
+        let mut key = [0; POINT_LEN];
         bytes.try_copy_to_slice(&mut key).ok()?;
         let signature = part(&mut bytes, 1)?.to_vec();
         (bytes.is_empty() && token.len() <= MAX_TOKEN && signature.len() <= MAX_SIGNATURE)
             .then_some(Self {
                 token,
                 node,
-                key: JoinerKey(key),
+                key: ClientKey(key),
                 signature,
             })
     }
 }
 
-impl Answer {
+impl Response {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut out = vec![VERSION];
         match self {
@@ -171,40 +172,40 @@ fn text(bytes: &mut &[u8], length: usize) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn question() -> Question {
-        Question {
+    fn request() -> Request {
+        Request {
             token: "t".repeat(MAX_TOKEN),
             node: "n".repeat(dd_gossip::MAX_NAME),
-            key: JoinerKey([4; POINT]),
+            key: ClientKey([4; POINT_LEN]),
             signature: vec![7; MAX_SIGNATURE],
         }
     }
 
     #[test]
     fn the_longest_question_is_read_back_and_no_part_of_it_is_one() {
-        let bytes = question().encode();
-        assert_eq!(bytes.len(), MAX_QUESTION);
-        assert_eq!(Question::decode(&bytes), Some(question()));
+        let bytes = request().encode();
+        assert_eq!(bytes.len(), MAX_REQUEST);
+        assert_eq!(Request::decode(&bytes), Some(request()));
         for end in 0..bytes.len() {
-            assert_eq!(Question::decode(&bytes[..end]), None, "{end}");
+            assert_eq!(Request::decode(&bytes[..end]), None, "{end}");
         }
         let longer = [&bytes[..], &[0]].concat();
-        assert_eq!(Question::decode(&longer), None);
+        assert_eq!(Request::decode(&longer), None);
     }
 
     #[test]
     fn answers_are_read_back() {
-        let issued = Answer::Issued {
+        let issued = Response::Issued {
             certificate: vec![1; 700],
             authority: vec![2; 600],
         };
-        let refused = Refusal::ALL.map(Answer::Refused);
-        for answer in refused.into_iter().chain([issued]) {
-            assert_eq!(Answer::decode(&answer.encode()), Some(answer));
+        let refused = Refusal::ALL.map(Response::Refused);
+        for response in refused.into_iter().chain([issued]) {
+            assert_eq!(Response::decode(&response.encode()), Some(response));
         }
-        assert_eq!(Answer::decode(&[]), None);
-        assert_eq!(Answer::decode(&[1, 0, 0, 9]), None);
-        let later = Answer::decode(&[1, 200]);
-        assert_eq!(later, Some(Answer::Refused(Refusal::Failed)));
+        assert_eq!(Response::decode(&[]), None);
+        assert_eq!(Response::decode(&[1, 0, 0, 9]), None);
+        let later = Response::decode(&[1, 200]);
+        assert_eq!(later, Some(Response::Refused(Refusal::Failed)));
     }
 }

@@ -6,7 +6,7 @@ use rcgen::{PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 
 /// Size of an uncompressed P-256 point, in bytes.
-pub(super) const POINT: usize = 65;
+pub(super) const POINT_LEN: usize = 65;
 /// Maximum size of a P-256 signature, in bytes.
 pub(super) const MAX_SIGNATURE: usize = 72;
 
@@ -14,18 +14,18 @@ const LABEL: &[u8] = b"EXPORTER-dd-join/1";
 
 /// The public key of an enrolling node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct JoinerKey(pub(super) [u8; POINT]);
+pub(super) struct ClientKey(pub(super) [u8; POINT_LEN]);
 
-impl JoinerKey {
+impl ClientKey {
     /// Returns `true` if `signature` is this key's signature of `transcript`. Returns `false` if
     /// the key is malformed.
-    pub(super) fn signed(&self, transcript: &[u8], signature: &[u8]) -> bool {
+    pub(super) fn verify(&self, transcript: &[u8], signature: &[u8]) -> bool {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &self.0);
         key.verify(transcript, signature).is_ok()
     }
 }
 
-impl PublicKeyData for JoinerKey {
+impl PublicKeyData for ClientKey {
     fn der_bytes(&self) -> &[u8] {
         &self.0
     }

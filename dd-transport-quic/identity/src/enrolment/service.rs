@@ -14,10 +14,10 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
 
-use crate::enrolment::certificate::OwnCertificate;
-use crate::enrolment::message::{Answer, MAX_ANSWER, MAX_QUESTION, Question, Refusal};
+use crate::enrolment::certificate::CertificateResolver;
+use crate::enrolment::message::{MAX_REQUEST, MAX_RESPONSE, Refusal, Request, Response};
 use crate::enrolment::proof::transcript;
-use crate::enrolment::spent_tokens::{Use, Used};
+use crate::enrolment::spent_tokens::{SpendResult, SpentTokens};
 use crate::enrolment::tls;
 use crate::identity::join_token::{JoinToken, TokenKey, TokenNames, now};
 use crate::network;
@@ -33,9 +33,9 @@ pub const MAX_CONNECTIONS: usize = 64;
 /// are told to retry.
 pub const MAX_PER_SECOND: u32 = 50;
 /// Time limit for one client, from its first packet until the connection closes.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes buffered for a connection attempt that has not been accepted yet.
-const BUFFER: u64 = 16 * 1024;
+const INCOMING_BUFFER: u64 = 16 * 1024;
 
 type IsTaken = Arc<dyn Fn(&NodeId) -> bool + Send + Sync>;
 
@@ -149,7 +149,7 @@ impl Enrolment {
         let endpoint = Endpoint::new(endpoint, Some(config), socket, Arc::new(TokioRuntime));
         let endpoint = endpoint.map_err(socket_error)?;
         let local = endpoint.local_addr().map_err(socket_error)?;
-        let serving = Serving::begin(&runtime, &endpoint, Arc::new(server));
+        let serving = Serving::spawn(&runtime, &endpoint, Arc::new(server));
         tracing::info!(target: "dd_transport_quic::enrolment::service", %local, "enrolment service started");
         Ok(Self {
             endpoint,
@@ -170,20 +170,20 @@ impl Enrolment {
     /// current authority stays in use.
     pub fn renew(&self, authority: Authority) -> Result<(), RenewError> {
         let mut serving = lock(&self.serving);
-        let former = &serving.server;
-        let (own, given) = (former.authority.cluster(), authority.cluster());
+        let previous = &serving.server;
+        let (own, given) = (previous.authority.cluster(), authority.cluster());
         if own != given {
             let [own, given] = [own, given].map(ToString::to_string);
             return Err(RenewError::AnotherCluster { own, given });
         }
-        if former.authority.certificate_pem() == authority.certificate_pem() {
+        if previous.authority.certificate_pem() == authority.certificate_pem() {
             return Ok(());
         }
-        let used = Arc::clone(&former.used);
-        let server = Server::new(authority, former.options.clone(), used)?;
+        let used = Arc::clone(&previous.used);
+        let server = Server::new(authority, previous.options.clone(), used)?;
         self.endpoint.set_server_config(Some(server.config()?));
         serving.task.abort();
-        *serving = Serving::begin(&self.runtime, &self.endpoint, Arc::new(server));
+        *serving = Serving::spawn(&self.runtime, &self.endpoint, Arc::new(server));
         tracing::info!(target: "dd_transport_quic::enrolment::service", local = %self.local, "enrolment service switched to a new authority");
         Ok(())
     }
@@ -195,7 +195,7 @@ impl Enrolment {
 }
 
 impl Serving {
-    fn begin(runtime: &Handle, endpoint: &Endpoint, server: Arc<Server>) -> Self {
+    fn spawn(runtime: &Handle, endpoint: &Endpoint, server: Arc<Server>) -> Self {
         let task = runtime.spawn(accept(endpoint.clone(), Arc::clone(&server)));
         let task = task.abort_handle();
         Self { server, task }
@@ -220,12 +220,12 @@ impl fmt::Debug for Enrolment {
 /// Returns transport limits that allow one bidirectional stream, sized for one request and
 /// response.
 pub(super) fn limits() -> Arc<TransportConfig> {
-    let window = VarInt::from_u32(MAX_ANSWER.max(MAX_QUESTION) as u32);
+    let window = VarInt::from_u32(MAX_RESPONSE.max(MAX_REQUEST) as u32);
     let mut config = TransportConfig::default();
     config
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
-        .max_idle_timeout(IdleTimeout::try_from(PATIENCE).ok())
+        .max_idle_timeout(IdleTimeout::try_from(CLIENT_TIMEOUT).ok())
         .initial_rtt(Duration::from_millis(30))
         .stream_receive_window(window)
         .receive_window(window)
@@ -251,7 +251,7 @@ async fn accept(endpoint: Endpoint, server: Arc<Server>) {
         }
         let server = Arc::clone(&server);
         connections.spawn(async move {
-            let _ = timeout(PATIENCE, server.serve(incoming)).await;
+            let _ = timeout(CLIENT_TIMEOUT, server.serve(incoming)).await;
             drop(slot);
         });
     }
@@ -261,15 +261,15 @@ struct Server {
     authority: Arc<Authority>,
     tokens: TokenKey,
     options: EnrolmentOptions,
-    used: Arc<Mutex<Used>>,
-    rate: Mutex<Rate>,
+    used: Arc<Mutex<SpentTokens>>,
+    rate: Mutex<RateLimiter>,
 }
 
 impl Server {
     fn new(
         authority: Authority,
         options: EnrolmentOptions,
-        used: Arc<Mutex<Used>>,
+        used: Arc<Mutex<SpentTokens>>,
     ) -> Result<Self, BindError> {
         let no_random = |_| AuthorityError::Generate(rcgen::Error::RingUnspecified);
         let tokens = authority.token_key().map_err(no_random);
@@ -278,19 +278,19 @@ impl Server {
             authority: Arc::new(authority),
             options,
             used,
-            rate: Mutex::new(Rate::new()),
+            rate: Mutex::new(RateLimiter::new()),
         })
     }
 
     /// Builds the QUIC server configuration, with a newly issued service certificate.
     fn config(&self) -> Result<quinn::ServerConfig, BindError> {
-        let own = OwnCertificate::new(Arc::clone(&self.authority), SystemTime::now())?;
+        let own = CertificateResolver::new(Arc::clone(&self.authority), SystemTime::now())?;
         let mut config = quinn::ServerConfig::with_crypto(tls::server(Arc::new(own))?);
         config.transport_config(limits());
         config
             .max_incoming(MAX_CONNECTIONS)
-            .incoming_buffer_size(BUFFER)
-            .incoming_buffer_size_total(BUFFER * MAX_CONNECTIONS as u64)
+            .incoming_buffer_size(INCOMING_BUFFER)
+            .incoming_buffer_size_total(INCOMING_BUFFER * MAX_CONNECTIONS as u64)
             .migration(false);
         Ok(config)
     }
@@ -301,42 +301,42 @@ impl Server {
         let address = incoming.remote_address();
         let connection = incoming.await.ok()?;
         let (mut send, mut recv) = connection.accept_bi().await.ok()?;
-        let answer = match recv.read_to_end(MAX_QUESTION).await {
+        let response = match recv.read_to_end(MAX_REQUEST).await {
             Ok(bytes) => {
                 let transcript = |token: &str, node: &NodeId| transcript(&connection, token, node);
-                self.answer(&bytes, transcript)
+                self.handle_request(&bytes, transcript)
             }
             Err(quinn::ReadToEndError::TooLong) => Err(Refusal::Malformed),
             Err(quinn::ReadToEndError::Read(_)) => return None,
         };
-        let answer = match answer {
-            Ok((node, answer)) => {
+        let response = match response {
+            Ok((node, response)) => {
                 tracing::info!(target: "dd_transport_quic::enrolment::service", %address, %node, "issued a certificate for a token");
-                answer
+                response
             }
             Err(refusal) => {
                 tracing::warn!(target: "dd_transport_quic::enrolment::service", %address, ?refusal, "enrolment refused");
-                Answer::Refused(refusal)
+                Response::Refused(refusal)
             }
         };
-        send.write_all(&answer.encode()).await.ok()?;
+        send.write_all(&response.encode()).await.ok()?;
         send.finish().ok()?;
         // The client closes the connection after reading the response.
         connection.closed().await;
         Some(())
     }
 
-    fn answer(
+    fn handle_request(
         &self,
-        question: &[u8],
+        request: &[u8],
         transcript: impl Fn(&str, &NodeId) -> Option<Vec<u8>>,
-    ) -> Result<(NodeId, Answer), Refusal> {
-        let question = Question::decode(question).ok_or(Refusal::Malformed)?;
-        let token = question.token.parse::<JoinToken>();
+    ) -> Result<(NodeId, Response), Refusal> {
+        let request = Request::decode(request).ok_or(Refusal::Malformed)?;
+        let token = request.token.parse::<JoinToken>();
         let token = token.map_err(|_| Refusal::Malformed)?;
-        let node = question.node.parse::<NodeId>();
+        let node = request.node.parse::<NodeId>();
         let node = node.map_err(|_| Refusal::Malformed)?;
-        if !self.tokens.made(&token) {
+        if !self.tokens.verify(&token) {
             return Err(Refusal::Tampered);
         }
         // Rate-limit after verifying the token, so that clients without one cannot use up the
@@ -351,8 +351,8 @@ impl Server {
         if !claims.names.allow(&node) {
             return Err(Refusal::NameNotAllowed);
         }
-        let signed = transcript(&question.token, &node)
-            .is_some_and(|transcript| question.key.signed(&transcript, &question.signature));
+        let signed = transcript(&request.token, &node)
+            .is_some_and(|transcript| request.key.verify(&transcript, &request.signature));
         if !signed {
             return Err(Refusal::Proof);
         }
@@ -361,36 +361,36 @@ impl Server {
             return Err(Refusal::NameTaken);
         }
         if matches!(claims.names, TokenNames::Exact(_)) {
-            let key = &question.key.0;
+            let key = &request.key.0;
             match lock(&self.used).take(now, claims.id, claims.expires, key) {
-                Use::Granted => {}
-                Use::Used => return Err(Refusal::Used),
-                Use::Full => return Err(Refusal::Busy),
+                SpendResult::Granted => {}
+                SpendResult::Used => return Err(Refusal::Used),
+                SpendResult::Full => return Err(Refusal::Busy),
             }
         }
         let validity = self.options.validity.max(Duration::from_secs(60));
         let certificate = self
             .authority
-            .certify(&node, &question.key, validity, SystemTime::now())
+            .certify(&node, &request.key, validity, SystemTime::now())
             .map_err(|error| {
                 tracing::error!(target: "dd_transport_quic::enrolment::service", %error, %node, "failed to issue a certificate");
                 Refusal::Failed
             })?;
-        let answer = Answer::Issued {
+        let response = Response::Issued {
             certificate: certificate.der().to_vec(),
             authority: self.authority.certificate_der().to_vec(),
         };
-        Ok((node, answer))
+        Ok((node, response))
     }
 }
 
 /// A token bucket that refills at `MAX_PER_SECOND` and holds one second's worth.
-struct Rate {
+struct RateLimiter {
     left: f64,
     since: Instant,
 }
 
-impl Rate {
+impl RateLimiter {
     fn new() -> Self {
         Self {
             left: MAX_PER_SECOND.into(),
@@ -399,15 +399,15 @@ impl Rate {
     }
 
     fn take(&mut self, now: Instant) -> bool {
-        let most = f64::from(MAX_PER_SECOND);
-        let earned = now.duration_since(self.since).as_secs_f64() * most;
-        self.left = most.min(self.left + earned);
+        let max = f64::from(MAX_PER_SECOND);
+        let earned = now.duration_since(self.since).as_secs_f64() * max;
+        self.left = max.min(self.left + earned);
         self.since = now;
-        let may = self.left >= 1.0;
-        if may {
+        let is_allowed = self.left >= 1.0;
+        if is_allowed {
             self.left -= 1.0;
         }
-        may
+        is_allowed
     }
 }
 
@@ -419,7 +419,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 mod tests {
     use super::*;
 
-    use crate::enrolment::proof::JoinerKey;
+    use crate::enrolment::proof::ClientKey;
     use crate::identity::join_token::TokenOptions;
     use rcgen::{KeyPair, PublicKeyData, SigningKey};
 
@@ -430,19 +430,19 @@ mod tests {
         Server::new(authority, EnrolmentOptions::default(), Arc::default()).unwrap()
     }
 
-    fn question(token: &str, node: &str, key: &KeyPair) -> Question {
-        Question {
+    fn request(token: &str, node: &str, key: &KeyPair) -> Request {
+        Request {
             token: token.to_owned(),
             node: node.to_owned(),
-            key: JoinerKey(key.der_bytes().try_into().unwrap()),
+            key: ClientKey(key.der_bytes().try_into().unwrap()),
             signature: key.sign(TRANSCRIPT).unwrap(),
         }
     }
 
-    fn ask(server: &Server, question: &Question) -> Result<NodeId, Refusal> {
+    fn submit(server: &Server, request: &Request) -> Result<NodeId, Refusal> {
         let transcript = |_: &str, _: &NodeId| Some(TRANSCRIPT.to_vec());
-        let answer = server.answer(&question.encode(), transcript);
-        answer.map(|(node, _)| node)
+        let response = server.handle_request(&request.encode(), transcript);
+        response.map(|(node, _)| node)
     }
 
     #[test]
@@ -454,58 +454,61 @@ mod tests {
             server.authority.token(options).unwrap()
         };
         let pods = token("pod-*");
-        let good = question(pods.as_str(), "pod-1", &key);
-        assert_eq!(ask(&server, &good).unwrap().as_str(), "pod-1");
-        assert!(ask(&server, &good).is_ok(), "any number of times");
+        let good = request(pods.as_str(), "pod-1", &key);
+        assert_eq!(submit(&server, &good).unwrap().as_str(), "pod-1");
+        assert!(submit(&server, &good).is_ok(), "any number of times");
         for node in ["pod", "b", "qod-1"] {
-            let other = question(pods.as_str(), node, &key);
-            assert_eq!(ask(&server, &other), Err(Refusal::NameNotAllowed));
+            let other = request(pods.as_str(), node, &key);
+            assert_eq!(submit(&server, &other), Err(Refusal::NameNotAllowed));
         }
         for node in ["", "Pod-1", "pod-1.evil", "pod-*"] {
-            let other = question(pods.as_str(), node, &key);
-            assert_eq!(ask(&server, &other), Err(Refusal::Malformed));
+            let other = request(pods.as_str(), node, &key);
+            assert_eq!(submit(&server, &other), Err(Refusal::Malformed));
         }
         // Reject another party's key, an invalid key, and a token from another authority.
         let stranger = KeyPair::generate().unwrap();
         let mut stolen = good.clone();
-        stolen.key = question("", "", &stranger).key;
-        assert_eq!(ask(&server, &stolen), Err(Refusal::Proof));
-        stolen.key = JoinerKey([0; 65]);
-        assert_eq!(ask(&server, &stolen), Err(Refusal::Proof));
+        stolen.key = request("", "", &stranger).key;
+        assert_eq!(submit(&server, &stolen), Err(Refusal::Proof));
+        stolen.key = ClientKey([0; 65]);
+        assert_eq!(submit(&server, &stolen), Err(Refusal::Proof));
         let other = Authority::new(&"shop".parse().unwrap()).unwrap();
         let foreign = other.token(TokenOptions::new(TokenNames::Any)).unwrap();
-        let foreign = question(foreign.as_str(), "pod-1", &key);
-        assert_eq!(ask(&server, &foreign), Err(Refusal::Tampered));
+        let foreign = request(foreign.as_str(), "pod-1", &key);
+        assert_eq!(submit(&server, &foreign), Err(Refusal::Tampered));
         // Only a request that passes all checks spends a single-use token.
         let once = token("b");
-        let mut unproven = question(once.as_str(), "b", &stranger);
+        let mut unproven = request(once.as_str(), "b", &stranger);
         unproven.signature = vec![0; 70];
-        assert_eq!(ask(&server, &unproven), Err(Refusal::Proof));
-        let once = question(once.as_str(), "b", &key);
-        assert!(ask(&server, &once).is_ok());
-        assert!(ask(&server, &once).is_ok(), "the answer may have been lost");
-        let replayed = question(&once.token, "b", &stranger);
-        assert_eq!(ask(&server, &replayed), Err(Refusal::Used));
+        assert_eq!(submit(&server, &unproven), Err(Refusal::Proof));
+        let once = request(once.as_str(), "b", &key);
+        assert!(submit(&server, &once).is_ok());
+        assert!(
+            submit(&server, &once).is_ok(),
+            "the answer may have been lost"
+        );
+        let replayed = request(&once.token, "b", &stranger);
+        assert_eq!(submit(&server, &replayed), Err(Refusal::Used));
     }
 
     #[test]
     fn who_has_no_token_does_not_use_up_the_rate() {
         let (server, other) = (server(), server());
         let key = KeyPair::generate().unwrap();
-        let of = |server: &Server| {
+        let request_for = |server: &Server| {
             let token = server.authority.token(TokenOptions::new(TokenNames::Any));
-            question(token.unwrap().as_str(), "b", &key)
+            request(token.unwrap().as_str(), "b", &key)
         };
-        let (own, foreign) = (of(&server), of(&other));
+        let (own, foreign) = (request_for(&server), request_for(&other));
         for _ in 0..=MAX_PER_SECOND {
-            assert_eq!(ask(&server, &foreign), Err(Refusal::Tampered));
+            assert_eq!(submit(&server, &foreign), Err(Refusal::Tampered));
         }
-        assert!(ask(&server, &own).is_ok());
+        assert!(submit(&server, &own).is_ok());
     }
 
     #[test]
     fn so_many_a_second_and_no_more() {
-        let mut rate = Rate::new();
+        let mut rate = RateLimiter::new();
         let now = rate.since;
         let at_once = (0..1000).filter(|_| rate.take(now)).count();
         assert_eq!(at_once, MAX_PER_SECOND as usize);

@@ -12,10 +12,10 @@ use rustls::version::TLS13;
 
 use crate::IdentityError;
 use crate::enrolment::ALPN;
-use crate::identity::join_token::{Claims, is_of_key};
+use crate::identity::join_token::{Claims, has_key_fingerprint};
 use crate::identity::peer_name::service_name;
 use crate::identity::tls::{key_error, provider};
-use crate::identity::trust::{Trust, usual_signatures};
+use crate::identity::trust::{Trust, impl_signature_verification};
 
 /// Builds the server configuration. The chain includes the authority certificates, because clients
 /// only know a fingerprint.
@@ -35,7 +35,9 @@ pub(super) fn server(
 }
 
 /// Builds the client configuration.
-pub(super) fn client(verifier: Arc<Expected>) -> Result<Arc<QuicClientConfig>, IdentityError> {
+pub(super) fn client(
+    verifier: Arc<ServiceVerifier>,
+) -> Result<Arc<QuicClientConfig>, IdentityError> {
     let mut config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(key_error)?
@@ -51,7 +53,7 @@ pub(super) fn client(verifier: Arc<Expected>) -> Result<Arc<QuicClientConfig>, I
 
 /// The reason why the server was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Impostor {
+pub(super) enum ServerRejection {
     /// The chain does not include the token's authority.
     Authority,
     /// The chain includes the authority, but the certificate is not a currently valid one for the
@@ -61,29 +63,29 @@ pub(super) enum Impostor {
 
 /// A verifier that only accepts the enrolment service of the token's authority and cluster.
 #[derive(Debug)]
-pub(super) struct Expected {
+pub(super) struct ServiceVerifier {
     authority: [u8; 32],
     name: Option<ServerName<'static>>,
-    found: OnceLock<Impostor>,
+    rejection: OnceLock<ServerRejection>,
 }
 
-impl Expected {
-    pub(super) fn of(claims: &Claims) -> Arc<Self> {
+impl ServiceVerifier {
+    pub(super) fn new(claims: &Claims) -> Arc<Self> {
         Arc::new(Self {
             authority: claims.authority,
             name: ServerName::try_from(service_name(&claims.cluster)).ok(),
-            found: OnceLock::new(),
+            rejection: OnceLock::new(),
         })
     }
 
     /// Returns the reason why the server was rejected, if it was.
-    pub(super) fn impostor(&self) -> Option<&Impostor> {
-        self.found.get()
+    pub(super) fn rejection(&self) -> Option<&ServerRejection> {
+        self.rejection.get()
     }
 
     /// Returns `true` if `der` is a certificate for the expected authority's key.
     pub(super) fn is_authority(&self, der: &CertificateDer<'_>) -> bool {
-        is_of_key(der, &self.authority)
+        has_key_fingerprint(der, &self.authority)
     }
 
     pub(super) fn check(
@@ -91,21 +93,24 @@ impl Expected {
         end_entity: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Impostor> {
+    ) -> Result<ServerCertVerified, ServerRejection> {
         let mut chain = chain.iter();
         let authority = chain.find(|der| self.is_authority(der));
-        let authority = authority.ok_or(Impostor::Authority)?.clone().into_owned();
-        let wrong = |error: String| Impostor::Certificate(error);
-        let trust = Trust::new(vec![authority]).map_err(|error| wrong(error.to_string()))?;
+        let authority = authority
+            .ok_or(ServerRejection::Authority)?
+            .clone()
+            .into_owned();
+        let invalid = |error: String| ServerRejection::Certificate(error);
+        let trust = Trust::new(vec![authority]).map_err(|error| invalid(error.to_string()))?;
         let name = self.name.as_ref();
         let name =
-            name.ok_or_else(|| wrong("no valid server name to verify it against".to_owned()))?;
+            name.ok_or_else(|| invalid("no valid server name to verify it against".to_owned()))?;
         let checked = trust.check_server(end_entity, &[], name, now);
-        checked.map_err(|distrust| wrong(distrust.to_string()))
+        checked.map_err(|error| invalid(error.to_string()))
     }
 }
 
-impl ServerCertVerifier for Expected {
+impl ServerCertVerifier for ServiceVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -115,12 +120,12 @@ impl ServerCertVerifier for Expected {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         self.check(end_entity, intermediates, now)
-            .map_err(|impostor| {
+            .map_err(|rejection| {
                 // Keep the first failure. Each connection attempt has its own verifier.
-                let _ = self.found.set(impostor);
+                let _ = self.rejection.set(rejection);
                 CertificateError::ApplicationVerificationFailure.into()
             })
     }
 
-    usual_signatures!();
+    impl_signature_verification!();
 }

@@ -27,7 +27,7 @@ const SERVICE_VALIDITY: Duration = NODE_VALIDITY;
 /// How far certificates are backdated, to tolerate nodes with slow clocks.
 pub(crate) const BACKDATE: Duration = Duration::from_secs(60 * 60);
 const DAY: u64 = 24 * 60 * 60;
-const OLDER_FORM: &str = "its format is older than PKCS#8; convert it with `openssl pkey -in FILE -out CONVERTED`, and \
+const LEGACY_KEY_FORMAT: &str = "its format is older than PKCS#8; convert it with `openssl pkey -in FILE -out CONVERTED`, and \
      make sure that only you can read the new file";
 /// Prefix of an authority's subject name. The cluster name follows it.
 const SUBJECT: &str = "dd authority of cluster ";
@@ -61,7 +61,7 @@ pub struct Authority {
 pub(crate) struct ServiceCertificate {
     pub(crate) chain: Vec<CertificateDer<'static>>,
     pub(crate) key: PrivateKeyDer<'static>,
-    pub(crate) ends: u64,
+    pub(crate) expires_at: u64,
 }
 
 impl Authority {
@@ -88,8 +88,10 @@ impl Authority {
         let key = PrivatePkcs8KeyDer::from(self.issuer.key().serialize_der());
         let renewed = Self::with_key(&self.cluster, KeyPair::try_from(&key)?, now)?;
         let mut others = self.others.clone();
-        others.retain(|other| Period::of(other).is_ok_and(|period| period.ends > seconds(now)));
-        Ok(renewed.beside(others))
+        others.retain(|other| {
+            Period::from_certificate(other).is_ok_and(|period| period.expires_at > seconds(now))
+        });
+        Ok(renewed.with_other_authorities(others))
     }
 
     /// Creates an authority for `key`, valid for ten years from `now`.
@@ -125,7 +127,7 @@ impl Authority {
         Ok(Self {
             cluster: cluster.clone(),
             certificate_pem: pem::encode(pem::CERTIFICATE, &certificate),
-            period: Period::of(&certificate).map_err(AuthorityError::Certificate)?,
+            period: Period::from_certificate(&certificate).map_err(AuthorityError::Certificate)?,
             certificate,
             others: Vec::new(),
             issuer: Issuer::new(params, key),
@@ -133,7 +135,7 @@ impl Authority {
     }
 
     /// Sets the additional authorities that nodes should trust.
-    fn beside(self, others: Vec<CertificateDer<'static>>) -> Self {
+    fn with_other_authorities(self, others: Vec<CertificateDer<'static>>) -> Self {
         let own = [&self.certificate];
         let all = own.into_iter().chain(&others);
         let certificate_pem = all.map(|der| pem::encode(pem::CERTIFICATE, der)).collect();
@@ -154,11 +156,11 @@ impl Authority {
     ///
     /// Returns an [`AuthorityError`] if the inputs are not an authority certificate and its key.
     pub fn from_pem(certificate: &str, key: &str) -> Result<Self, AuthorityError> {
-        let wrong = AuthorityError::Certificate;
-        let mut others = pem::certificates(certificate).map_err(wrong)?;
+        let invalid = AuthorityError::Certificate;
+        let mut others = pem::certificates(certificate).map_err(invalid)?;
         let key = pem::private_key(key).map_err(AuthorityError::Key)?;
         if !matches!(key, PrivateKeyDer::Pkcs8(_)) {
-            return Err(AuthorityError::Key(OLDER_FORM.to_owned()));
+            return Err(AuthorityError::Key(LEGACY_KEY_FORMAT.to_owned()));
         }
         // rcgen's error adds no information.
         let key = KeyPair::try_from(&key)
@@ -171,26 +173,26 @@ impl Authority {
         let at = others.iter().position(is_own);
         let der = others.remove(at.ok_or(AuthorityError::KeyMismatch)?);
         let read = webpki::EndEntityCert::try_from(&der)
-            .map_err(|e| wrong(format!("it cannot be parsed ({e})")))?;
+            .map_err(|e| invalid(format!("it cannot be parsed ({e})")))?;
         let cluster = authority_cluster(&read)?;
         // The issuer name in issued certificates must match the authority's subject exactly, so
         // check that we would generate the same subject.
         let params = authority_params(&cluster);
-        let again = params.self_signed(&key)?;
-        let again = webpki::EndEntityCert::try_from(again.der())
-            .map_err(|e| wrong(format!("it cannot be regenerated ({e})")))?;
-        if again.subject() != read.subject() {
-            return Err(wrong("its subject has an unexpected format".to_owned()));
+        let regenerated = params.self_signed(&key)?;
+        let regenerated = webpki::EndEntityCert::try_from(regenerated.der())
+            .map_err(|e| invalid(format!("it cannot be regenerated ({e})")))?;
+        if regenerated.subject() != read.subject() {
+            return Err(invalid("its subject has an unexpected format".to_owned()));
         }
         let authority = Self {
             cluster,
             certificate_pem: String::new(),
-            period: Period::of(&der).map_err(wrong)?,
+            period: Period::from_certificate(&der).map_err(invalid)?,
             certificate: der.clone(),
             others: Vec::new(),
             issuer: Issuer::new(params, key),
         };
-        Ok(authority.beside(others))
+        Ok(authority.with_other_authorities(others))
     }
 
     /// Loads an authority from PEM files. See [`from_pem`](Self::from_pem).
@@ -243,7 +245,7 @@ impl Authority {
 
     /// Returns the time at which the authority expires. See [`renewed`](Self::renewed).
     pub fn valid_until(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_secs(self.period.ends)
+        UNIX_EPOCH + Duration::from_secs(self.period.expires_at)
     }
 
     /// Issues a key and certificate for `node`, valid for one year.
@@ -276,7 +278,7 @@ impl Authority {
         Ok(IssuedCertificate {
             certificate_pem: certificate.pem(),
             key_pem: key.serialize_pem(),
-            valid_until: UNIX_EPOCH + Duration::from_secs(self.end_of(validity, now)),
+            valid_until: UNIX_EPOCH + Duration::from_secs(self.expiry_for(validity, now)),
         })
     }
 
@@ -304,12 +306,12 @@ impl Authority {
     /// Checks that the authority is valid at `now`.
     fn check_date(&self, now: SystemTime) -> Result<(), AuthorityError> {
         let cluster = self.cluster.to_string();
-        if seconds(now) < self.period.begins {
-            let day = day(self.period.begins);
+        if seconds(now) < self.period.starts_at {
+            let day = day(self.period.starts_at);
             return Err(AuthorityError::NotValidYet { cluster, day });
         }
-        if seconds(now) > self.period.ends {
-            let day = day(self.period.ends);
+        if seconds(now) > self.period.expires_at {
+            let day = day(self.period.expires_at);
             return Err(AuthorityError::Expired { cluster, day });
         }
         Ok(())
@@ -325,14 +327,14 @@ impl Authority {
         now: SystemTime,
     ) -> Result<Certificate, AuthorityError> {
         self.check_date(now)?;
-        set_validity(&mut params, now, self.end_of(validity, now));
+        set_validity(&mut params, now, self.expiry_for(validity, now));
         Ok(params.signed_by(key, &self.issuer)?)
     }
 
     /// Returns the expiry, in Unix seconds, of a certificate issued at `now` for `validity`.
-    fn end_of(&self, validity: Duration, now: SystemTime) -> u64 {
+    fn expiry_for(&self, validity: Duration, now: SystemTime) -> u64 {
         let validity = validity.min(AUTHORITY_VALIDITY).as_secs();
-        (seconds(now) + validity).min(self.period.ends)
+        (seconds(now) + validity).min(self.period.expires_at)
     }
 
     /// Creates a token that a node can exchange for a certificate at this authority's
@@ -347,7 +349,7 @@ impl Authority {
         dated.map_err(|error| TokenError::Authority(error.to_string()))?;
         let key = self.issuer.key().subject_public_key_info();
         let authority = fingerprint(&key);
-        self.token_key()?.make(&self.cluster, authority, options)
+        self.token_key()?.issue(&self.cluster, authority, options)
     }
 
     pub(crate) fn token_key(&self) -> Result<TokenKey, TokenError> {
@@ -369,7 +371,7 @@ impl Authority {
         Ok(ServiceCertificate {
             chain: chain.cloned().collect(),
             key: PrivatePkcs8KeyDer::from(key.serialize_der()).into(),
-            ends: self.end_of(SERVICE_VALIDITY, now),
+            expires_at: self.expiry_for(SERVICE_VALIDITY, now),
         })
     }
 
@@ -442,9 +444,9 @@ mod tests {
     fn an_authority_survives_pem_and_issues_what_its_old_certificate_accepts() {
         let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
         let (certificate, key) = authority.to_pem();
-        let again = Authority::from_pem(&certificate, &key).unwrap();
-        assert_eq!(again.cluster(), authority.cluster());
-        let issued = again.issue(&"a".parse().unwrap()).unwrap();
+        let regenerated = Authority::from_pem(&certificate, &key).unwrap();
+        assert_eq!(regenerated.cluster(), authority.cluster());
+        let issued = regenerated.issue(&"a".parse().unwrap()).unwrap();
         Identity::from_pem(&certificate, issued.certificate_pem(), issued.key_pem()).unwrap();
     }
 
@@ -474,9 +476,9 @@ mod tests {
         let made = |then| Authority::with_key(&cluster, KeyPair::generate().unwrap(), then);
         let (now, year) = (SystemTime::now(), NODE_VALIDITY);
         let node = "a".parse().unwrap();
-        let over = made(now - year * 11).unwrap();
-        let error = over.issue(&node).unwrap_err();
-        let no_token = over.token(TokenOptions::new("*".parse().unwrap()));
+        let expired = made(now - year * 11).unwrap();
+        let error = expired.issue(&node).unwrap_err();
+        let no_token = expired.token(TokenOptions::new("*".parse().unwrap()));
         assert_eq!(no_token, Err(TokenError::Authority(error.to_string())));
         assert!(matches!(error, AuthorityError::Expired { .. }), "{error}");
         let early = made(now + year).unwrap();
@@ -486,19 +488,19 @@ mod tests {
             "{error}"
         );
         // An expired authority can still be renewed.
-        let renewed = over.renewed().unwrap();
+        let renewed = expired.renewed().unwrap();
         assert!(renewed.valid_until() > now + year * 9);
         renewed.issue(&node).unwrap();
         // This authority expires in six months.
-        let ends = made(now - year * 19 / 2).unwrap();
-        let issued = ends.issue(&node).unwrap();
-        assert_eq!(issued.valid_until(), ends.valid_until());
+        let expires_at = made(now - year * 19 / 2).unwrap();
+        let issued = expires_at.issue(&node).unwrap();
+        assert_eq!(issued.valid_until(), expires_at.valid_until());
         let identity = Identity::from_pem(
-            ends.certificate_pem(),
+            expires_at.certificate_pem(),
             issued.certificate_pem(),
             issued.key_pem(),
         );
-        assert_eq!(identity.unwrap().valid_until(), ends.valid_until());
+        assert_eq!(identity.unwrap().valid_until(), expires_at.valid_until());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use dd_gossip::{ClusterId, NodeId};
 use rcgen::KeyPair;
 
-use crate::identity::new_file::{NewFile, Readers, make_folder};
+use crate::identity::new_file::{NewFile, Readers, create_key_directory};
 use crate::identity::pem;
 use crate::{Authority, AuthorityError};
 
@@ -25,8 +25,8 @@ const AUTHORITY: &str = "ca";
 /// use dd_identity::{CertificateFolder, Identity};
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let place = tempfile::tempdir()?;
-/// let certs = place.path().join("certs");
+/// # let dir = tempfile::tempdir()?;
+/// let certs = dir.path().join("certs");
 /// CertificateFolder::new(&certs).issue(&"shop".parse()?, &["a".parse()?])?;
 /// let identity = Identity::from_files(certs.join("ca.pem"), certs.join("a.pem"), certs.join("a.key"))?;
 /// assert_eq!(identity.node().as_str(), "a");
@@ -148,7 +148,7 @@ impl CertificateFolder {
         let (authority, is_new) = self.authority(cluster)?;
         let issued = nodes.iter().map(|node| Ok((*node, authority.issue(node)?)));
         let issued = issued.collect::<Result<Vec<_>, AuthorityError>>()?;
-        make_folder(&self.path).map_err(|source| failed(&self.path, source))?;
+        create_key_directory(&self.path).map_err(|source| failed(&self.path, source))?;
         if is_new {
             let (certificate, key) = authority.to_pem();
             let (at_certificate, at_key) = self.authority_files();
@@ -219,7 +219,7 @@ impl CertificateFolder {
             Ok((*path, new.map_err(|source| failed(path, source))?))
         });
         for (path, file) in new.collect::<Result<Vec<_>, CertificateFolderError>>()? {
-            file.name(path, replace)
+            file.persist(path, replace)
                 .map_err(|source| failed(path, source))?;
         }
         Ok(())
@@ -270,8 +270,8 @@ mod tests {
 
     #[test]
     fn more_is_issued_by_the_same_authority_and_nothing_is_replaced_unasked() {
-        let place = tempfile::tempdir().unwrap();
-        let path = place.path().join("certs");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("certs");
         let folder = CertificateFolder::new(&path);
         let shop = "shop".parse().unwrap();
         // The name is rejected before the directory is created.
@@ -307,13 +307,13 @@ mod tests {
 
     #[test]
     fn an_authority_whose_key_is_elsewhere_is_left_alone() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = CertificateFolder::new(place.path()).replace(true);
+        let dir = tempfile::tempdir().unwrap();
+        let folder = CertificateFolder::new(dir.path()).replace(true);
         let shop = "shop".parse().unwrap();
         folder.issue(&shop, &ids(&["a"])).unwrap();
-        let safe = place.path().join("safe");
-        fs::rename(place.path().join("ca.key"), &safe).unwrap();
-        let before = files(place.path());
+        let safe = dir.path().join("safe");
+        fs::rename(dir.path().join("ca.key"), &safe).unwrap();
+        let before = files(dir.path());
         for folder in [folder.clone(), folder.clone().renew_authority(true)] {
             let error = folder.issue(&shop, &ids(&["b"])).unwrap_err();
             assert!(
@@ -321,28 +321,28 @@ mod tests {
                 "{error}"
             );
         }
-        assert_eq!(files(place.path()), before);
+        assert_eq!(files(dir.path()), before);
         // If only the certificate is missing, it is regenerated and existing nodes stay valid.
-        fs::rename(&safe, place.path().join("ca.key")).unwrap();
-        fs::remove_file(place.path().join("ca.pem")).unwrap();
+        fs::rename(&safe, dir.path().join("ca.key")).unwrap();
+        fs::remove_file(dir.path().join("ca.pem")).unwrap();
         folder.issue(&shop, &ids(&["b"])).unwrap();
-        identity(place.path(), "a");
-        identity(place.path(), "b");
+        identity(dir.path(), "a");
+        identity(dir.path(), "b");
     }
 
     #[test]
     fn a_renewed_authority_and_the_former_accept_the_same_nodes() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = CertificateFolder::new(place.path());
+        let dir = tempfile::tempdir().unwrap();
+        let folder = CertificateFolder::new(dir.path());
         let shop = "shop".parse().unwrap();
         folder.issue(&shop, &ids(&["a"])).unwrap();
-        let former = files(place.path());
+        let previous = files(dir.path());
         let folder = folder.renew_authority(true);
         folder.issue(&shop, &ids(&["b"])).unwrap();
-        let renewed = files(place.path());
-        assert_ne!(former["ca.pem"], renewed["ca.pem"]);
-        assert_eq!(former["ca.key"], renewed["ca.key"]);
-        for authority in [&former["ca.pem"], &renewed["ca.pem"]] {
+        let renewed = files(dir.path());
+        assert_ne!(previous["ca.pem"], renewed["ca.pem"]);
+        assert_eq!(previous["ca.key"], renewed["ca.key"]);
+        for authority in [&previous["ca.pem"], &renewed["ca.pem"]] {
             for node in ["a", "b"] {
                 let file = |end: &str| &renewed[&format!("{node}.{end}")];
                 Identity::from_pem(authority, file("pem"), file("key")).unwrap();

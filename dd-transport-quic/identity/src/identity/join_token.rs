@@ -22,22 +22,22 @@ pub const DEFAULT_TOKEN_VALIDITY: Duration = Duration::from_secs(10 * 60);
 pub const MAX_TOKEN_VALIDITY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Prefix that makes tokens recognisable to users and secret scanners.
-const MARK: &str = "ddjoin_";
+const TOKEN_PREFIX: &str = "ddjoin_";
 const VERSION: u8 = 1;
 /// Maximum length of an encoded token in bytes, with ample room for the longest names.
 pub(crate) const MAX_TOKEN: usize = 512;
 /// Length of the random suffix of a generated node name.
-const RANDOM_NAME: usize = 8;
+const RANDOM_SUFFIX_LEN: usize = 8;
 /// Maximum length of a node name.
 const MAX_NAME: usize = dd_gossip::MAX_NAME;
 const SALT: &[u8] = b"dd enrolment token 1";
-const FINGERPRINT: usize = 32;
-const ID: usize = 16;
-const MAC: usize = 32;
+const FINGERPRINT_LEN: usize = 32;
+const ID_LEN: usize = 16;
+const MAC_LEN: usize = 32;
 
 /// Returns `true` if `text` looks like a token. Used to avoid echoing a misplaced token in errors.
 pub(crate) fn is_token(text: &str) -> bool {
-    text.contains(MARK)
+    text.contains(TOKEN_PREFIX)
 }
 
 /// The node names that a token allows.
@@ -66,8 +66,8 @@ impl TokenNames {
         let Self::Prefix(prefix) = self else {
             return Ok(());
         };
-        let longest = prefix.len() + RANDOM_NAME;
-        let whole = format!("{prefix}{}", "0".repeat(RANDOM_NAME));
+        let longest = prefix.len() + RANDOM_SUFFIX_LEN;
+        let whole = format!("{prefix}{}", "0".repeat(RANDOM_SUFFIX_LEN));
         if prefix.is_empty() || longest > MAX_NAME || whole.parse::<NodeId>().is_err() {
             return Err(TokenError::Prefix(prefix.clone()));
         }
@@ -186,7 +186,7 @@ pub enum TokenError {
 pub struct JoinToken {
     text: String,
     signed: Vec<u8>,
-    mac: [u8; MAC],
+    mac: [u8; MAC_LEN],
     pub(crate) claims: Claims,
 }
 
@@ -195,11 +195,11 @@ pub struct JoinToken {
 pub(crate) struct Claims {
     pub(crate) cluster: ClusterId,
     /// Fingerprint of the authority's public key.
-    pub(crate) authority: [u8; FINGERPRINT],
+    pub(crate) authority: [u8; FINGERPRINT_LEN],
     /// Expiry time, in Unix seconds.
     pub(crate) expires: u64,
     pub(crate) names: TokenNames,
-    pub(crate) id: [u8; ID],
+    pub(crate) id: [u8; ID_LEN],
 }
 
 impl Claims {
@@ -223,31 +223,31 @@ impl Claims {
     }
 
     fn decode(mut bytes: &[u8]) -> Result<Self, TokenError> {
-        let wrong = TokenError::Malformed;
-        let short = |_| wrong("it is too short");
+        let invalid = TokenError::Malformed;
+        let short = |_| invalid("it is too short");
         let version = bytes.try_get_u8().map_err(short)?;
         if version != VERSION {
-            return Err(wrong("its version is not supported"));
+            return Err(invalid("its version is not supported"));
         }
-        let mut authority = [0; FINGERPRINT];
+        let mut authority = [0; FINGERPRINT_LEN];
         bytes.try_copy_to_slice(&mut authority).map_err(short)?;
         let expires = bytes.try_get_u64().map_err(short)?;
-        let mut id = [0; ID];
+        let mut id = [0; ID_LEN];
         bytes.try_copy_to_slice(&mut id).map_err(short)?;
         let cluster = text(&mut bytes)?
             .parse()
-            .map_err(|_| wrong("its cluster name is invalid"))?;
+            .map_err(|_| invalid("its cluster name is invalid"))?;
         let kind = bytes.try_get_u8().map_err(short)?;
         let name = text(&mut bytes)?;
         let names = match kind {
             0 if name.is_empty() => TokenNames::Any,
             1 => TokenNames::Prefix(name.to_owned()),
             2 => TokenNames::Exact(name.parse().map_err(TokenError::Name)?),
-            _ => return Err(wrong("it has an unknown kind of name restriction")),
+            _ => return Err(invalid("it has an unknown kind of name restriction")),
         };
         names.check()?;
         if bytes.has_remaining() {
-            return Err(wrong("it is too long"));
+            return Err(invalid("it is too long"));
         }
         Ok(Self {
             cluster,
@@ -276,13 +276,13 @@ impl JoinToken {
     /// Returns [`TokenError::File`] if the file cannot be read or does not contain a valid token.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, TokenError> {
         let path = path.as_ref();
-        let wrong = |reason: String| TokenError::File {
+        let invalid = |reason: String| TokenError::File {
             path: path.display().to_string(),
             reason,
         };
-        let text = pem::read(path).map_err(|error| wrong(error.to_string()))?;
+        let text = pem::read(path).map_err(|error| invalid(error.to_string()))?;
         text.parse()
-            .map_err(|error: TokenError| wrong(error.to_string()))
+            .map_err(|error: TokenError| invalid(error.to_string()))
     }
 
     /// Returns the encoded token, to pass to a joining node.
@@ -302,8 +302,8 @@ impl JoinToken {
 
     /// Returns `true` if `identity` belongs to the token's cluster and trusts the token's
     /// authority.
-    pub(crate) fn is_of(&self, identity: &Identity) -> bool {
-        let is_authority = |der| is_of_key(der, &self.claims.authority);
+    pub(crate) fn is_trusted_by(&self, identity: &Identity) -> bool {
+        let is_authority = |der| has_key_fingerprint(der, &self.claims.authority);
         identity.cluster() == self.cluster() && identity.trust().certificates().any(is_authority)
     }
 
@@ -317,20 +317,20 @@ impl FromStr for JoinToken {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
-        let wrong = TokenError::Malformed;
+        let invalid = TokenError::Malformed;
         let text = pem::trim(text);
         if text.len() > MAX_TOKEN {
-            return Err(wrong("it is too long"));
+            return Err(invalid("it is too long"));
         }
         let body = text
-            .strip_prefix(MARK)
-            .ok_or(wrong("it does not begin with ddjoin_"))?;
+            .strip_prefix(TOKEN_PREFIX)
+            .ok_or(invalid("it does not begin with ddjoin_"))?;
         let mut bytes = URL_SAFE_NO_PAD
             .decode(body)
-            .map_err(|_| wrong("it is truncated or corrupt"))?;
-        let end = bytes.len().checked_sub(MAC);
-        let mac = bytes.split_off(end.ok_or(wrong("it is too short"))?);
-        let mac = mac.try_into().map_err(|_| wrong("it is too short"))?;
+            .map_err(|_| invalid("it is truncated or corrupt"))?;
+        let end = bytes.len().checked_sub(MAC_LEN);
+        let mac = bytes.split_off(end.ok_or(invalid("it is too short"))?);
+        let mac = mac.try_into().map_err(|_| invalid("it is too short"))?;
         let claims = Claims::decode(&bytes)?;
         Ok(Self {
             text: text.to_owned(),
@@ -363,10 +363,10 @@ impl TokenKey {
         Ok(Self(key.map_err(|_| TokenError::Random)?.into()))
     }
 
-    pub(crate) fn make(
+    pub(crate) fn issue(
         &self,
         cluster: &ClusterId,
-        authority: [u8; FINGERPRINT],
+        authority: [u8; FINGERPRINT_LEN],
         options: TokenOptions,
     ) -> Result<JoinToken, TokenError> {
         options.names.check()?;
@@ -381,11 +381,11 @@ impl TokenKey {
             id: random()?,
         };
         let signed = claims.encode();
-        let mut mac = [0; MAC];
+        let mut mac = [0; MAC_LEN];
         mac.copy_from_slice(hmac::sign(&self.0, &signed).as_ref());
         let whole = [&signed[..], &mac].concat();
         Ok(JoinToken {
-            text: format!("{MARK}{}", URL_SAFE_NO_PAD.encode(whole)),
+            text: format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(whole)),
             signed,
             mac,
             claims,
@@ -393,22 +393,25 @@ impl TokenKey {
     }
 
     /// Returns `true` if `token` was signed with this key and has not been modified.
-    pub(crate) fn made(&self, token: &JoinToken) -> bool {
+    pub(crate) fn verify(&self, token: &JoinToken) -> bool {
         hmac::verify(&self.0, &token.signed, &token.mac).is_ok()
     }
 }
 
 /// Computes an authority's fingerprint. Only the public key is hashed, so the fingerprint survives
 /// certificate renewal.
-pub(crate) fn fingerprint(subject_public_key_info: &[u8]) -> [u8; FINGERPRINT] {
+pub(crate) fn fingerprint(subject_public_key_info: &[u8]) -> [u8; FINGERPRINT_LEN] {
     let digest = digest::digest(&digest::SHA256, subject_public_key_info);
-    let mut out = [0; FINGERPRINT];
+    let mut out = [0; FINGERPRINT_LEN];
     out.copy_from_slice(digest.as_ref());
     out
 }
 
 /// Returns `true` if the public key in `der` has the fingerprint `authority`.
-pub(crate) fn is_of_key(der: &CertificateDer<'_>, authority: &[u8; FINGERPRINT]) -> bool {
+pub(crate) fn has_key_fingerprint(
+    der: &CertificateDer<'_>,
+    authority: &[u8; FINGERPRINT_LEN],
+) -> bool {
     let read = webpki::EndEntityCert::try_from(der);
     read.is_ok_and(|read| fingerprint(read.subject_public_key_info().as_ref()) == *authority)
 }
@@ -447,7 +450,7 @@ mod tests {
             assert_eq!(again.cluster().as_str(), "shop");
             let left = again.valid_until().duration_since(SystemTime::now());
             assert!(left.unwrap() <= DEFAULT_TOKEN_VALIDITY);
-            assert!(!format!("{token:?}").contains(&token.as_str()[MARK.len()..][..8]));
+            assert!(!format!("{token:?}").contains(&token.as_str()[TOKEN_PREFIX.len()..][..8]));
         }
     }
 
@@ -456,22 +459,22 @@ mod tests {
         let authority = authority();
         let token = authority.token(TokenOptions::new(TokenNames::Any)).unwrap();
         let body = URL_SAFE_NO_PAD
-            .decode(&token.as_str()[MARK.len()..])
+            .decode(&token.as_str()[TOKEN_PREFIX.len()..])
             .unwrap();
         let key = authority.token_key().unwrap();
-        assert!(key.made(&token));
+        assert!(key.verify(&token));
         for at in 0..body.len() {
             let mut body = body.clone();
             body[at] ^= 1;
-            let text = format!("{MARK}{}", URL_SAFE_NO_PAD.encode(body));
-            let made = text.parse().map(|token| key.made(&token));
+            let text = format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(body));
+            let made = text.parse().map(|token| key.verify(&token));
             assert_ne!(made, Ok(true), "byte {at}");
         }
     }
 
     #[test]
     fn what_is_no_token_is_refused() {
-        let long = format!("{MARK}{}", "A".repeat(MAX_TOKEN));
+        let long = format!("{TOKEN_PREFIX}{}", "A".repeat(MAX_TOKEN));
         for text in ["", "ddjoin_", "ddjoin_AAAA", "ddjoin_!", "x", &long] {
             assert!(text.parse::<JoinToken>().is_err(), "{text}");
         }

@@ -29,7 +29,7 @@ use crate::identity::trust::Trust;
 
 /// Maximum time before expiry at which renewal becomes due. This leaves enough time to act without
 /// causing months of warnings.
-const MAX_NOTICE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
+const MAX_RENEWAL_MARGIN: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// A node's certificate and private key, and the authorities that it trusts.
 ///
@@ -70,11 +70,11 @@ impl Identity {
     /// Returns an [`IdentityError`] if an input is not valid PEM, the key does not match the
     /// certificate, or the certificate is not currently valid under any of the authorities.
     pub fn from_pem(authority: &str, certificate: &str, key: &str) -> Result<Self, IdentityError> {
-        let wrong = |what| move |reason| IdentityError::Pem { what, reason };
+        let invalid = |what| move |reason| IdentityError::Pem { what, reason };
         Self::from_der(
-            pem::certificates(authority).map_err(wrong("authority"))?,
-            pem::certificates(certificate).map_err(wrong("certificate"))?,
-            pem::private_key(key).map_err(wrong("key"))?,
+            pem::certificates(authority).map_err(invalid("authority"))?,
+            pem::certificates(certificate).map_err(invalid("certificate"))?,
+            pem::private_key(key).map_err(invalid("key"))?,
         )
     }
 
@@ -106,8 +106,8 @@ impl Identity {
         let now = SystemTime::now();
         tls::check_identity(&identity, now)?;
         identity.valid_until = tls::valid_until(&identity, now);
-        let life = identity.chain.first().map_or(Duration::ZERO, life);
-        identity.renew_from = identity.valid_until - (life / 3).min(MAX_NOTICE);
+        let lifetime = identity.chain.first().map_or(Duration::ZERO, lifetime);
+        identity.renew_from = identity.valid_until - (lifetime / 3).min(MAX_RENEWAL_MARGIN);
         Ok(identity)
     }
 
@@ -233,8 +233,9 @@ impl Identity {
 }
 
 /// Returns the lifetime of `certificate`, excluding the backdated part.
-fn life(certificate: &CertificateDer<'_>) -> Duration {
-    let period = Period::of(certificate).map(|period| period.ends - period.begins);
+fn lifetime(certificate: &CertificateDer<'_>) -> Duration {
+    let period =
+        Period::from_certificate(certificate).map(|period| period.expires_at - period.starts_at);
     Duration::from_secs(period.unwrap_or_default()).saturating_sub(BACKDATE)
 }
 
@@ -308,13 +309,15 @@ mod tests {
     #[test]
     fn it_is_time_for_another_when_a_third_of_its_life_is_left_or_30_days() {
         let hours = |hours: u64| Duration::from_secs(hours * 3600);
-        for (lasts, notice) in [(24, 8), (30 * 24, 10 * 24), (365 * 24, 30 * 24)] {
+        for (lifetime_hours, margin) in [(24, 8), (30 * 24, 10 * 24), (365 * 24, 30 * 24)] {
             let shop = Authority::new(&"shop".parse().unwrap()).unwrap();
-            let issued = shop.issue_for(&"a".parse().unwrap(), hours(lasts)).unwrap();
+            let issued = shop
+                .issue_for(&"a".parse().unwrap(), hours(lifetime_hours))
+                .unwrap();
             let (certificate, key) = (issued.certificate_pem(), issued.key_pem());
             let identity = Identity::from_pem(shop.certificate_pem(), certificate, key).unwrap();
             let before = identity.valid_until().duration_since(identity.renew_from());
-            assert_eq!(before.unwrap(), hours(notice), "of {lasts} h");
+            assert_eq!(before.unwrap(), hours(margin), "of {lifetime_hours} h");
         }
     }
 

@@ -50,7 +50,7 @@ impl NewFile {
 
     /// Renames the file to `path`. An existing file, including its permissions, is only replaced if
     /// `replace` is set.
-    pub(crate) fn name(self, path: &Path, replace: bool) -> io::Result<()> {
+    pub(crate) fn persist(self, path: &Path, replace: bool) -> io::Result<()> {
         let named = if replace {
             self.0.persist(path)
         } else {
@@ -61,7 +61,7 @@ impl NewFile {
 }
 
 /// Creates a directory for keys, and makes sure that its `.gitignore` covers them.
-pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
+pub(crate) fn create_key_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)?;
     let rules = path.join(".gitignore");
     let present = match fs::read(&rules) {
@@ -113,11 +113,11 @@ mod tests {
                 .unwrap()
         };
         // Without `replace`, the rename fails and the temporary file is removed.
-        let error = private().name(&path, false).unwrap_err();
+        let error = private().persist(&path, false).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).unwrap(), "old and longer");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
-        private().name(&path, true).unwrap();
+        private().persist(&path, true).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "secret");
         assert_eq!(mode(), 0o600);
     }
@@ -135,8 +135,8 @@ mod tests {
                 fs::create_dir(path.join(".git")).unwrap();
             }
             // A second call must not add the rule again.
-            make_folder(&path).unwrap();
-            make_folder(&path).unwrap();
+            create_key_directory(&path).unwrap();
+            create_key_directory(&path).unwrap();
             fs::read_to_string(path.join(".gitignore")).unwrap()
         };
         assert_eq!(of("new", None, false), "*\n");

@@ -29,7 +29,7 @@ const END: &str = "-----END ";
 const DASHES: &str = "-----";
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
-const NO_TEXT: &str = "it is not text; if it is DER, convert a certificate with `openssl x509 -inform der -in FILE \
+const NOT_TEXT: &str = "it is not text; if it is DER, convert a certificate with `openssl x509 -inform der -in FILE \
      -out FILE.pem`, or a key with `openssl pkey -inform der -in FILE -out FILE.pem`";
 const ENCRYPTED: &str = "it is encrypted with a passphrase; decrypt it with `openssl pkey -in FILE -out DECRYPTED`, \
      and make sure that only you can read the new file";
@@ -40,11 +40,11 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     let mut file = File::open(path)?.take(MAX_FILE + 1);
     file.read_to_end(&mut bytes)?;
-    let wrong = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
+    let invalid = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
     if bytes.len() as u64 > MAX_FILE {
-        return Err(wrong("it is larger than 1 MiB; is it the right file?"));
+        return Err(invalid("it is larger than 1 MiB; is it the right file?"));
     }
-    decode(&bytes).ok_or_else(|| wrong(NO_TEXT))
+    decode(&bytes).ok_or_else(|| invalid(NOT_TEXT))
 }
 
 /// Decodes UTF-8 or UTF-16, and strips any byte-order mark and surrounding whitespace.
@@ -165,15 +165,16 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
     let mut blocks = Vec::new();
     let mut rest = text;
     while let Some((_, begun)) = rest.split_once(BEGIN) {
-        let cut = || "it has a BEGIN line but no END line; copy the whole file again".to_owned();
-        let (label, begun) = begun.split_once(DASHES).ok_or_else(cut)?;
+        let truncated =
+            || "it has a BEGIN line but no END line; copy the whole file again".to_owned();
+        let (label, begun) = begun.split_once(DASHES).ok_or_else(truncated)?;
         let is_label = |c: char| c.is_ascii_uppercase() || c.is_ascii_digit() || c == ' ';
         if label.len() > MAX_LABEL || !label.chars().all(is_label) {
             return Err(format!("a line that begins with {BEGIN} is malformed"));
         }
-        let (body, ended) = begun.split_once(END).ok_or_else(cut)?;
-        let ended = ended.strip_prefix(label).ok_or_else(cut)?;
-        rest = ended.strip_prefix(DASHES).ok_or_else(cut)?;
+        let (body, ended) = begun.split_once(END).ok_or_else(truncated)?;
+        let ended = ended.strip_prefix(label).ok_or_else(truncated)?;
+        rest = ended.strip_prefix(DASHES).ok_or_else(truncated)?;
         // This is safe because base64 never contains a backslash.
         let body = body.replace("\\r", " ").replace("\\n", " ");
         blocks.push(Block {

@@ -11,7 +11,7 @@ use rustls::pki_types::UnixTime;
 use rustls::version::TLS13;
 
 use crate::identity::period::{Period, seconds};
-use crate::identity::trust::{Dialled, Dialling};
+use crate::identity::trust::{ClientVerifier, ServerVerifier};
 use crate::{Identity, IdentityError};
 
 /// The ALPN identifier, which includes the protocol version. Both sides must agree on it.
@@ -19,19 +19,19 @@ pub(crate) const ALPN: &[u8] = b"dd/1";
 
 /// Builds the client configuration for dialling a specific node.
 pub fn client(identity: &Identity) -> Result<Arc<QuicClientConfig>, IdentityError> {
-    dialling(identity, None)
+    client_config(identity, None)
 }
 
 /// Builds the client configuration for dialling a seed, where any node of the cluster may answer.
 pub fn seed_client(identity: &Identity) -> Result<Arc<QuicClientConfig>, IdentityError> {
-    dialling(identity, Some(identity.cluster().clone()))
+    client_config(identity, Some(identity.cluster().clone()))
 }
 
-fn dialling(
+fn client_config(
     identity: &Identity,
     any: Option<ClusterId>,
 ) -> Result<Arc<QuicClientConfig>, IdentityError> {
-    let verifier = Dialled::new(identity.trust().clone(), any).map_err(no_authority)?;
+    let verifier = ServerVerifier::new(identity.trust().clone(), any).map_err(no_authority)?;
     let mut config = rustls::ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(key_error)?
@@ -49,7 +49,7 @@ fn dialling(
 
 /// Builds the server configuration for accepting peers.
 pub fn server(identity: &Identity) -> Result<Arc<QuicServerConfig>, IdentityError> {
-    let verifier = Dialling::new(identity.trust().clone()).map_err(no_authority)?;
+    let verifier = ClientVerifier::new(identity.trust().clone()).map_err(no_authority)?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(key_error)?
@@ -71,7 +71,7 @@ pub(crate) fn check_identity(identity: &Identity, now: SystemTime) -> Result<(),
     let checked = identity.trust().check_node(identity.chain(), now);
     checked
         .map(drop)
-        .map_err(|distrust| IdentityError::Untrusted(distrust.to_string()))
+        .map_err(|error| IdentityError::Untrusted(error.to_string()))
 }
 
 /// Returns the time until which peers accept `identity`, which must be valid at `now`.
@@ -82,17 +82,17 @@ pub(crate) fn valid_until(identity: &Identity, now: SystemTime) -> SystemTime {
     let chain = identity
         .chain()
         .iter()
-        .filter_map(|der| Period::of(der).ok());
+        .filter_map(|der| Period::from_certificate(der).ok());
     let all = chain.chain(identity.trust().periods());
-    let mut ends: Vec<u64> = all.map(|period| period.ends).collect();
-    ends.retain(|end| *end >= seconds(now));
-    ends.sort_unstable();
+    let mut expires_at: Vec<u64> = all.map(|period| period.expires_at).collect();
+    expires_at.retain(|end| *end >= seconds(now));
+    expires_at.sort_unstable();
     let is_last = |end: &u64| {
         let after = UnixTime::since_unix_epoch(Duration::from_secs(end.saturating_add(1)));
         let checked = identity.trust().check_node(identity.chain(), after);
         checked.is_err()
     };
-    let end = ends.into_iter().find(is_last).unwrap_or(seconds(now));
+    let end = expires_at.into_iter().find(is_last).unwrap_or(seconds(now));
     UNIX_EPOCH + Duration::from_secs(end)
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn key_error(error: rustls::Error) -> IdentityError {
     IdentityError::Key(error.to_string())
 }
 
-pub(crate) fn certificate_words(error: &rustls::Error) -> String {
+pub(crate) fn describe_certificate_error(error: &rustls::Error) -> String {
     use rustls::CertificateError as C;
     let rustls::Error::InvalidCertificate(reason) = error else {
         return error.to_string();

@@ -17,12 +17,12 @@ use rustls::{CertificateError, DistinguishedName, RootCertStore};
 use crate::IdentityError;
 use crate::identity::peer_name::PeerName;
 use crate::identity::period::{Period, day};
-use crate::identity::tls::{certificate_words, provider};
+use crate::identity::tls::{describe_certificate_error, provider};
 
 /// Fallback for authority certificates in a format so old that their dates cannot be read.
 const ALWAYS: Period = Period {
-    begins: 0,
-    ends: u64::MAX,
+    starts_at: 0,
+    expires_at: u64::MAX,
 };
 
 /// A set of trusted authorities and their validity periods.
@@ -41,7 +41,7 @@ pub(crate) struct OutOfDate {
 
 /// The reason why a certificate was rejected.
 #[derive(Clone, Debug)]
-pub(crate) enum Distrust {
+pub(crate) enum TrustError {
     /// The issuing authority has expired or is not valid yet.
     Authority(OutOfDate),
     Certificate(rustls::Error),
@@ -58,7 +58,7 @@ impl Trust {
                 })?;
         }
         let dated = authorities.into_iter().map(|certificate| {
-            let period = Period::of(&certificate).unwrap_or(ALWAYS);
+            let period = Period::from_certificate(&certificate).unwrap_or(ALWAYS);
             (certificate, period)
         });
         Ok(Self {
@@ -81,16 +81,17 @@ impl Trust {
         &self,
         now: UnixTime,
         verify: impl Fn(&Arc<RootCertStore>) -> Result<T, rustls::Error>,
-    ) -> Result<T, Distrust> {
-        let is_valid = |period: &Period| period.has(now.as_secs());
-        let over = self.periods().find(|period| !is_valid(period));
-        let out_of_date = over.map(|period| Distrust::Authority(OutOfDate { now, period }));
+    ) -> Result<T, TrustError> {
+        let is_valid = |period: &Period| period.contains(now.as_secs());
+        let out_of_date_period = self.periods().find(|period| !is_valid(period));
+        let out_of_date =
+            out_of_date_period.map(|period| TrustError::Authority(OutOfDate { now, period }));
         let verified = match verify(&self.all) {
             // No authority is valid, so report that: a new certificate would not help.
             Err(error) if is_out_of_date(&error) && !self.periods().any(|p| is_valid(&p)) => {
-                return Err(out_of_date.unwrap_or(Distrust::Certificate(error)));
+                return Err(out_of_date.unwrap_or(TrustError::Certificate(error)));
             }
-            verified => verified.map_err(Distrust::Certificate)?,
+            verified => verified.map_err(TrustError::Certificate)?,
         };
         let Some(out_of_date) = out_of_date else {
             return Ok(verified);
@@ -100,7 +101,7 @@ impl Trust {
             // This certificate was already accepted by `new`.
             valid
                 .add(authority.clone())
-                .map_err(Distrust::Certificate)?;
+                .map_err(TrustError::Certificate)?;
         }
         if valid.is_empty() {
             return Err(out_of_date);
@@ -113,39 +114,41 @@ impl Trust {
         &self,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
-    ) -> Result<ClientCertVerified, Distrust> {
-        let unknown = || Distrust::Certificate(CertificateError::UnknownIssuer.into());
-        let (own, intermediates) = chain.split_first().ok_or_else(unknown)?;
+    ) -> Result<ClientCertVerified, TrustError> {
+        let unknown = || TrustError::Certificate(CertificateError::UnknownIssuer.into());
+        let (leaf, intermediates) = chain.split_first().ok_or_else(unknown)?;
         self.check(now, |roots| {
-            clients(roots)?.verify_client_cert(own, intermediates, now)
+            client_verifier(roots)?.verify_client_cert(leaf, intermediates, now)
         })
     }
 
     /// Returns `true` if a trusted authority issued `chain`, even if it has expired since.
     pub fn has_issued(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let Some((own, intermediates)) = chain.split_first() else {
+        let Some((leaf, intermediates)) = chain.split_first() else {
             return false;
         };
-        let ends = chain.iter().filter_map(|der| Period::of(der).ok());
-        let Some(valid) = ends.map(|period| period.ends).min() else {
+        let expires_at = chain
+            .iter()
+            .filter_map(|der| Period::from_certificate(der).ok());
+        let Some(valid) = expires_at.map(|period| period.expires_at).min() else {
             return false;
         };
         let valid = UnixTime::since_unix_epoch(Duration::from_secs(valid));
-        clients(&self.all)
-            .and_then(|all| all.verify_client_cert(own, intermediates, valid))
+        client_verifier(&self.all)
+            .and_then(|all| all.verify_client_cert(leaf, intermediates, valid))
             .is_ok()
     }
 
     /// Verifies a server certificate for `name`.
     pub(crate) fn check_server(
         &self,
-        own: &CertificateDer<'_>,
+        leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
         now: UnixTime,
-    ) -> Result<ServerCertVerified, Distrust> {
+    ) -> Result<ServerCertVerified, TrustError> {
         self.check(now, |roots| {
-            servers(roots)?.verify_server_cert(own, intermediates, name, &[], now)
+            server_verifier(roots)?.verify_server_cert(leaf, intermediates, name, &[], now)
         })
     }
 }
@@ -160,13 +163,15 @@ fn is_out_of_date(error: &rustls::Error) -> bool {
     )
 }
 
-fn clients(roots: &Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
+fn client_verifier(
+    roots: &Arc<RootCertStore>,
+) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
     WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), provider())
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))
 }
 
-fn servers(roots: &Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
+fn server_verifier(roots: &Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, rustls::Error> {
     WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider())
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))
@@ -174,15 +179,18 @@ fn servers(roots: &Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, rust
 
 impl fmt::Display for OutOfDate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Period { begins, ends } = self.period;
-        if self.now.as_secs() < begins {
-            let day = day(begins);
+        let Period {
+            starts_at,
+            expires_at,
+        } = self.period;
+        if self.now.as_secs() < starts_at {
+            let day = day(starts_at);
             write!(
                 f,
                 "the authority that issued it is not valid until {day}; check this machine's clock"
             )
         } else {
-            let day = day(ends);
+            let day = day(expires_at);
             write!(
                 f,
                 "the authority that issued it expired on {day}; renew it with `dd-node certs \
@@ -192,32 +200,32 @@ impl fmt::Display for OutOfDate {
     }
 }
 
-impl fmt::Display for Distrust {
+impl fmt::Display for TrustError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Authority(over) => over.fmt(f),
-            Self::Certificate(error) => f.write_str(&certificate_words(error)),
+            Self::Authority(authority) => authority.fmt(f),
+            Self::Certificate(error) => f.write_str(&describe_certificate_error(error)),
         }
     }
 }
 
 /// TLS has no error for an out-of-date authority, so this uses the ones for certificates.
-impl From<Distrust> for rustls::Error {
-    fn from(distrust: Distrust) -> Self {
-        let OutOfDate { now, period } = match distrust {
-            Distrust::Certificate(error) => return error,
-            Distrust::Authority(over) => over,
+impl From<TrustError> for rustls::Error {
+    fn from(error: TrustError) -> Self {
+        let OutOfDate { now, period } = match error {
+            TrustError::Certificate(error) => return error,
+            TrustError::Authority(authority) => authority,
         };
         let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
-        let error = if now.as_secs() < period.begins {
+        let error = if now.as_secs() < period.starts_at {
             CertificateError::NotValidYetContext {
                 time: now,
-                not_before: at(period.begins),
+                not_before: at(period.starts_at),
             }
         } else {
             CertificateError::ExpiredContext {
                 time: now,
-                not_after: at(period.ends),
+                not_after: at(period.expires_at),
             }
         };
         error.into()
@@ -226,7 +234,7 @@ impl From<Distrust> for rustls::Error {
 
 /// Implements the standard rustls signature checks. Our verifiers only differ in which certificates
 /// they trust.
-macro_rules! usual_signatures {
+macro_rules! impl_signature_verification {
     () => {
         fn verify_tls12_signature(
             &self,
@@ -254,23 +262,23 @@ macro_rules! usual_signatures {
         }
     };
 }
-pub(crate) use usual_signatures;
+pub(crate) use impl_signature_verification;
 
 /// Verifies the client certificates of incoming connections.
 #[derive(Debug)]
-pub(crate) struct Dialling {
+pub(crate) struct ClientVerifier {
     trust: Trust,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
-impl Dialling {
+impl ClientVerifier {
     pub(crate) fn new(trust: Trust) -> Result<Self, rustls::Error> {
-        let verifier = clients(&trust.all)?;
+        let verifier = client_verifier(&trust.all)?;
         Ok(Self { trust, verifier })
     }
 }
 
-impl ClientCertVerifier for Dialling {
+impl ClientCertVerifier for ClientVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()
     }
@@ -285,22 +293,22 @@ impl ClientCertVerifier for Dialling {
         Ok(self.trust.check_node(&chain, now)?)
     }
 
-    usual_signatures!();
+    impl_signature_verification!();
 }
 
 /// Verifies the server certificates of outgoing connections.
 #[derive(Debug)]
-pub(crate) struct Dialled {
+pub(crate) struct ServerVerifier {
     trust: Trust,
     /// If set, accepts any node of this cluster, verified against the name in its certificate.
     /// Otherwise the certificate must match the requested server name.
     any: Option<ClusterId>,
 }
 
-impl Dialled {
+impl ServerVerifier {
     pub(crate) fn new(trust: Trust, any: Option<ClusterId>) -> Result<Self, rustls::Error> {
         // Fail early if there are no authorities.
-        servers(&trust.all)?;
+        server_verifier(&trust.all)?;
         Ok(Self { trust, any })
     }
 }
@@ -324,7 +332,7 @@ fn node_of(
         })
 }
 
-impl ServerCertVerifier for Dialled {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -343,5 +351,5 @@ impl ServerCertVerifier for Dialled {
         Ok(checked?)
     }
 
-    usual_signatures!();
+    impl_signature_verification!();
 }

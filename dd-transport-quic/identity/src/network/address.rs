@@ -29,7 +29,7 @@ pub struct Address {
 impl Address {
     /// Parses `host:port`. IPv6 addresses must be in brackets.
     pub fn parse(address: &str, loopback_only: bool) -> Result<Self, AddressError> {
-        let wrong = |reason: &str| {
+        let invalid = |reason: &str| {
             let address = address.chars().take(MAX_HOST + 8).collect();
             AddressError {
                 address,
@@ -37,24 +37,24 @@ impl Address {
             }
         };
         if address.contains("://") {
-            return Err(wrong(
+            return Err(invalid(
                 "it must not have a scheme; write only host:port, for example 10.0.0.7:7400",
             ));
         }
         if address.contains(',') {
-            return Err(wrong(
+            return Err(invalid(
                 "it contains several addresses; pass each one separately",
             ));
         }
         let Some((host, port)) = address.rsplit_once(':') else {
-            return Err(wrong(
+            return Err(invalid(
                 "it has no port; write host:port, for example 10.0.0.7:7400",
             ));
         };
         let port = match port.parse() {
             Ok(port) if port != 0 => port,
             _ => {
-                return Err(wrong(
+                return Err(invalid(
                     "the port after the last ':' must be a number from 1 to 65535",
                 ));
             }
@@ -64,15 +64,15 @@ impl Address {
             .and_then(|host| host.strip_suffix(']'));
         let host = bracketed.unwrap_or(host);
         if bracketed.is_none() && host.contains(':') {
-            return Err(wrong("an IPv6 address must be in brackets: [::1]:7400"));
+            return Err(invalid("an IPv6 address must be in brackets: [::1]:7400"));
         }
         match host.parse::<IpAddr>() {
-            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(wrong(BEYOND_LOOPBACK)),
+            Ok(ip) if loopback_only && !ip.is_loopback() => return Err(invalid(BEYOND_LOOPBACK)),
             Err(_) if bracketed.is_some() => {
-                return Err(wrong("the host in brackets is not an IPv6 address"));
+                return Err(invalid("the host in brackets is not an IPv6 address"));
             }
             Err(_) if !is_host_name(host) => {
-                return Err(wrong("the host is neither an IP address nor a DNS name"));
+                return Err(invalid("the host is neither an IP address nor a DNS name"));
             }
             _ => {}
         }
@@ -83,9 +83,9 @@ impl Address {
         })
     }
 
-    /// Resolves the host and returns up to `most` addresses that a socket bound to `local` can
+    /// Resolves the host and returns up to `max` addresses that a socket bound to `local` can
     /// reach, in the order to try them.
-    pub async fn resolve(&self, local: SocketAddr, most: usize) -> Result<Vec<SocketAddr>, String> {
+    pub async fn resolve(&self, local: SocketAddr, max: usize) -> Result<Vec<SocketAddr>, String> {
         let mut usable = lookup(&self.host, self.port)
             .await
             .map_err(|e| format!("failed to resolve {}: {e}; check DNS", self.host))?;
@@ -99,9 +99,9 @@ impl Address {
             ));
         }
         if usable.is_empty() {
-            let (lacks, has) = if local.is_ipv4() { (4, 6) } else { (6, 4) };
+            let (missing, has) = if local.is_ipv4() { (4, 6) } else { (6, 4) };
             return Err(format!(
-                "{} has no IPv{lacks} address, and this node listens on {local}, so it cannot \
+                "{} has no IPv{missing} address, and this node listens on {local}, so it cannot \
                  reach IPv{has} addresses; listen on [::]:{} to reach both",
                 self.host,
                 local.port()
@@ -113,7 +113,7 @@ impl Address {
                 return Err(BEYOND_LOOPBACK.to_owned());
             }
         }
-        usable.truncate(most);
+        usable.truncate(max);
         Ok(usable)
     }
 }
@@ -195,12 +195,12 @@ mod tests {
             let found = resolve(target, local).await;
             assert_eq!(found, Ok(vec![target.parse().unwrap()]), "{local}");
         }
-        for (target, local, lacks) in [
+        for (target, local, missing) in [
             ("127.0.0.1:1", "[::1]:7", "has no IPv6 address"),
             ("[::1]:1", "127.0.0.1:7", "has no IPv4 address"),
         ] {
             let reason = resolve(target, local).await.unwrap_err();
-            assert!(reason.contains(lacks), "{reason}");
+            assert!(reason.contains(missing), "{reason}");
             assert!(reason.contains("[::]:7"), "{reason}");
         }
         let reason = resolve("192.0.2.1:1", "127.0.0.1:7").await.unwrap_err();

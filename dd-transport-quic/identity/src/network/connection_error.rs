@@ -12,18 +12,18 @@ const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 pub fn connection_error(error: &ConnectionError) -> String {
     match error {
         ConnectionError::ApplicationClosed(close) => {
-            let said = peer_text(&close.reason);
+            let reason = peer_text(&close.reason);
             let code = close.error_code;
             if CloseCode::Bye.is(code) {
                 "the peer shut down".to_owned()
             } else if CloseCode::Dropped.is(code) {
                 "the peer stopped without a clean close".to_owned()
             } else if CloseCode::Refused.is(code) || CloseCode::Namesake.is(code) {
-                format!("the peer refused this node: {said}")
-            } else if said.is_empty() {
+                format!("the peer refused this node: {reason}")
+            } else if reason.is_empty() {
                 format!("the peer aborted the connection (code {code})")
             } else {
-                format!("the peer closed the connection: {said}")
+                format!("the peer closed the connection: {reason}")
             }
         }
         ConnectionError::ConnectionClosed(close) => match alert(close.error_code) {
@@ -47,7 +47,7 @@ pub fn connection_error(error: &ConnectionError) -> String {
             Some(alert) => {
                 format!(
                     "{} ({})",
-                    refused_here(alert),
+                    refused_locally(alert),
                     peer_text(local.reason.as_bytes())
                 )
             }
@@ -116,7 +116,7 @@ fn refused_by_peer(alert: u8) -> String {
 }
 
 /// Explains a TLS alert that we sent to the peer.
-fn refused_here(alert: u8) -> String {
+fn refused_locally(alert: u8) -> String {
     match alert {
         48 => "the peer's certificate is not signed by an authority that this node trusts; \
              configure both nodes with the same authority (or the same development secret and \

@@ -43,20 +43,20 @@ pub(super) async fn lookup(host: &str, port: u16) -> io::Result<Vec<SocketAddr>>
 }
 
 async fn run<T: Send + 'static>(
-    question: impl FnOnce() -> io::Result<T> + Send + 'static,
+    query: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let slot = Slot::take()?;
-    let (answer, answered) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     std::thread::Builder::new()
         .name("dd-lookup".to_owned())
         .spawn(move || {
-            let result = question();
+            let result = query();
             drop(slot);
             // The caller may have stopped waiting.
-            let _ = answer.send(result);
+            let _ = sender.send(result);
         })?;
     let gone = |_| Err(io::Error::other("the DNS lookup was aborted"));
-    answered.await.unwrap_or_else(gone)
+    receiver.await.unwrap_or_else(gone)
 }
 
 #[cfg(test)]

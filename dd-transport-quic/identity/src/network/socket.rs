@@ -9,14 +9,14 @@ use socket2::{Domain, Protocol, Socket, Type};
 pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let domain = Domain::for_address(address);
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
-    take_both(&socket, address);
+    enable_dual_stack(&socket, address);
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
 /// Enables IPv4 on a socket for `[::]`. Otherwise a system setting decides (`net.ipv6.bindv6only`
 /// on Linux).
-fn take_both(socket: &Socket, address: SocketAddr) {
+fn enable_dual_stack(socket: &Socket, address: SocketAddr) {
     if address.is_ipv6()
         && address.ip().is_unspecified()
         && let Err(error) = socket.set_only_v6(false)
@@ -35,7 +35,7 @@ mod tests {
             let socket = Socket::new(Domain::IPV6, Type::DGRAM, None).unwrap();
             // Simulate a system that defaults to IPv6 only.
             socket.set_only_v6(true).unwrap();
-            take_both(&socket, address.parse().unwrap());
+            enable_dual_stack(&socket, address.parse().unwrap());
             socket.only_v6().unwrap()
         };
         assert!(!only_v6("[::]:0"));
