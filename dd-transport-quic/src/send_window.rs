@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn follows_the_path_between_its_least_and_the_setting() {
+    fn follows_the_congestion_window_within_its_bounds() {
         let max = 16 * 1024 * 1024;
         let mut window = SendWindow::new(max);
         assert_eq!(window.size(), MIN_WINDOW);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn small_frames_cost_a_look_now_and_then() {
+    fn small_frames_rarely_trigger_a_sample() {
         let mut window = SendWindow::new(u64::MAX);
         let samples = (0..10_000).filter(|_| {
             let is_due = window.record_write(100);

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_gives_the_same_frames() {
+    fn any_chunking_yields_the_same_frames() {
         let frames: Vec<Vec<u8>> = vec![vec![1], vec![2; 300], vec![3; 5], vec![4; 4]];
         let stream: Vec<u8> = frames.iter().flat_map(|frame| prefixed(frame)).collect();
         for size in 1..=stream.len() {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_and_empty_lengths_are_refused_before_memory_is_taken() {
+    fn invalid_lengths_are_rejected_before_allocating() {
         for length in [0, u32::MAX] {
             let (mut parser, mut out) = (FrameParser::default(), VecDeque::new());
             assert_eq!(
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_inside_a_frame_is_seen() {
+    fn detects_a_partially_read_frame() {
         let (mut parser, mut out) = (FrameParser::default(), VecDeque::new());
         parser.feed(&[0, 0], &mut out).unwrap();
         assert!(parser.is_inside_frame());

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_it_writes_and_nothing_shorter() {
+    fn round_trips_and_rejects_truncation() {
         let bytes = hello().encode();
         let (header, body) = bytes.split_first_chunk::<HEADER_LEN>().unwrap();
         assert_eq!(Hello::body_length(*header), Ok(body.len()));

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_to_the_bound_and_start_over() {
+    fn delays_double_up_to_the_maximum_and_can_be_reset() {
         let (min, max) = (Duration::from_millis(100), Duration::from_secs(1));
         let mut backoff = Backoff::new(min, max, 1);
         for full in [100, 200, 400, 800, 1000, 1000].map(Duration::from_millis) {
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_give_different_pauses() {
+    fn different_seeds_give_different_delays() {
         let delay = |seed| {
             Backoff::new(Duration::from_secs(1), Duration::from_secs(1), seed).after_failure()
         };

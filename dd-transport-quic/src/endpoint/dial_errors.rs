@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_restart_is_quiet_and_a_lasting_reason_is_told_once() {
+    async fn a_restart_is_not_reported_and_a_persistent_error_is_reported_once() {
         let away = || DialError::Away("is it on?".to_owned());
         let refused = || DialError::Refused("who".to_owned());
         let mut error_filter = DialErrorFilter::default();

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn restarts_replace_and_two_that_run_come_to_rest() {
+    fn restarts_replace_and_two_concurrent_processes_settle_on_one() {
         let node: NodeId = "b".parse().unwrap();
         let mut known = DuplicateNames::new(4);
         assert_eq!(known.classify(&node, 1, 7), DuplicateNameAction::Replace);
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn any_number_of_processes_comes_to_rest() {
+    fn many_concurrent_processes_settle_on_one() {
         let node: NodeId = "b".parse().unwrap();
         let (mut known, mut established, mut changes) = (DuplicateNames::new(4), 0, Vec::new());
         for round in 0..40 {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_nodes_are_remembered_at_most() {
+    fn the_number_of_remembered_nodes_is_bounded() {
         let mut known = DuplicateNames::new(2);
         for name in ["a", "b", "c"] {
             known.classify(&name.parse().unwrap(), 1, 2);

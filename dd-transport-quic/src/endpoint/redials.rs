@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_that_end_at_once_or_for_a_fault_become_rare() {
+    fn short_lived_and_faulty_connections_increase_the_backoff() {
         // The delay grows to 10 s, or 7.5 s on average with jitter.
         assert!(connections_per_hour(Duration::ZERO, false) < 600);
         assert!(connections_per_hour(Duration::from_secs(4), false) < 400);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_change_without_end_are_not_dialled_without_end() {
+    fn constant_address_changes_rarely_bypass_the_backoff() {
         let (mut redials, node) = redials();
         let start = Instant::now();
         let last_bypass = (0..600).filter(|n| {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_nodes_are_remembered_at_most() {
+    fn the_number_of_remembered_nodes_is_bounded() {
         let (mut redials, _) = redials();
         for name in ["a", "b", "c"] {
             redials.next_delay(&name.parse().unwrap());

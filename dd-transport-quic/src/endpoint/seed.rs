@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_own_address_is_known_under_all_its_names() {
+    fn recognises_the_local_address_in_all_its_forms() {
         let any: SocketAddr = "0.0.0.0:7400".parse().unwrap();
         let local: SocketAddr = "127.0.0.1:7400".parse().unwrap();
         assert!(is_own(local, local));

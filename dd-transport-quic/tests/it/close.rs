@@ -43,7 +43,7 @@ async fn everything_accepted_before_the_close_arrives() {
 }
 
 #[tokio::test]
-async fn what_the_peer_reads_only_after_the_close_is_there_too() {
+async fn frames_can_still_be_read_after_the_sender_closes() {
     let (mut a, mut b) = pair().await;
     for n in 0..500u32 {
         a.send("b", n.to_be_bytes().to_vec()).unwrap();
@@ -56,7 +56,7 @@ async fn what_the_peer_reads_only_after_the_close_is_there_too() {
 }
 
 #[tokio::test]
-async fn a_peer_that_never_reads_delays_a_close_only_to_its_limit() {
+async fn a_peer_that_never_reads_delays_a_close_only_until_the_timeout() {
     let mut impatient = config();
     impatient.close_timeout = std::time::Duration::from_millis(200);
     impatient.send_queue_bytes = 4 * 1024 * 1024;
@@ -96,7 +96,7 @@ async fn a_transport_without_peers_closes() {
 }
 
 #[tokio::test]
-async fn the_address_is_free_when_it_is_closed() {
+async fn closing_releases_the_address() {
     let (mut a, _b) = pair().await;
     let mut config = config();
     config.listen = a.address();
@@ -106,7 +106,7 @@ async fn the_address_is_free_when_it_is_closed() {
 }
 
 #[tokio::test]
-async fn a_dropped_transport_is_gone_at_once() {
+async fn dropping_a_transport_disconnects_immediately() {
     let (a, mut b) = pair().await;
     drop(a);
     assert!(b.disconnected("a").await.contains("without a clean close"));
@@ -114,7 +114,7 @@ async fn a_dropped_transport_is_gone_at_once() {
 }
 
 #[tokio::test]
-async fn a_dial_that_was_broken_off_at_once_holds_up_no_close() {
+async fn an_aborted_dial_does_not_delay_a_close() {
     let authority = Authority::new(&cluster()).unwrap();
     let rogue = Rogue::issued(&authority, "b");
     for clean in [true, false] {

@@ -70,7 +70,7 @@ fn days_left(identity: &Identity) -> u64 {
 }
 
 #[test]
-fn an_identity_ends_with_the_first_certificate_of_its_chain() {
+fn an_identity_expires_with_the_earliest_certificate_in_its_chain() {
     for (authority, intermediate, leaf, ends) in
         [(90, 60, 30, 30), (90, 20, 30, 20), (10, 20, 30, 10)]
     {
@@ -89,7 +89,7 @@ fn an_identity_ends_with_the_first_certificate_of_its_chain() {
 }
 
 #[test]
-fn a_node_whose_authority_is_not_valid_does_not_start_and_says_what_to_do() {
+fn a_node_with_an_invalid_authority_fails_to_start_and_suggests_a_fix() {
     let over = Dated::new("old", 100, -1);
     let (certificate, key) = over.issue("a", 30);
     let error = Identity::from_pem(&over.certificate, &certificate, &key).unwrap_err();
@@ -107,7 +107,7 @@ fn a_node_whose_authority_is_not_valid_does_not_start_and_says_what_to_do() {
 }
 
 #[tokio::test]
-async fn a_peer_whose_authority_has_run_out_is_refused_and_told_why() {
+async fn a_peer_with_an_expired_authority_is_refused_with_a_reason() {
     let over = Dated::new("old", 100, -1);
     let valid = Authority::new(&cluster()).unwrap();
     let own = valid.issue(&"b".parse().unwrap()).unwrap();
@@ -144,7 +144,7 @@ async fn a_peer_whose_authority_has_run_out_is_refused_and_told_why() {
 }
 
 #[tokio::test]
-async fn an_authority_takes_the_place_of_another_while_nodes_run() {
+async fn an_authority_can_be_rotated_while_nodes_run() {
     let [old, new] = [0, 1].map(|_| Authority::new(&cluster()).unwrap());
     // Equivalent to `cat old/ca.pem >> new/ca.pem`.
     let both = format!("{}{}", new.certificate_pem(), old.certificate_pem());

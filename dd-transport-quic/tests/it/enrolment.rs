@@ -40,7 +40,7 @@ async fn refused(address: &str, token: &JoinToken, node: Option<&str>) -> EnrolE
 }
 
 #[tokio::test]
-async fn nodes_that_enrolled_talk_with_each_other_and_with_those_issued_by_hand() {
+async fn enrolled_nodes_connect_to_each_other_and_to_manually_issued_ones() {
     let authority = authority();
     let (_service, address) = serve(&authority, EnrolmentOptions::default());
     let pods = token(&authority, "pod-*");
@@ -68,7 +68,7 @@ async fn nodes_that_enrolled_talk_with_each_other_and_with_those_issued_by_hand(
 }
 
 #[tokio::test]
-async fn a_token_for_a_name_is_good_for_it_and_once() {
+async fn a_single_name_token_works_once_and_only_for_that_name() {
     let authority = authority();
     let (_service, address) = serve(&authority, EnrolmentOptions::default());
     let only_b = token(&authority, "b");
@@ -91,7 +91,7 @@ async fn a_token_for_a_name_is_good_for_it_and_once() {
 }
 
 #[tokio::test]
-async fn what_has_expired_or_was_changed_is_refused() {
+async fn expired_and_modified_tokens_are_refused() {
     let authority = authority();
     let (_service, address) = serve(&authority, EnrolmentOptions::default());
     let expired = TokenOptions::new("*".parse().unwrap()).valid_for(Duration::ZERO);
@@ -110,7 +110,7 @@ async fn what_has_expired_or_was_changed_is_refused() {
 }
 
 #[tokio::test]
-async fn a_name_that_is_in_use_is_not_given_away() {
+async fn a_name_that_is_in_use_is_refused() {
     let authority = authority();
     let options = EnrolmentOptions::default().is_taken(|node| node.as_str() == "pod-a");
     let (_service, address) = serve(&authority, options);
@@ -122,7 +122,7 @@ async fn a_name_that_is_in_use_is_not_given_away() {
 }
 
 #[tokio::test]
-async fn nobody_but_the_service_of_the_authority_is_shown_the_token() {
+async fn the_token_is_sent_only_to_the_service_of_its_authority() {
     let ours = authority();
     let token = token(&ours, "*");
     // A different authority for a cluster with the same name.
@@ -160,7 +160,7 @@ fn under_another_key(ours: &Authority) -> (String, String) {
 }
 
 #[tokio::test]
-async fn nobody_there_and_no_address_are_said() {
+async fn unreachable_and_invalid_addresses_are_reported() {
     let token = token(&authority(), "*");
     let error = refused("nowhere", &token, None).await;
     assert!(matches!(error, EnrolError::Address(_)), "{error}");
@@ -172,7 +172,7 @@ async fn nobody_there_and_no_address_are_said() {
 }
 
 #[tokio::test]
-async fn a_node_is_no_service_and_the_service_no_node() {
+async fn nodes_and_the_service_cannot_impersonate_each_other() {
     let authority = authority();
     let (_service, address) = serve(&authority, EnrolmentOptions::default());
     let node = Node::with(issued(&authority, "a"), config());

@@ -46,7 +46,7 @@ async fn a_name_that_does_not_resolve_is_reported_and_a_new_address_is_tried() {
 }
 
 #[tokio::test]
-async fn addresses_that_make_no_sense_are_refused_at_once() {
+async fn invalid_addresses_are_rejected_immediately() {
     let mut a = Node::dev("a");
     assert!(a.transport.connect(&id("b"), "nowhere").is_err());
     let own = a.address().to_string();
@@ -55,7 +55,7 @@ async fn addresses_that_make_no_sense_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_peer_whose_frame_was_refused_is_disconnected_and_may_come_back() {
+async fn a_peer_whose_frame_was_rejected_is_disconnected_and_may_reconnect() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     a.dial("b", b.address());
     a.connected("b").await;

@@ -34,7 +34,7 @@ async fn frames_are_counted_as_well_as_bytes() {
 /// New frames queue behind the data that QUIC has buffered, so it must buffer only enough to keep a
 /// slow path busy, however large the configured windows are.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_what_goes_to_a_slow_peer_no_more_is_taken_than_its_path_needs() {
+async fn buffering_for_a_slow_peer_is_limited_to_what_the_path_needs() {
     const FRAME: usize = 8 * 1024;
     const FRAMES: usize = 768;
     /// Allows for twice the data in flight, half of that again in the queue, one write in progress,

@@ -15,7 +15,7 @@ fn victim(name: &str) -> (Node, Authority) {
 }
 
 #[tokio::test]
-async fn a_frame_of_a_forbidden_length_costs_the_connection() {
+async fn an_invalid_frame_length_closes_the_connection() {
     for length in [u32::MAX, MAX_FRAME as u32 + 1, 0] {
         let (mut a, authority) = victim("a");
         let rogue = Rogue::issued(&authority, "b");
@@ -70,7 +70,7 @@ async fn random_bytes_instead_of_a_hello_are_refused() {
 }
 
 #[tokio::test]
-async fn an_end_inside_a_frame_is_a_violation() {
+async fn ending_the_stream_inside_a_frame_is_a_violation() {
     let (mut a, authority) = victim("a");
     let rogue = Rogue::issued(&authority, "b");
     let hello = hello("b", "shop", 1, (0, 0));
@@ -87,7 +87,7 @@ async fn an_end_inside_a_frame_is_a_violation() {
 }
 
 #[tokio::test]
-async fn a_broken_off_stream_is_a_violation() {
+async fn an_aborted_stream_is_a_violation() {
     let (mut a, authority) = victim("a");
     let rogue = Rogue::issued(&authority, "b");
     let hello = hello("b", "shop", 1, (0, 0));
@@ -99,7 +99,7 @@ async fn a_broken_off_stream_is_a_violation() {
 }
 
 #[tokio::test]
-async fn a_peer_that_says_nothing_is_let_go() {
+async fn a_silent_peer_times_out() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut config = config();
     config.handshake_timeout = Duration::from_millis(300);
@@ -115,7 +115,7 @@ async fn a_peer_that_says_nothing_is_let_go() {
 }
 
 #[tokio::test]
-async fn peers_beyond_the_limit_are_told_so() {
+async fn peers_beyond_the_limit_are_refused_with_a_reason() {
     let mut limited = config();
     limited.max_connections = 1;
     let (mut a, mut b, mut c) = (Node::dev_with("a", limited), Node::dev("b"), Node::dev("c"));
@@ -146,7 +146,7 @@ async fn peers_beyond_the_limit_are_told_so() {
 }
 
 #[tokio::test]
-async fn streams_beyond_the_one_are_not_granted() {
+async fn a_peer_cannot_open_a_second_stream() {
     let (mut a, authority) = victim("a");
     let rogue = Rogue::issued(&authority, "b");
     let hello = hello("b", "shop", 1, (0, 0));

@@ -89,7 +89,7 @@ async fn a_second_connection_of_the_same_process_is_a_duplicate() {
 }
 
 #[tokio::test]
-async fn a_peer_that_lost_the_standing_connection_is_not_locked_out() {
+async fn a_peer_that_lost_the_established_connection_can_reconnect() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut a = Node::with(issued(&authority, "a"), config());
     let rogue = Rogue::issued(&authority, "b");
@@ -111,7 +111,7 @@ async fn a_peer_that_lost_the_standing_connection_is_not_locked_out() {
 }
 
 #[tokio::test]
-async fn the_larger_node_follows_confirmations_and_ignores_overtaken_ones() {
+async fn the_larger_node_follows_confirmations_and_ignores_stale_ones() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut b = Node::with(issued(&authority, "b"), config());
     let rogue = Rogue::issued(&authority, "a");

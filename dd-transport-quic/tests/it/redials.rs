@@ -21,7 +21,7 @@ async fn time_for(connections: usize, a: &mut Node) -> Duration {
 }
 
 #[tokio::test]
-async fn connections_that_are_refused_each_time_become_rare() {
+async fn repeatedly_refused_connections_back_off() {
     for seeds in [false, true] {
         let mut config = config();
         config.backoff_min = Duration::from_millis(20);
@@ -46,7 +46,7 @@ async fn connections_that_are_refused_each_time_become_rare() {
 }
 
 #[tokio::test]
-async fn a_peer_whose_address_changes_all_the_time_is_not_dialled_all_the_time() {
+async fn constant_address_changes_do_not_cause_constant_dialling() {
     let mut config = config();
     config.backoff_min = Duration::from_millis(20);
     config.backoff_max = Duration::from_secs(10);

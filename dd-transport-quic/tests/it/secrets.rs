@@ -32,7 +32,7 @@ fn said(error: &dyn Error) -> String {
 }
 
 #[test]
-fn an_error_about_a_text_does_not_repeat_it() {
+fn parse_errors_do_not_echo_their_input() {
     let authority = Authority::new(&cluster()).unwrap();
     let issued = authority.issue(&id("a")).unwrap();
     let (ca, certificate, key) = (
@@ -83,7 +83,7 @@ fn an_error_about_a_text_does_not_repeat_it() {
 }
 
 #[tokio::test]
-async fn nothing_shows_its_secret() {
+async fn debug_output_omits_secrets() {
     let authority = Authority::new(&cluster()).unwrap();
     let issued = authority.issue(&id("a")).unwrap();
     let token = authority.token(TokenOptions::new("*".parse().unwrap()));

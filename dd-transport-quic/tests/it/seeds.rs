@@ -9,7 +9,7 @@ use dd_transport_quic::{Authority, Identity, QuicTransport};
 use crate::node::{Node, cluster, config, id, issued, soon};
 
 #[tokio::test]
-async fn a_seed_is_connected_whoever_it_is() {
+async fn any_node_of_the_cluster_may_answer_at_a_seed_address() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut a = Node::with(issued(&authority, "a"), config());
     let mut b = Node::with(issued(&authority, "b"), config());
@@ -19,7 +19,7 @@ async fn a_seed_is_connected_whoever_it_is() {
 }
 
 #[tokio::test]
-async fn a_seed_that_comes_late_or_anew_is_connected() {
+async fn a_seed_that_starts_late_or_restarts_is_connected() {
     let (mut a, b) = (Node::dev("a"), Node::dev("b"));
     let address = b.address();
     drop(b);
@@ -58,7 +58,7 @@ async fn a_seed_that_comes_late_or_anew_is_connected() {
 }
 
 #[tokio::test]
-async fn the_own_address_as_a_seed_is_passed_over() {
+async fn a_seed_with_the_local_address_is_skipped() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     let own = a.address().to_string();
     a.transport.seed(&own).unwrap();
@@ -88,7 +88,7 @@ async fn a_seed_of_another_cluster_or_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn a_seed_under_one_authority_must_be_of_the_own_cluster() {
+async fn a_seed_with_the_same_authority_must_be_in_the_same_cluster() {
     // A node of another cluster is rejected even if it shares our authority.
     let common = crate::trust::Common::new();
     let mut a = Node::with(common.identity("a.shop.dd"), config());
@@ -101,7 +101,7 @@ async fn a_seed_under_one_authority_must_be_of_the_own_cluster() {
 }
 
 #[tokio::test]
-async fn frames_that_may_be_lost_arrive_and_have_a_limit() {
+async fn lossy_frames_arrive_and_have_a_size_limit() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     let lossy = |a: &mut Node, frame: Bytes| a.transport.send_lossy(&id("b"), frame);
     assert_eq!(lossy(&mut a, "early".into()), Err(SendError::NotConnected));
@@ -118,7 +118,7 @@ async fn frames_that_may_be_lost_arrive_and_have_a_limit() {
 }
 
 #[tokio::test]
-async fn a_flood_of_lossy_frames_that_nobody_takes_is_bounded() {
+async fn unread_lossy_frames_use_bounded_memory() {
     let mut small = config();
     small.inbox_frames = 64;
     let (mut a, mut b) = (Node::dev("a"), Node::dev_with("b", small));
@@ -142,7 +142,7 @@ async fn a_flood_of_lossy_frames_that_nobody_takes_is_bounded() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_forgotten_is_dialled_no_more() {
+async fn a_forgotten_node_is_no_longer_dialled() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     a.dial("b", b.address());
     a.connected("b").await;

@@ -39,11 +39,11 @@ impl TransportFactory for OverQuic {
 }
 
 #[tokio::test]
-async fn the_contract_is_kept_on_one_thread() {
+async fn passes_the_transport_suite_on_one_thread() {
     transport_suite::check_all(&mut OverQuic).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_contract_is_kept_on_two_threads() {
+async fn passes_the_transport_suite_on_two_threads() {
     transport_suite::check_all(&mut OverQuic).await.unwrap();
 }

@@ -49,7 +49,7 @@ async fn a_client_that_trusts_the_server_but_is_not_trusted_is_never_connected()
 }
 
 #[tokio::test]
-async fn an_identity_is_renewed_while_connections_go_on() {
+async fn renewing_an_identity_keeps_connections_open() {
     let [old, new] = [0, 1].map(|_| Authority::new(&cluster()).unwrap());
     let mut a = Node::with(issued(&old, "a"), config());
     let mut b = Node::with(issued(&old, "b"), config());
@@ -94,7 +94,7 @@ fn between(old: &Authority, new: &Authority, name: &str) -> Identity {
 }
 
 #[tokio::test]
-async fn connections_end_with_the_trust_in_their_authority() {
+async fn connections_close_when_their_authority_is_no_longer_trusted() {
     let [old, new] = [0, 1].map(|_| Authority::new(&cluster()).unwrap());
     let [mut a, mut b, mut thief] =
         ["a", "b", "thief"].map(|name| Node::with(issued(&old, name), config()));
@@ -230,7 +230,7 @@ async fn a_dialled_node_that_claims_another_name_is_refused() {
 }
 
 #[tokio::test]
-async fn two_processes_of_one_name_refuse_each_other() {
+async fn two_processes_with_the_same_name_refuse_each_other() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut a = Node::with(issued(&authority, "a"), config());
     let rogue = Rogue::issued(&authority, "a");
@@ -247,7 +247,7 @@ async fn two_processes_of_one_name_refuse_each_other() {
 }
 
 #[tokio::test]
-async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to_rest() {
+async fn a_peer_distinguishes_duplicate_names_from_a_restart_and_settles_on_one_process() {
     for own in ["a", "c"] {
         // Cover both roles: "a" is the deciding node, and "c" follows the peer's decision.
         let authority = Authority::new(&cluster()).unwrap();
@@ -306,7 +306,7 @@ async fn two_processes_of_another_name_are_told_apart_from_a_restart_and_come_to
 }
 
 #[tokio::test]
-async fn nobody_enters_without_a_certificate() {
+async fn a_client_without_a_certificate_is_refused() {
     let authority = Authority::new(&cluster()).unwrap();
     let mut b = Node::with(issued(&authority, "b"), config());
     let rogue = Rogue::anonymous(authority.certificate_pem());
@@ -352,7 +352,7 @@ fn without_a_runtime_there_is_an_error_and_no_panic() {
 }
 
 #[tokio::test]
-async fn a_lasting_refusal_is_told_once() {
+async fn a_persistent_refusal_is_reported_once() {
     let (mut a, mut b) = (Node::dev("a"), Node::dev("b"));
     a.dial("c", b.address());
     // The accepting side reports every attempt.

@@ -83,7 +83,7 @@ mod tests {
     use rustls::pki_types::UnixTime;
 
     #[test]
-    fn joiners_accept_the_service_as_long_as_its_authority_is_valid() {
+    fn clients_accept_the_service_as_long_as_its_authority_is_valid() {
         let authority = Arc::new(Authority::new(&"shop".parse().unwrap()).unwrap());
         let token = authority.token(TokenOptions::new("*".parse().unwrap()));
         let claims = token.unwrap().claims;

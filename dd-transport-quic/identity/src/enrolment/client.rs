@@ -409,7 +409,7 @@ mod tests {
     use std::net::UdpSocket;
 
     #[tokio::test]
-    async fn addresses_where_nobody_answers_do_not_keep_from_the_one_that_does() {
+    async fn unresponsive_addresses_do_not_block_a_working_one() {
         let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
         let token = authority.token(TokenOptions::new("b".parse().unwrap()));
         let listen = "127.0.0.1:0".parse().unwrap();

@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_comes_back_under_its_name_without_a_token() {
+    async fn a_node_restarts_with_its_stored_name_without_a_token() {
         let dir = tempfile::tempdir().unwrap();
         let folder = IdentityFolder::new(dir.path().join("identity"));
         let authority = authority();
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_ends_soon_or_has_ended_is_renewed_under_the_same_name() {
+    async fn an_expiring_or_expired_identity_is_renewed_with_the_same_name() {
         let dir = tempfile::tempdir().unwrap();
         let folder = IdentityFolder::new(dir.path());
         let authority = authority();
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_identity_of_a_former_authority_is_replaced() {
+    async fn an_identity_from_a_previous_authority_is_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let folder = IdentityFolder::new(dir.path());
         store_identity(&folder, &authority(), "pod-a", Duration::ZERO);

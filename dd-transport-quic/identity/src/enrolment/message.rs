@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_question_is_read_back_and_no_part_of_it_is_one() {
+    fn the_longest_request_round_trips_and_truncations_are_rejected() {
         let bytes = request().encode();
         assert_eq!(bytes.len(), MAX_REQUEST);
         assert_eq!(Request::decode(&bytes), Some(request()));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_read_back() {
+    fn responses_round_trip() {
         let issued = Response::Issued {
             certificate: vec![1; 700],
             authority: vec![2; 600],

@@ -446,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joiner_that_does_not_check_itself_is_checked() {
+    fn the_server_validates_every_request() {
         let server = server();
         let key = KeyPair::generate().unwrap();
         let token = |names: &str| {
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_token_does_not_use_up_the_rate() {
+    fn invalid_tokens_do_not_count_against_the_rate_limit() {
         let (server, other) = (server(), server());
         let key = KeyPair::generate().unwrap();
         let request_for = |server: &Server| {
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_a_second_and_no_more() {
+    fn the_rate_limit_is_enforced() {
         let mut rate = RateLimiter::new();
         let now = rate.since;
         let at_once = (0..1000).filter(|_| rate.take(now)).count();

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_bounded_and_what_has_expired_makes_room() {
+    fn memory_is_bounded_and_expired_tokens_are_evicted() {
         let mut used = SpentTokens::default();
         for n in 0..MAX_USED {
             assert_eq!(used.take(1, id(n), 10, b"a"), SpendResult::Granted);

@@ -441,7 +441,7 @@ mod tests {
     use crate::Identity;
 
     #[test]
-    fn an_authority_survives_pem_and_issues_what_its_old_certificate_accepts() {
+    fn an_authority_round_trips_through_pem() {
         let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
         let (certificate, key) = authority.to_pem();
         let regenerated = Authority::from_pem(&certificate, &key).unwrap();
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_issues_only_while_it_is_valid_and_nothing_that_lasts_longer() {
+    fn an_authority_issues_certificates_only_within_its_validity_period() {
         let cluster = "shop".parse().unwrap();
         let made = |then| Authority::with_key(&cluster, KeyPair::generate().unwrap(), then);
         let (now, year) = (SystemTime::now(), NODE_VALIDITY);
@@ -504,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_form_of_a_key_says_how_to_convert_it() {
+    fn the_error_for_a_legacy_key_explains_how_to_convert_it() {
         let (certificate, key) = Authority::new(&"shop".parse().unwrap()).unwrap().to_pem();
         let older = key.replace("PRIVATE KEY", "EC PRIVATE KEY");
         let error = Authority::from_pem(&certificate, &older).unwrap_err();

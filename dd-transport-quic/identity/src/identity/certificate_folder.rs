@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_issued_by_the_same_authority_and_nothing_is_replaced_unasked() {
+    fn reuses_the_authority_and_overwrites_files_only_on_request() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("certs");
         let folder = CertificateFolder::new(&path);
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_whose_key_is_elsewhere_is_left_alone() {
+    fn an_authority_without_its_key_is_not_overwritten() {
         let dir = tempfile::tempdir().unwrap();
         let folder = CertificateFolder::new(dir.path()).replace(true);
         let shop = "shop".parse().unwrap();
@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewed_authority_and_the_former_accept_the_same_nodes() {
+    fn the_old_and_renewed_authority_accept_the_same_nodes() {
         let dir = tempfile::tempdir().unwrap();
         let folder = CertificateFolder::new(dir.path());
         let shop = "shop".parse().unwrap();

@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_secret_and_the_cluster_make_the_authority() {
+    fn the_secret_and_the_cluster_determine_the_authority() {
         let key = |cluster: &str, secret| {
             dev_authority(&cluster.parse().unwrap(), secret)
                 .unwrap()

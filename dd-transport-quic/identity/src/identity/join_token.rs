@@ -439,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_read_back_and_not_shown() {
+    fn a_token_round_trips_and_debug_omits_the_secret() {
         let authority = authority();
         for names in ["b", "pod-*", "*"] {
             let options = TokenOptions::new(names.parse().unwrap());
@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn every_changed_byte_is_noticed() {
+    fn changing_any_byte_invalidates_a_token() {
         let authority = authority();
         let token = authority.token(TokenOptions::new(TokenNames::Any)).unwrap();
         let body = URL_SAFE_NO_PAD
@@ -473,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused() {
+    fn invalid_tokens_and_options_are_rejected() {
         let long = format!("{TOKEN_PREFIX}{}", "A".repeat(MAX_TOKEN));
         for text in ["", "ddjoin_", "ddjoin_AAAA", "ddjoin_!", "x", &long] {
             assert!(text.parse::<JoinToken>().is_err(), "{text}");
@@ -486,7 +486,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_made_up_under_the_prefix() {
+    fn generated_names_have_the_prefix() {
         let names: TokenNames = "pod-*".parse().unwrap();
         let (one, other) = (names.pick().unwrap(), names.pick().unwrap());
         assert!(names.allow(&one) && one != other);

@@ -255,7 +255,7 @@ mod tests {
     use crate::Authority;
 
     #[test]
-    fn what_does_not_fit_together_is_refused_with_a_reason() {
+    fn mismatched_inputs_are_rejected_with_a_reason() {
         let shop = Authority::new(&"shop".parse().unwrap()).unwrap();
         let other = Authority::new(&"shop".parse().unwrap()).unwrap();
         let a = shop.issue(&"a".parse().unwrap()).unwrap();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_time_for_another_when_a_third_of_its_life_is_left_or_30_days() {
+    fn renewal_is_due_a_third_of_the_lifetime_or_30_days_before_expiry() {
         let hours = |hours: u64| Duration::from_secs(hours * 3600);
         for (lifetime_hours, margin) in [(24, 8), (30 * 24, 10 * 24), (365 * 24, 30 * 24)] {
             let shop = Authority::new(&"shop".parse().unwrap()).unwrap();

@@ -99,7 +99,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_private_file_is_private_whatever_was_there() {
+    fn a_private_file_does_not_inherit_the_permissions_of_the_file_it_replaces() {
         use std::os::unix::fs::PermissionsExt;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.key");

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_with_two_names_is_nobody() {
+    fn a_certificate_needs_exactly_one_node_name() {
         let certificate = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|&n| n.to_owned()).collect();
             let key = rcgen::KeyPair::generate().unwrap();

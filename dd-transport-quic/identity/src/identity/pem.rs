@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_read_however_its_lines_were_broken() {
+    fn mangled_pem_is_accepted() {
         let (certificate, key) = pair();
         let read = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
         for (form, bytes) in forms(&key) {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_text_is_instead_is_said() {
+    fn errors_say_what_was_found_instead() {
         let (certificate, key) = pair();
         let as_label = |label: &str| key.replace(KEY, label);
         let old = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\nDEK-Info: x,1\n\n", 1);
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_no_text_say_how_to_convert_them() {
+    fn errors_for_binary_and_oversized_files_are_specific() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("a.der");
         std::fs::write(&path, [0x30, 0x82, 0xff, 0xff]).unwrap();

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_socket_reaches_the_addresses_of_its_kind() {
+    async fn resolves_only_to_reachable_address_families() {
         let resolve = async |target: &str, local: &str| {
             let address = Address::parse(target, false).unwrap();
             address.resolve(local.parse().unwrap(), 4).await
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheme_is_told_from_an_ipv6_address() {
+    fn a_scheme_is_distinguished_from_an_ipv6_address() {
         for (bad, why) in [
             ("http://x:1", "scheme"),
             ("quic://10.0.0.7", "scheme"),

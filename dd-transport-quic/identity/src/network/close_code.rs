@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_reasons_are_cut_at_a_character() {
+    fn long_reasons_are_truncated_at_a_character_boundary() {
         assert_eq!(clip("short"), "short");
         let long = "x".repeat(MAX_REASON - 1) + "é";
         assert_eq!(clip(&long).len(), MAX_REASON - 1);

@@ -154,13 +154,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_of_a_peer_is_harmless() {
+    fn text_from_a_peer_is_escaped_and_truncated() {
         assert_eq!(peer_text(b"a\n\x1b[31mb"), r"a\n\u001b[31mb");
         assert!(peer_text(&[0xff; 5000]).chars().count() <= MAX_REASON);
     }
 
     #[test]
-    fn closes_are_told_apart() {
+    fn close_reasons_have_distinct_messages() {
         let close = |code, reason: &'static str| {
             connection_error(&ConnectionError::ApplicationClosed(
                 quinn::ApplicationClose {

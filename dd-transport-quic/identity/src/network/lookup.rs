@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_runtime_ends_while_the_resolver_hangs() {
+    fn a_hanging_resolver_does_not_block_runtime_shutdown() {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
             .build()
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_need_no_resolver_and_names_are_found() {
+    async fn resolves_ip_addresses_and_host_names() {
         let v6 = lookup("::1", 7).await.unwrap();
         assert_eq!(v6, ["[::1]:7".parse().unwrap()]);
         let local = lookup("localhost", 7).await.unwrap();

@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_at_all_addresses_takes_ipv4_too() {
+    fn a_wildcard_ipv6_socket_is_dual_stack() {
         let only_v6 = |address: &str| {
             let socket = Socket::new(Domain::IPV6, Type::DGRAM, None).unwrap();
             // Simulate a system that defaults to IPv6 only.
