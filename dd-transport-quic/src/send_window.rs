@@ -73,7 +73,7 @@ mod tests {
         assert_eq!(window.size(), MIN_WINDOW);
         assert!(
             !window.resize(1_000),
-            "a slow path gets what a new one gets"
+            "a slow path keeps the initial window"
         );
         assert!(window.resize(100_000));
         assert_eq!((window.size(), window.queue_size()), (200_000, 100_000));

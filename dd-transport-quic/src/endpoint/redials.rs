@@ -114,7 +114,7 @@ mod tests {
         assert!(connections_per_hour(Duration::from_secs(6), true) < 400);
         assert!(
             connections_per_hour(Duration::from_secs(6), false) > 500,
-            "it stood"
+            "a stable connection resets the backoff"
         );
     }
 

@@ -67,5 +67,5 @@ async fn buffering_for_a_slow_peer_is_limited_to_what_the_path_needs() {
         most = most.max(sent - received.load(Ordering::Relaxed));
     }
     reader.await.unwrap();
-    assert!(most <= AHEAD, "{most} bytes were taken before they arrived");
+    assert!(most <= AHEAD, "{most} bytes were buffered at once");
 }

@@ -2,7 +2,7 @@
 //! a timeout that only a broken build reaches.
 #![expect(
     clippy::unwrap_used,
-    reason = "helpers of tests fail the test that called them"
+    reason = "a panic in a test helper fails the calling test"
 )]
 
 mod close;

@@ -33,7 +33,7 @@ pub(crate) fn config() -> QuicConfig {
 pub(crate) async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(LIMIT, future)
         .await
-        .expect("nothing happened within the limit")
+        .expect("timed out waiting for an event")
 }
 
 /// Returns an identity for `name` issued by `authority`.
@@ -89,21 +89,21 @@ impl Node {
     pub(crate) async fn disconnected(&mut self, name: &str) -> String {
         match self.event().await {
             TransportEvent::Disconnected { peer, reason } if peer == id(name) => reason,
-            other => panic!("{other:?} instead of a disconnect of {name}"),
+            other => panic!("expected {name} to disconnect, got {other:?}"),
         }
     }
 
     pub(crate) async fn refused(&mut self) -> (String, String) {
         match self.event().await {
             TransportEvent::Refused { whom, reason } => (whom, reason),
-            other => panic!("{other:?} instead of a refusal"),
+            other => panic!("expected a refusal, got {other:?}"),
         }
     }
 
     pub(crate) async fn frame(&mut self, name: &str) -> Bytes {
         match self.event().await {
             TransportEvent::Frame { peer, frame } if peer == id(name) => frame,
-            other => panic!("{other:?} instead of a frame of {name}"),
+            other => panic!("expected a frame from {name}, got {other:?}"),
         }
     }
 

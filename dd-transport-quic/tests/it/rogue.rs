@@ -126,7 +126,7 @@ pub(crate) async fn closed(connection: &Connection) -> (u32, String) {
             let code = u32::try_from(close.error_code.into_inner()).unwrap();
             (code, String::from_utf8(close.reason.to_vec()).unwrap())
         }
-        other => panic!("{other:?} instead of a close with a code"),
+        other => panic!("expected a close with a code, got {other:?}"),
     }
 }
 

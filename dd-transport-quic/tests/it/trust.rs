@@ -114,7 +114,7 @@ async fn connections_close_when_their_authority_is_no_longer_trusted() {
     a.transport.renewal().renew(&issued(&new, "a")).unwrap();
     for _ in 0..2 {
         let TransportEvent::Disconnected { reason, .. } = a.event().await else {
-            panic!("a connection of the old authority goes on");
+            panic!("a connection from the old authority is still open");
         };
         assert!(reason.contains("no longer trusted"), "{reason}");
     }

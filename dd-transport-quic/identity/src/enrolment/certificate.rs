@@ -108,7 +108,7 @@ mod tests {
             assert_eq!(joins_after(days), Ok(()), "after {days} days");
         }
         let Err(ServerRejection::Certificate(why)) = joins_after(3700) else {
-            panic!("the authority had run out");
+            panic!("expected an error for the expired authority");
         };
         assert!(
             why.contains("the authority that issued it expired"),

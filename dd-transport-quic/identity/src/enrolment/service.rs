@@ -456,7 +456,7 @@ mod tests {
         let pods = token("pod-*");
         let good = request(pods.as_str(), "pod-1", &key);
         assert_eq!(submit(&server, &good).unwrap().as_str(), "pod-1");
-        assert!(submit(&server, &good).is_ok(), "any number of times");
+        assert!(submit(&server, &good).is_ok(), "a prefix token is reusable");
         for node in ["pod", "b", "qod-1"] {
             let other = request(pods.as_str(), node, &key);
             assert_eq!(submit(&server, &other), Err(Refusal::NameNotAllowed));
@@ -485,7 +485,7 @@ mod tests {
         assert!(submit(&server, &once).is_ok());
         assert!(
             submit(&server, &once).is_ok(),
-            "the answer may have been lost"
+            "a retry with the same key is allowed"
         );
         let replayed = request(&once.token, "b", &stranger);
         assert_eq!(submit(&server, &replayed), Err(Refusal::Used));
