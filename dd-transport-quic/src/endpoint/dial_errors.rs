@@ -5,8 +5,8 @@ use std::time::Duration;
 use dd_gossip::NOBODY_ANSWERED;
 use tokio::time::Instant;
 
-/// Grace period before a previously connected peer is reported as unreachable. It may be
-/// restarting, and otherwise the membership layer reports it as down.
+/// Grace period before a previously connected peer is reported as unreachable. The peer may just be
+/// restarting. If it is not, the membership layer reports it as down.
 const RESTART_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// The reason why a dial attempt failed.

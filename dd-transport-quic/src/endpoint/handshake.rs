@@ -80,7 +80,8 @@ impl HandshakeError {
                 Some(reason)
             }
             Self::Refused(_, reason) => Some(reason),
-            // A duplicate name was already reported when it was detected.
+            // Duplicate connections and shutdown are not errors, and a duplicate name was already
+            // reported when it was detected.
             Self::Duplicate | Self::DuplicateName(_) | Self::Closed => None,
         }
     }

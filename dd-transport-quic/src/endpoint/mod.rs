@@ -73,7 +73,8 @@ pub struct QuicTransport {
     loopback_only: bool,
     diallers: BTreeMap<NodeId, DiallerHandle>,
     seeds: BTreeMap<String, AbortHandle>,
-    /// Never yields a message. The channel closes when the last writer task exits.
+    /// Signals that all writer tasks have exited. No message is ever sent: the channel closes when
+    /// the last writer drops its sender.
     writers: Option<mpsc::Receiver<()>>,
 }
 

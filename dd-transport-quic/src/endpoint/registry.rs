@@ -29,8 +29,8 @@ use dd_identity::network::{canonical, remote};
 /// the limit, new connections are refused until the application polls its events.
 const QUEUED_CHANGES_PER_CONNECTION: usize = 4;
 /// Number of nodes for which we remember confirmations, backoff state and replaced processes, as a
-/// multiple of `max_connections`. Evicting a confirmation delays that peer by at most one idle
-/// timeout.
+/// multiple of `max_connections`. Evicting the confirmation of a peer delays its reconnect by at
+/// most one idle timeout.
 const REMEMBERED_NODES_PER_CONNECTION: usize = 4;
 
 #[derive(Debug)]
@@ -90,7 +90,8 @@ pub(crate) enum DialState {
     Connected,
     /// This transport is shutting down.
     Closed,
-    /// Not connected. Dial, and include the peer's last confirmation in the hello.
+    /// Not connected. The dialler should dial, and include the peer's last confirmation in the
+    /// hello.
     Disconnected(Confirmation),
 }
 

@@ -38,8 +38,8 @@ pub(crate) async fn run(shared: Arc<Shared>, address: Address, seed: u64) {
             .await
             .is_err()
         {
-            // Only reset the backoff after staying connected. Connections that closed sooner are
-            // likely to do so again.
+            // Reset the backoff only if we stayed connected for the whole interval. A connection
+            // that closed sooner is likely to fail again.
             backoff.reset();
         } else {
             sleep(backoff.after_failure()).await;

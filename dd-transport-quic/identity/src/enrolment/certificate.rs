@@ -44,8 +44,8 @@ impl CertificateResolver {
         Ok(Self { authority, current })
     }
 
-    /// Returns the certificate to present at `now`, renewing it if due. If renewal fails, keeps
-    /// presenting the old one, and clients report any problem with it.
+    /// Returns the certificate to present at `now`, renewing it if due. If renewal fails, returns
+    /// the old certificate, which clients reject once it has expired.
     fn at(&self, now: SystemTime) -> Arc<CertifiedKey> {
         let current = self.current.lock();
         let mut current = current.unwrap_or_else(PoisonError::into_inner);

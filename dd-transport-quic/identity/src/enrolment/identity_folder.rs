@@ -11,7 +11,8 @@ use crate::identity::peer_name::PeerName;
 use crate::identity::pem;
 use crate::{EnrolError, Identity, IdentityError, JoinToken};
 
-/// Holds the key, certificate and authorities. Using a single file keeps them consistent.
+/// Name of the file that holds the key, certificate and authorities. Using a single file keeps them
+/// consistent.
 const FILE: &str = "identity.key";
 
 /// A directory that stores a node's enrolled identity, so that the node can restart under the same

@@ -162,7 +162,7 @@ impl Authority {
         if !matches!(key, PrivateKeyDer::Pkcs8(_)) {
             return Err(AuthorityError::Key(LEGACY_KEY_FORMAT.to_owned()));
         }
-        // rcgen's error adds no information.
+        // Discard rcgen's error, which does not say why the key is unusable.
         let key = KeyPair::try_from(&key)
             .map_err(|_| AuthorityError::Key("unknown key type".to_owned()))?;
         let public = key.subject_public_key_info();

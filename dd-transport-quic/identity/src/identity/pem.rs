@@ -175,7 +175,8 @@ fn blocks(text: &str) -> Result<Vec<Block<'_>>, String> {
         let (body, ended) = begun.split_once(END).ok_or_else(truncated)?;
         let ended = ended.strip_prefix(label).ok_or_else(truncated)?;
         rest = ended.strip_prefix(DASHES).ok_or_else(truncated)?;
-        // This is safe because base64 never contains a backslash.
+        // Treat escaped line breaks as whitespace. Base64 never contains a backslash, so this
+        // cannot corrupt the body.
         let body = body.replace("\\r", " ").replace("\\n", " ");
         blocks.push(Block {
             label,

@@ -98,7 +98,7 @@ impl Trust {
         };
         let mut valid = RootCertStore::empty();
         for (authority, _) in self.authorities.iter().filter(|(_, p)| is_valid(p)) {
-            // This certificate was already accepted by `new`.
+            // This cannot fail, because `Trust::new` already added the same certificate to a store.
             valid
                 .add(authority.clone())
                 .map_err(TrustError::Certificate)?;
@@ -209,7 +209,8 @@ impl fmt::Display for TrustError {
     }
 }
 
-/// TLS has no error for an out-of-date authority, so this uses the ones for certificates.
+/// TLS has no error for an out-of-date authority, so we report it as an expired or not yet valid
+/// certificate.
 impl From<TrustError> for rustls::Error {
     fn from(error: TrustError) -> Self {
         let OutOfDate { now, period } = match error {
