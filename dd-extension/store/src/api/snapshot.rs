@@ -202,7 +202,7 @@ impl<V: Payload> Change<List<V>> {
         removed.filter_map(|element| element.get().transpose())
     }
 
-    /// Returns `(old register, new register)` for each existing element that was overwritten, in
+    /// Returns `(old register, new register)` for each existing element whose value changed, in
     /// order. Use [`get`](LwwRegisterView::get) to read a register's value.
     pub fn changed(
         &self,
