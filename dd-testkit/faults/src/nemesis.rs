@@ -26,6 +26,8 @@ const TORN_COMMIT_TIME: Duration = Duration::from_millis(1100);
 const REST_TIME: Duration = Duration::from_millis(1500);
 /// Time in which a node that can reach a peer must notice that its clock is wrong.
 const CLOCK_CORRECTION_TIME: Duration = Duration::from_secs(3);
+/// Time in which an empty node starts to serve clients although a member is unreachable.
+const CATCH_UP_TIME: Duration = Duration::from_secs(12);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NetworkFault {
@@ -45,6 +47,9 @@ enum ProcessFault {
     Crash,
     /// A crash that also loses the data directory.
     Wipe,
+    /// A node loses its data directory during a partition, and restarts on the other side. Its
+    /// new writes therefore spread before the last ones of its previous process.
+    WipeAndChangeSides,
     /// All nodes crash at once.
     PowerLoss,
     Pause,
@@ -65,9 +70,10 @@ const NETWORK_FAULTS: [NetworkFault; 5] = [
     NetworkFault::JoinMinority,
 ];
 
-const PROCESS_FAULTS: [ProcessFault; 8] = [
+const PROCESS_FAULTS: [ProcessFault; 9] = [
     ProcessFault::Crash,
     ProcessFault::Wipe,
+    ProcessFault::WipeAndChangeSides,
     ProcessFault::PowerLoss,
     ProcessFault::Pause,
     ProcessFault::WrongClock,
@@ -197,16 +203,18 @@ impl Nemesis {
                 world.start(victim, 0);
             }
             ProcessFault::Wipe => {
-                world.kill(victim);
-                world.wipe(victim);
-                world.losses.borrow_mut().push(Loss {
-                    node: victim,
-                    during: self.converged_at..=world.now(),
-                    keeps_replicated: true,
-                    keeps_saved: false,
-                });
+                self.wipe(victim);
                 sleep(duration).await;
                 world.start(victim, 0);
+            }
+            ProcessFault::WipeAndChangeSides => {
+                let witness = (victim + 1) % world.size;
+                self.isolate(&[victim, witness]);
+                sleep(duration / 2).await;
+                self.wipe(victim);
+                self.isolate(&[witness]);
+                world.start(victim, 0);
+                sleep(CATCH_UP_TIME).await;
             }
             ProcessFault::PowerLoss => {
                 let nodes = world.running_nodes();
@@ -242,6 +250,32 @@ impl Nemesis {
         }
         // Keep a network fault in place while the restarted nodes come back.
         sleep(duration / 2).await;
+    }
+
+    /// Replaces any network fault with a partition between `side` and all other nodes.
+    fn isolate(&self, side: &[usize]) {
+        let world = &self.world;
+        world.network.heal();
+        for other in (0..world.machines.len()).filter(|node| !side.contains(node)) {
+            for node in side {
+                let (a, b) = (&world.machines[*node].name, &world.machines[other].name);
+                world.network.block(a, b);
+                world.network.block(b, a);
+            }
+        }
+    }
+
+    /// Kills `node` and deletes its data directory.
+    fn wipe(&self, node: usize) {
+        let world = &self.world;
+        world.kill(node);
+        world.wipe(node);
+        world.losses.borrow_mut().push(Loss {
+            node,
+            during: self.converged_at..=world.now(),
+            keeps_replicated: true,
+            keeps_saved: false,
+        });
     }
 
     /// Kills `nodes` at the same instant, sometimes in the middle of a commit.
