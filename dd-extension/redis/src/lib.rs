@@ -63,7 +63,6 @@ mod keyspace;
 mod protocol;
 mod pubsub;
 mod random;
-mod relay;
 mod scripts;
 mod server;
 mod state;

@@ -11,8 +11,8 @@ use crate::protocol::reply::Reply;
 use crate::pubsub::channels::{
     MAX_SUBSCRIPTIONS, Subscriber, SubscriptionKind, internal_name, shard_name,
 };
+use crate::pubsub::relay;
 use crate::pubsub::subscriber_counts;
-use crate::relay;
 use crate::state::session::Session;
 use crate::state::shared::Shared;
 

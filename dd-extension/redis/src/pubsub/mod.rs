@@ -1,7 +1,8 @@
 //! Pub/sub: local subscribers, keyspace notifications and cluster-wide subscriber counts.
 //!
-//! Messages travel between nodes through the [relay](crate::relay).
+//! Messages travel between nodes through the [`relay`].
 
 pub(crate) mod channels;
 pub(crate) mod notifications;
+pub(crate) mod relay;
 pub(crate) mod subscriber_counts;

@@ -42,7 +42,7 @@ type Published = LwwMap<u64, (Blob, Blob)>;
 
 /// Forwards a message published on `node` to the other nodes. `number` must be greater than the
 /// numbers of that node's earlier messages.
-pub(super) fn publish(
+pub(crate) fn publish(
     w: &mut Writer<'_, '_>,
     (node, number): (&str, u64),
     channel: &[u8],
@@ -64,7 +64,7 @@ pub(super) fn publish(
 ///
 /// During a sync, a publisher's new messages can overtake older ones, so each message is held until
 /// all earlier events from its origin have arrived.
-pub(super) struct Relay {
+pub(crate) struct Relay {
     store: ByteStore,
     channels: Arc<Channels>,
     changes: KeyChanges,
@@ -117,7 +117,7 @@ impl Held {
 }
 
 impl Relay {
-    pub(super) fn new(store: &Store, channels: &Arc<Channels>) -> Self {
+    pub(crate) fn new(store: &Store, channels: &Arc<Channels>) -> Self {
         let own = format!("{PREFIX}{}/", store.node());
         let store = store.by_bytes();
         let changes = store.changes(PREFIX.as_bytes());
@@ -144,7 +144,7 @@ impl Relay {
     }
 
     /// Runs until the store is stopped.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         let mut pruned = Instant::now();
         while self.wait().await {
             let changed = self.changes.take();
