@@ -138,20 +138,28 @@ async fn invalid_frames_close_the_connection_with_a_reason() {
     let (script, node) = connected().await;
     let version = FRAME_VERSION;
     let cases: [(&str, Vec<u8>, &str); 6] = [
-        ("empty", vec![], "damaged"),
+        ("empty", vec![], "malformed frame"),
         (
             "another version",
             vec![version + 1, 1, 0],
             "frame version 2",
         ),
-        ("cut in the length", vec![version, 1, 0xff], "damaged"),
+        (
+            "cut in the length",
+            vec![version, 1, 0xff],
+            "malformed frame",
+        ),
         // A length of about 2^63 with no payload. The decoder must not trust it.
         (
             "huge length",
             [&[version, 5][..], &[0xff; 8], &[0x7f]].concat(),
-            "damaged",
+            "malformed frame",
         ),
-        ("more than its length", vec![version, 1, 0, 7], "damaged"),
+        (
+            "more than its length",
+            vec![version, 1, 0, 7],
+            "malformed frame",
+        ),
         ("too long", vec![version; MAX_FRAME + 1], "at most 65536"),
     ];
     for (what, frame, why) in cases {
