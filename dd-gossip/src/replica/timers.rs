@@ -110,10 +110,10 @@ impl Replica {
             self.look_for_seals(now);
             self.delete_expired(now);
         }
-        if let Some(outcome) =
-            self.scrub
-                .handle_timeout(now, &self.config, &self.keys, &mut self.rng)
-        {
+        let scrubbed = self
+            .scrub
+            .handle_timeout(now, &self.config, &self.keys, &mut self.rng);
+        if let Some(outcome) = scrubbed {
             self.counts.scrubs += 1;
             if let Err(damage) = outcome {
                 self.be_damaged(damage);

@@ -140,18 +140,16 @@ impl Replica {
         {
             return self.clear_before(now, now);
         }
-        if self
-            .expired_keys
-            .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle)
-            .is_none_or(|due| now < due)
-        {
+        let next =
+            self.expired_keys
+                .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle);
+        if next.is_none_or(|due| now < due) {
             self.gate.cancel(&mut self.quorum);
             return false;
         }
-        let Some(verdict) =
-            self.gate
-                .poll(now, self.keys.context(), &mut self.peers, &mut self.quorum)
-        else {
+        let here = self.keys.context();
+        let verdict = self.gate.poll(now, here, &mut self.peers, &mut self.quorum);
+        let Some(verdict) = verdict else {
             return false;
         };
         self.expired_keys.set_epoch(self.peers.membership_epoch());
@@ -192,21 +190,14 @@ impl Replica {
         let place = self.keys.store().root().children().get(key);
         let word = place.and_then(|place| word_of(place.children()));
         let shows = place.is_some_and(|place| has_value(place.children()));
+        let has_passed = |at| {
+            self.deadlines
+                .has_passed(now, key, at, &self.cluster_clock, &self.peers)
+        };
         let path = match word {
             _ if self.is_owned_by_another(key) => None,
             Some(NEVER..) if shows => Some(vec![key.clone(), Name::new(DEADLINE)]),
-            Some(at)
-                if !shows
-                    || self.deadlines.has_passed(
-                        now,
-                        key,
-                        at,
-                        &self.cluster_clock,
-                        &self.peers,
-                    ) =>
-            {
-                Some(vec![key.clone()])
-            }
+            Some(at) if !shows || has_passed(at) => Some(vec![key.clone()]),
             _ => None,
         };
         if let Some(path) = path

@@ -100,7 +100,7 @@ impl Replica {
             match written {
                 Ok(()) => restated.set(key.clone(), at),
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "a key ends by a wrong clock")
+                    tracing::warn!(target: LOG_TARGET, %error, "a key ends by a wrong clock");
                 }
             }
         }
@@ -124,13 +124,7 @@ impl Replica {
         deadline: Option<u64>,
     ) -> Result<bool, UpdateError> {
         check_key(key)?;
-        let clock = self.clock.read(&mut || wall);
-        let lives = self
-            .deadlines
-            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(lives), false, |tx| {
-            Ok(tx.expire_at(key, deadline))
-        })
+        self.run_with_expiry(now, wall, false, |tx| Ok(tx.expire_at(key, deadline)))
     }
 
     /// Returns the deadline of `key` on the local clock, in milliseconds since the Unix epoch, or
@@ -180,13 +174,10 @@ impl Replica {
             .expired_keys
             .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle)
             .map(|at| at.max(self.expired_keys.next_check()));
-        deletes
-            .into_iter()
-            .chain(
-                self.deadlines
-                    .poll_timeout(&self.cluster_clock, &self.peers),
-            )
-            .min()
+        let deadline = self
+            .deadlines
+            .poll_timeout(&self.cluster_clock, &self.peers);
+        deletes.into_iter().chain(deadline).min()
     }
 
     /// Hides keys whose deadline has passed, and deletes them once that is safe.

@@ -493,11 +493,7 @@ impl Replica {
         wall: u64,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let clock = self.clock.read(&mut || wall);
-        let lives = self
-            .deadlines
-            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(lives), true, run)
+        self.run_with_expiry(now, wall, true, run)
     }
 
     /// Like [`transaction`](Self::transaction), but other nodes may see the writes one at a time.
@@ -512,11 +508,7 @@ impl Replica {
         wall: u64,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        let clock = self.clock.read(&mut || wall);
-        let lives = self
-            .deadlines
-            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(lives), false, run)
+        self.run_with_expiry(now, wall, false, run)
     }
 
     /// Like [`transaction`](Self::transaction), but with a timestamp from the caller's clock.
@@ -532,6 +524,21 @@ impl Replica {
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         self.run_transaction(now, clock, None, true, run)
+    }
+
+    /// Runs a transaction that takes its timestamp from `wall` and respects deadlines.
+    pub(crate) fn run_with_expiry<R, E: From<UpdateError>>(
+        &mut self,
+        now: Time,
+        wall: u64,
+        is_seen_together: bool,
+        run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
+    ) -> Result<R, E> {
+        let clock = self.clock.read(&mut || wall);
+        let lives = self
+            .deadlines
+            .expiry_context(now, wall, &self.cluster_clock, &self.peers);
+        self.run_transaction(now, clock, Some(lives), is_seen_together, run)
     }
 
     pub(crate) fn run_transaction<R, E: From<UpdateError>>(

@@ -440,7 +440,6 @@ impl Quorum {
                 again.asked.retain(|node, nonce| counts(node, *nonce));
             }
         }
-
         self.update_second_rounds(config, disk, peers);
     }
 
@@ -456,7 +455,6 @@ impl Quorum {
         if self.confirmations.is_empty() {
             return;
         }
-
         for confirmation in self.confirmations.values_mut() {
             let nonce = peers.holder_nonce(node, &confirmation.events, disk);
             if confirmation.holders.get(node).copied() != nonce {
@@ -472,7 +470,6 @@ impl Quorum {
                 }
             }
         }
-
         self.update_second_rounds(config, disk, peers);
     }
 
