@@ -22,23 +22,24 @@
 //! acknowledged a second time, and count them only if the same process responds. If only one other
 //! node is needed, its acknowledgement is such a moment, so the second round is skipped.
 
+mod confirmation;
 pub(super) mod gaps;
 mod voters;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use crdt_core::{Context, Dot, Seqs, holds};
+use crdt_core::{Context, Dot, holds};
 
+use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::local::disk::Disk;
+use crate::replica::peer::Peer;
 use crate::replica::peer::due::Due;
-use crate::replica::peer::{Peer, Process, REPLIES};
-use crate::replica::peers::{Mark, Peers};
+use crate::replica::peers::Peers;
+use crate::replica::quorum::confirmation::Confirmation;
 use crate::replica::quorum::voters::Voters;
 use crate::time::Time;
 use crate::wire::frame::{Answer, FrameError};
-use crate::{Consistency, NodeId};
 
 /// Maximum number of pending barriers of each kind (confirmations and refreshes).
 pub const MAX_BARRIERS: usize = 4096;
@@ -85,51 +86,6 @@ impl Lacking {
             None if stated.has_seals_in(here) => Self::Nothing,
             None => Self::Seals,
         }
-    }
-}
-
-#[derive(Clone, Debug)]
-struct Confirmation {
-    needed: usize,
-    /// The level from which `needed` is recomputed when the membership changes. `None` for a fixed
-    /// number of copies.
-    level: Option<Consistency>,
-    events: Context,
-    /// The peer processes that hold `events`.
-    holders: Processes,
-    again: Option<Again>,
-}
-
-/// Maps each node to the nonce of its process.
-type Processes = BTreeMap<NodeId, u64>;
-
-/// The second round of a confirmation, sent to the nodes that acknowledged.
-#[derive(Clone, Debug)]
-struct Again {
-    /// The processes we asked, except any that went away before responding.
-    asked: Processes,
-    answered: BTreeSet<NodeId>,
-    number: u64,
-    /// Fallback query for all members' contexts, used if too few support the short request.
-    refresh: Option<Refresh>,
-}
-
-impl Confirmation {
-    /// Returns `true` if a second round is needed, because the acknowledging processes may not have
-    /// been running at the same time.
-    fn is_asked_again(&self) -> bool {
-        holds!("write-quorum-is-reconfirmed") && self.needed > 2
-    }
-
-    /// Returns `others`, preceded by this node if its own copy of the writes counts.
-    fn with_local<'a>(
-        &self,
-        others: &'a Processes,
-        config: &'a Config,
-        disk: &Disk,
-    ) -> impl Iterator<Item = &'a NodeId> + Clone + use<'a> {
-        let local = disk.confirms(&self.events).then_some(&config.node);
-        local.into_iter().chain(others.keys())
     }
 }
 
@@ -230,18 +186,6 @@ impl Quorum {
         }
     }
 
-    /// Counts the response of process `nonce` of `node` to request `number` in all second rounds.
-    fn record_reconfirmation(&mut self, node: &NodeId, nonce: u64, number: u64) {
-        let confirmations = self.confirmations.values_mut();
-        for again in confirmations.filter_map(|confirmation| confirmation.again.as_mut()) {
-            // A response to an earlier request predates at least one of the acknowledgements.
-            let is_asked = again.number <= number || !holds!("confirmation-matches-its-request");
-            if is_asked && again.asked.get(node) == Some(&nonce) {
-                again.answered.insert(node.clone());
-            }
-        }
-    }
-
     /// Like [`Replica::begin_refresh`], but for internal use and without a limit.
     pub(crate) fn query_all(&mut self, peers: &mut Peers) -> Refresh {
         self.last += 1;
@@ -252,225 +196,6 @@ impl Quorum {
             process.due.add(Due::Query);
         }
         refresh
-    }
-
-    /// Asks `node` whether it has all our writes, and returns the request number.
-    pub(crate) fn request_confirmation(
-        &mut self,
-        node: &NodeId,
-        config: &Config,
-        here: &Context,
-        peers: &mut Peers,
-    ) -> u64 {
-        // Use a new number, so that a late response to an earlier request can't confirm newer
-        // writes.
-        self.last += 1;
-        let number = self.last;
-        let newest = here.max(config.replica);
-        if let Ok(process) = peers.process_mut(node) {
-            process.due.ask_whether_it_has(number, newest);
-        }
-        number
-    }
-
-    /// Asks the peers in other regions whether they have our writes. We don't push to them, so they
-    /// send no acknowledgements.
-    pub(crate) fn request_remote_confirmations(
-        &mut self,
-        config: &Config,
-        here: &Context,
-        peers: &mut Peers,
-    ) {
-        let far = peers.values().filter(|peer| peer.is_far);
-        let far: Vec<NodeId> = far.map(|peer| peer.node.clone()).collect();
-        for node in far {
-            self.request_confirmation(&node, config, here, peers);
-        }
-    }
-
-    /// Returns the nodes that hold the writes of `confirmation`, with or without a vote.
-    fn acknowledged_by(
-        &self,
-        confirmation: &Confirmation,
-        config: &Config,
-        disk: &Disk,
-    ) -> Vec<NodeId> {
-        let is_held = disk.confirms(&confirmation.events);
-        let own = || is_held.then(|| config.node.clone()).into_iter();
-        match &confirmation.again {
-            None => {
-                let holders = confirmation.holders.keys().cloned();
-                // Stay one short of the quorum until the second round completes.
-                let most = match confirmation.is_asked_again() {
-                    true => confirmation.needed - 1,
-                    false => usize::MAX,
-                };
-                own().chain(holders).take(most).collect()
-            }
-            Some(again) => {
-                let refresh = again.refresh.as_ref();
-                let statements = refresh.and_then(|refresh| self.refreshes.get(refresh));
-                let has_answered = |(node, asked): &(&NodeId, &u64)| {
-                    let statement = statements.and_then(|statements| statements.get(*node));
-                    again.answered.contains(*node)
-                        || statement.is_some_and(|statement| statement.nonce == **asked)
-                };
-                let answered = again.asked.iter().filter(has_answered);
-                let answered = answered.map(|(node, _)| node.clone());
-                own().chain(answered).collect()
-            }
-        }
-    }
-
-    /// Returns true if `others` and this node together satisfy `confirmation`.
-    fn is_satisfied(
-        &self,
-        confirmation: &Confirmation,
-        others: &Processes,
-        config: &Config,
-        disk: &Disk,
-        peers: &Peers,
-    ) -> bool {
-        let holders = confirmation.with_local(others, config, disk);
-        holders.clone().count() >= confirmation.needed
-            && (confirmation.level.is_none() || self.has_enough_voters(holders, config, peers))
-    }
-
-    fn cancel_second_round(&mut self, confirm: Confirm) {
-        let confirmation = self.confirmations.get_mut(&confirm);
-        let again = confirmation.and_then(|confirmation| confirmation.again.take());
-        if let Some(refresh) = again.and_then(|again| again.refresh) {
-            self.end_refresh(refresh);
-        }
-    }
-
-    /// Asks the holders of `confirmation` whether they still have its writes. They need not have
-    /// later ones. If too few support that question, asks all members for their contexts.
-    fn start_second_round(
-        &mut self,
-        confirmation: Confirmation,
-        config: &Config,
-        disk: &Disk,
-        peers: &mut Peers,
-    ) -> Again {
-        let newest = confirmation.events.max(config.replica);
-        let takes = |node: &NodeId| {
-            let process = peers.process(node);
-            process.is_some_and(|process| process.features & REPLIES != 0)
-        };
-        let mut asked = confirmation.holders.clone();
-        asked.retain(|node, _| takes(node));
-        let answered = BTreeSet::new();
-        if !self.is_satisfied(&confirmation, &asked, config, disk, peers) {
-            let refresh = self.query_all(peers);
-            return Again {
-                asked: confirmation.holders,
-                answered,
-                number: refresh.0,
-                refresh: Some(refresh),
-            };
-        }
-        self.last += 1;
-        let number = self.last;
-        for node in asked.keys() {
-            if let Ok(process) = peers.process_mut(node) {
-                process.due.ask_whether_it_has(number, newest);
-            }
-        }
-        Again {
-            asked,
-            answered,
-            number,
-            refresh: None,
-        }
-    }
-
-    /// Starts the second round for confirmations that have enough acknowledgements. If too few of
-    /// the processes asked are still running, cancels the round and waits for other holders.
-    fn update_second_rounds(&mut self, config: &Config, disk: &Disk, peers: &mut Peers) {
-        let mut to_ask = Vec::new();
-        let mut to_end = Vec::new();
-        let mut lacks_voters = false;
-        for (confirm, confirmation) in &self.confirmations {
-            let again = confirmation.again.as_ref();
-            let is_asked_again = confirmation.is_asked_again();
-            if is_asked_again
-                && again.is_some_and(|of| {
-                    self.is_satisfied(confirmation, &of.asked, config, disk, peers)
-                })
-            {
-                continue;
-            }
-            to_end.extend(again.map(|_| *confirm));
-            let holders = &confirmation.holders;
-            if !self.is_satisfied(confirmation, holders, config, disk, peers) {
-                lacks_voters |=
-                    confirmation.with_local(holders, config, disk).count() >= confirmation.needed;
-            } else if is_asked_again {
-                to_ask.push((*confirm, confirmation.clone()));
-            }
-        }
-        for confirm in to_end {
-            self.cancel_second_round(confirm);
-        }
-        for (confirm, confirmation) in to_ask {
-            let again = self.start_second_round(confirmation, config, disk, peers);
-            if let Some(confirmation) = self.confirmations.get_mut(&confirm) {
-                confirmation.again = Some(again);
-            }
-        }
-        self.poll_voters(lacks_voters, peers);
-    }
-
-    /// Recomputes the holders of every pending confirmation, for example after a membership change.
-    pub(crate) fn update_all_holders(&mut self, config: &Config, disk: &Disk, peers: &mut Peers) {
-        for confirmation in self.confirmations.values_mut() {
-            confirmation.holders = peers.holders(&confirmation.events, disk);
-            if let Some(level) = confirmation.level {
-                confirmation.needed = level.needed(peers.member_count());
-            }
-            if let Some(again) = &mut confirmation.again {
-                if confirmation.level.is_some() {
-                    let is_member = |node: &NodeId| peers.get(node).is_some_and(|p| p.member);
-                    again.asked.retain(|node, _| is_member(node));
-                }
-                let (holders, answered) = (&confirmation.holders, &again.answered);
-                let runs = |node: &NodeId, nonce: u64| holders.get(node) == Some(&nonce);
-                let counts = |node: &NodeId, nonce| answered.contains(node) || runs(node, nonce);
-                again.asked.retain(|node, nonce| counts(node, *nonce));
-            }
-        }
-        self.update_second_rounds(config, disk, peers);
-    }
-
-    /// Updates pending confirmations after a frame from `node` or its disconnection. It may now
-    /// have more of the writes, or be a different process.
-    pub(crate) fn update_holder(
-        &mut self,
-        node: &NodeId,
-        config: &Config,
-        disk: &Disk,
-        peers: &mut Peers,
-    ) {
-        if self.confirmations.is_empty() {
-            return;
-        }
-        for confirmation in self.confirmations.values_mut() {
-            let nonce = peers.holder_nonce(node, &confirmation.events, disk);
-            if confirmation.holders.get(node).copied() != nonce {
-                match nonce {
-                    Some(nonce) => drop(confirmation.holders.insert(node.clone(), nonce)),
-                    None => drop(confirmation.holders.remove(node)),
-                }
-                if let Some(again) = &mut confirmation.again
-                    && !again.answered.contains(node)
-                    && again.asked.get(node).copied() != nonce
-                {
-                    again.asked.remove(node);
-                }
-            }
-        }
-        self.update_second_rounds(config, disk, peers);
     }
 
     /// Returns the context that `node` reported for `refresh`.
@@ -576,48 +301,6 @@ impl Quorum {
     }
 }
 
-impl Peers {
-    /// Returns the nonce of `node`'s process if it is a member and reported having `events`.
-    fn holder_nonce(&self, node: &NodeId, events: &Context, disk: &Disk) -> Option<u64> {
-        let peer = self.get(node).filter(|peer| peer.is_counted())?;
-        // A read replica may be using the name of a past member that was never removed.
-        let counts =
-            |process: &&Process| !process.is_reader() || !holds!("read-replica-never-confirms");
-        let process = peer.process.as_ref().filter(counts)?;
-        let has = match disk.acknowledges() {
-            true => events.is_subset(&process.kept),
-            false => process.known.has_all(events),
-        };
-        has.then_some(process.nonce)
-    }
-
-    /// Returns the other members whose current processes reported having `events`.
-    fn holders(&self, events: &Context, disk: &Disk) -> Processes {
-        let holder = |node: &NodeId| Some((node.clone(), self.holder_nonce(node, events, disk)?));
-        self.other_members().filter_map(holder).collect()
-    }
-
-    /// Responds to the confirmation requests whose events have all arrived.
-    pub(crate) fn answer_confirm_requests(&mut self, here: &Context) {
-        if self.marked(Mark::Asks).is_empty() {
-            return;
-        }
-        for node in self.marked(Mark::Asks).clone() {
-            let Ok(process) = self.process_mut(&node) else {
-                continue;
-            };
-            let seen = here.get(process.replica).map_or(0, Seqs::prefix);
-            let awaited = &mut process.comparison.awaited;
-            let answered = awaited.take_if(|(_, newest)| *newest <= seen);
-            if let Some((number, _)) = answered {
-                process.due.add(Due::Has(number));
-            }
-            let waits = process.comparison.awaited.is_some();
-            self.mark(Mark::Asks, &node, waits);
-        }
-    }
-}
-
 impl Replica {
     /// Returns the set of events that this replica has seen.
     pub fn context(&self) -> &Context {
@@ -627,107 +310,6 @@ impl Replica {
     /// Returns `true` if this replica has seen all of `events`.
     pub fn has_seen(&self, events: &Context) -> bool {
         events.is_subset(self.keys.context())
-    }
-
-    /// Starts waiting until `needed` nodes, including this one, have all of this replica's writes
-    /// so far. The caller must release the barrier with [`end_confirm`](Self::end_confirm).
-    ///
-    /// # Errors
-    ///
-    /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already pending.
-    pub fn begin_confirm(&mut self, needed: usize) -> Result<Confirm, TooManyBarriers> {
-        self.begin_confirmation(needed, None)
-    }
-
-    /// Like [`begin_confirm`](Self::begin_confirm), for a consistency level. The writes are
-    /// confirmed when [`confirmed_by`](Self::confirmed_by) returns as many nodes as `level` needs
-    /// of the current [`nodes`](Self::nodes).
-    ///
-    /// Use this for majorities. It follows changes of the members, and nodes that have never had
-    /// a vote cannot turn the minority side of a partition into a majority.
-    ///
-    /// # Errors
-    ///
-    /// [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already waiting.
-    pub fn begin_confirm_at(&mut self, level: Consistency) -> Result<Confirm, TooManyBarriers> {
-        let is_relative = matches!(level, Consistency::Majority { .. } | Consistency::All);
-        self.begin_confirmation(level.needed(self.nodes()), is_relative.then_some(level))
-    }
-
-    fn begin_confirmation(
-        &mut self,
-        needed: usize,
-        level: Option<Consistency>,
-    ) -> Result<Confirm, TooManyBarriers> {
-        if self.quorum.confirmations.len() >= MAX_BARRIERS {
-            return Err(TooManyBarriers);
-        }
-        self.quorum.last += 1;
-        let confirm = Confirm(self.quorum.last);
-        let events = self.keys.context().restrict([self.config.replica]);
-        let confirmation = Confirmation {
-            needed,
-            level,
-            holders: self.peers.holders(&events, &self.disk),
-            events,
-            again: None,
-        };
-        self.quorum.confirmations.insert(confirm, confirmation);
-        self.quorum.request_remote_confirmations(
-            &self.config,
-            self.keys.context(),
-            &mut self.peers,
-        );
-        self.peers.hurry_pushes();
-        self.quorum
-            .update_second_rounds(&self.config, &self.disk, &mut self.peers);
-        Ok(confirm)
-    }
-
-    /// Returns the nodes that have the writes of `confirm`, starting with this one if it counts.
-    /// The writes are confirmed once the list reaches the required length.
-    pub fn confirmed_by(&self, confirm: Confirm) -> Vec<NodeId> {
-        let Some(confirmation) = self.quorum.confirmations.get(&confirm) else {
-            return Vec::new();
-        };
-        let mut nodes = self
-            .quorum
-            .acknowledged_by(confirmation, &self.config, &self.disk);
-        if confirmation.level.is_some()
-            && !self
-                .quorum
-                .has_enough_voters(nodes.iter(), &self.config, &self.peers)
-        {
-            nodes.retain(|node| self.quorum.has_voted(node, &self.config));
-        }
-        nodes
-    }
-
-    /// Handles a peer's response that it has the events of confirmation request `number`.
-    fn has_answered(&mut self, now: Time, node: &NodeId, number: u64) -> Result<(), FrameError> {
-        if number > self.quorum.last {
-            return Err(FrameError::Untrue(NOT_ASKED));
-        }
-        let process = self.peers.process_mut(node)?;
-        let nonce = process.nonce;
-        let question = &mut process.comparison.confirm;
-        if let Some(question) = question.take_if(|question| question.number <= number) {
-            let mut has = Context::new();
-            has.set(self.config.replica, Seqs::up_to(question.newest));
-            self.peers.process_mut(node)?.known.say(&has);
-            self.regions.record_lag(now, node, number, &self.peers);
-        }
-        self.quorum.record_reconfirmation(node, nonce, number);
-        Ok(())
-    }
-
-    /// Releases `confirm`, whether or not it has completed.
-    pub fn end_confirm(&mut self, confirm: Confirm) {
-        self.quorum.cancel_second_round(confirm);
-        self.quorum.confirmations.remove(&confirm);
-        if self.quorum.confirmations.is_empty() {
-            self.quorum.poll_voters(false, &mut self.peers);
-        }
     }
 
     /// Returns `true` if this process has a vote in quorum reads.
@@ -742,9 +324,9 @@ impl Replica {
     ///
     /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] refreshes are already pending.
     pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
-        let questions = self.quorum.confirmations.values();
-        let questions = questions.filter_map(|confirmation| confirmation.again.as_ref()?.refresh);
-        let internal = questions.count() + usize::from(self.quorum.voters.is_polling());
+        let confirmations = self.quorum.confirmations.values();
+        let fallbacks = confirmations.filter(|confirmation| confirmation.uses_refresh());
+        let internal = fallbacks.count() + usize::from(self.quorum.voters.is_polling());
         if self.quorum.readers() - internal >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
