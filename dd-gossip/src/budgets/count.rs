@@ -66,7 +66,7 @@ impl Count {
         wall: u64,
         budget: Budget,
     ) -> Result<Self, CountError> {
-        replica.follow_gaps(now)?;
+        replica.track_gaps(now)?;
         let previous = budget.stock_period(replica);
         let number = previous
             .map_or(0, |(_, number, ..)| number)

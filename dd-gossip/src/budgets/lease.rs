@@ -228,7 +228,7 @@ impl Lease {
         {
             return Ok(false);
         }
-        replica.follow_gaps(now)?;
+        replica.track_gaps(now)?;
         self.claimed_under = Some((replica.replica_id(), period));
         let fair_share = self.fair_share(replica, period);
         let units = self.rate.units(now).min(fair_share).max(needed);

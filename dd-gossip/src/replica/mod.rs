@@ -28,7 +28,7 @@ use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::expiry::cluster_clock::ClusterClock;
 use crate::replica::expiry::deadlines::Deadlines;
-use crate::replica::expiry::delete_barrier::Gate;
+use crate::replica::expiry::delete_barrier::DeleteBarrier;
 use crate::replica::expiry::expired_keys::ExpiredKeys;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::expiry::owned::Owned;
@@ -41,7 +41,7 @@ use crate::replica::peer::Peer;
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::quorum::Quorum;
 use crate::replica::replication::anti_entropy::AntiEntropy;
-use crate::replica::replication::catch_up::Start;
+use crate::replica::replication::catch_up::Startup;
 use crate::replica::replication::pushes::PushCache;
 use crate::replica::replication::syncing::Syncing;
 use crate::replica::topology::read_replicas::Role;
@@ -89,13 +89,13 @@ pub struct Replica {
     clock: HybridClock,
     rng: Rng,
     role: Role,
-    start: Start,
+    startup: Startup,
     syncing: Syncing,
     disk: Disk,
     peers: Peers,
     anti_entropy: AntiEntropy,
     quorum: Quorum,
-    gate: Gate,
+    delete_barrier: DeleteBarrier,
     sealing: Sealing,
     inheritance: Inheritance,
     tombstone_gc: TombstoneGc,
@@ -214,10 +214,10 @@ impl Replica {
     /// must never have been used.
     pub fn restore(config: Config, state: DotStore, now: Time) -> Self {
         let keys = KeySpace::restore(state, Hashes::new(&config.cluster));
-        Self::over(config, keys, Role::Member, now)
+        Self::from_key_space(config, keys, Role::Member, now)
     }
 
-    fn over(config: Config, keys: KeySpace, role: Role, now: Time) -> Self {
+    fn from_key_space(config: Config, keys: KeySpace, role: Role, now: Time) -> Self {
         let (timing, is_member) = (config.timing, matches!(role, Role::Member));
         let mut rng = Rng::new(config.seed ^ config.nonce);
         let peer = |node: &NodeId| (node.clone(), Peer::new(node.clone(), true, now));
@@ -228,14 +228,14 @@ impl Replica {
             keys,
             clock: HybridClock::default(),
             role,
-            start: Start::new(peers.is_empty() && is_member, now + timing.retry * 2),
+            startup: Startup::new(peers.is_empty() && is_member, now + timing.retry * 2),
             disk: Disk::default(),
             syncing: Syncing::default(),
             peers,
             anti_entropy: AntiEntropy::new(now, timing.exchange, &mut rng),
             rng,
             quorum: Quorum::new(config.bootstrap),
-            gate: Gate::default(),
+            delete_barrier: DeleteBarrier::default(),
             sealing: Sealing::new(now + timing.seal),
             inheritance: Inheritance::default(),
             tombstone_gc: TombstoneGc::default(),
@@ -252,11 +252,11 @@ impl Replica {
             counts: Counts::default(),
             config,
         };
-        replica.read_families();
-        replica.begin_expiry(now);
-        replica.mark_keys();
-        replica.drop_what_a_former_process_owned(now);
-        replica.recover(now);
+        replica.load_owned_prefixes();
+        replica.load_expiry(now);
+        replica.update_watched_prefixes();
+        replica.delete_stale_owned_keys(now);
+        replica.try_gain_vote(now);
         replica
     }
 
@@ -302,7 +302,7 @@ impl Replica {
         let peers = (&self.peers, self.peers.marked(Mark::Fed), &self.regions);
         let timers = (&self.anti_entropy, &self.tombstone_gc, &self.sealing);
         let expiry = (&self.deadlines, &self.idle, &self.expired_keys);
-        let rest = (&self.quorum, &self.gate, &self.owned, expiry);
+        let rest = (&self.quorum, &self.delete_barrier, &self.owned, expiry);
         let (scrub, events) = ((&self.scrub, self.syncing.unsettled()), &self.events);
         write!(
             out,

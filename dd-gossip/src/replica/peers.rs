@@ -8,7 +8,7 @@ use std::fmt;
 use std::ops::Deref;
 
 use crate::NodeId;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::time::Time;
 use crate::wire::frame::FrameError;
@@ -112,9 +112,9 @@ impl Peers {
     }
 
     /// Queues the control frame `frame` for every peer that is up.
-    pub(crate) fn queue_for_all(&mut self, frame: &Due) {
+    pub(crate) fn queue_for_all(&mut self, frame: &ControlFrame) {
         for process in self.processes_mut() {
-            process.due.add(frame.clone());
+            process.control.add(frame.clone());
         }
     }
 
@@ -179,8 +179,8 @@ impl Peers {
     pub(crate) fn settle(&mut self, node: &NodeId, due: Option<Time>) {
         self.touched.remove(node);
         (self.last, self.are_all_touched) = (None, false);
-        if let Some(former) = self.dues.remove(node) {
-            self.by_due.remove(&(former, node.clone()));
+        if let Some(previous) = self.dues.remove(node) {
+            self.by_due.remove(&(previous, node.clone()));
         }
         if let Some(due) = due {
             self.dues.insert(node.clone(), due);
@@ -198,7 +198,7 @@ impl Peers {
     }
 
     /// Returns the peers whose timers may have expired, sorted by name.
-    pub(crate) fn to_look_at(&self, now: Time) -> BTreeSet<NodeId> {
+    pub(crate) fn due_peers(&self, now: Time) -> BTreeSet<NodeId> {
         let due = self.by_due.iter().take_while(|(due, _)| *due <= now);
         let due = due.map(|(_, node)| node);
         due.chain(&self.touched).cloned().collect()

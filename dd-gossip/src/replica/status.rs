@@ -79,7 +79,7 @@ impl Replica {
         let peers = self.peers.values().map(|peer| {
             let process = peer.process.as_ref();
             let known = process.map(|process| process.known.whole());
-            let known = known.as_ref().unwrap_or(&peer.left_with);
+            let known = known.as_ref().unwrap_or(&peer.last_context);
             let unconfirmed = context.difference(known).len();
             PeerStatus {
                 node: peer.node.clone(),

@@ -7,8 +7,8 @@ use crdt_core::Context;
 use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
-use crate::replica::peer::comparison::ConfirmQuestion;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::comparison::ConfirmRequest;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Mark;
 use crate::replica::quorum::Quorum;
 use crate::sync::sender::OutgoingSync;
@@ -31,7 +31,7 @@ enum Timer {
     /// The peer has not reported its context, or may have gained its vote since.
     Query,
     /// Events that the peer reported, and that should be in flight, have not arrived.
-    Lacking,
+    Missing,
     /// The peer has not responded to a request in our outgoing sync.
     Answer,
     /// The peer's buffered pushes are still waiting for an earlier one.
@@ -51,11 +51,13 @@ impl Peer {
         let hello = self.hello_sent.filter(|_| self.process.is_none());
         let of_process = self.process.as_ref().map(|process| {
             let (catch_up, incoming) = (&process.catch_up, &process.catch_up.incoming);
-            let confirm = process.comparison.confirm.filter(|question| {
-                let (number, newest) = (question.number, question.newest);
-                !process.due.contains(&Due::Confirm { number, newest })
+            let confirm = process.comparison.confirm.filter(|request| {
+                let (number, newest) = (request.number, request.newest);
+                !process
+                    .control
+                    .contains(&ControlFrame::Confirm { number, newest })
             });
-            let lacking = catch_up.lacking.as_ref();
+            let missing = catch_up.missing.as_ref();
             let sync = process.outgoing.sync.as_ref();
             [
                 (Timer::Confirm, confirm.map(|asked| asked.at), retry),
@@ -67,7 +69,7 @@ impl Peer {
                     quorum.next_query_at(self, config),
                     Duration::ZERO,
                 ),
-                (Timer::Lacking, lacking.map(|(at, _)| *at), hold),
+                (Timer::Missing, missing.map(|(at, _)| *at), hold),
                 (
                     Timer::Answer,
                     sync.and_then(OutgoingSync::waits_since),
@@ -93,21 +95,21 @@ impl Replica {
     /// Runs all work that is due at `now`. Call this at the deadline returned by
     /// [`poll_timeout`](Self::poll_timeout). Calling it early or late is harmless.
     pub fn handle_timeout(&mut self, now: Time) {
-        for node in self.peers.to_look_at(now) {
+        for node in self.peers.due_peers(now) {
             self.handle_peer_timeout(now, &node);
         }
         self.cluster_clock.handle_timeout(now, &mut self.peers);
         self.compare_contexts(now);
-        self.look_after_regions(now);
-        if self.start.handle_timeout(now) {
+        self.handle_region_timeout(now);
+        if self.startup.handle_timeout(now) {
             self.give_up_waiting_for_peers();
         }
         if self.is_reader() {
-            self.hide_what_is_over(now);
-            self.begin_anew(now);
+            self.hide_expired(now);
+            self.reset_if_ahead(now);
         } else {
             self.delete_orphans(now);
-            self.look_for_seals(now);
+            self.handle_seal_timeout(now);
             self.delete_expired(now);
         }
         let scrubbed = self
@@ -116,10 +118,10 @@ impl Replica {
         if let Some(outcome) = scrubbed {
             self.counts.scrubs += 1;
             if let Err(damage) = outcome {
-                self.be_damaged(damage);
+                self.report_damage(damage);
             }
         }
-        self.forget_if_due(now);
+        self.handle_gc_timeout(now);
         self.syncing
             .publish(&self.config, self.keys.context(), &mut self.peers);
     }
@@ -190,12 +192,14 @@ impl Replica {
         match timer {
             Timer::Hello => {}
             Timer::Confirm => {
-                let question = process.comparison.confirm;
-                if process.due.confirms().is_some() {
+                let request = process.comparison.confirm;
+                if process.control.confirms().is_some() {
                     // A queued request replaces the unanswered one.
                     process.comparison.confirm = None;
-                } else if let Some(ConfirmQuestion { number, newest, .. }) = question {
-                    process.due.add(Due::Confirm { number, newest });
+                } else if let Some(ConfirmRequest { number, newest, .. }) = request {
+                    process
+                        .control
+                        .add(ControlFrame::Confirm { number, newest });
                 }
             }
             Timer::Stuck => {
@@ -211,34 +215,34 @@ impl Replica {
                 let may_lack = !process.has_pushed(now, timing.exchange)
                     && !process.known.has_all(here)
                     && process.outgoing.sync.is_none();
-                process.due.add_if(may_lack, Due::Digest);
+                process.control.add_if(may_lack, ControlFrame::Digest);
                 self.peers.mark(Mark::Relayed, node, false);
             }
-            Timer::Query => process.due.add(Due::Query),
-            Timer::Lacking => {
-                let lacking = process.catch_up.lacking.take();
-                let is_lacking = lacking.is_some_and(|(_, events)| !events.is_subset(here));
-                process.due.add_if(is_lacking, Due::Digest);
+            Timer::Query => process.control.add(ControlFrame::Query),
+            Timer::Missing => {
+                let missing = process.catch_up.missing.take();
+                let is_lacking = missing.is_some_and(|(_, events)| !events.is_subset(here));
+                process.control.add_if(is_lacking, ControlFrame::Digest);
             }
             Timer::Answer => {
                 // Start over by comparing contexts.
                 process.outgoing.sync = None;
-                process.due.add(Due::Digest);
+                process.control.add(ControlFrame::Digest);
                 self.counts.sessions_broken += 1;
             }
             Timer::Held => {
                 self.counts.sessions_broken += 1;
                 // The peer is up, so this can't fail.
-                let _ = self.ask_anew(now, node);
+                let _ = self.restart_sync(now, node);
             }
             Timer::Asked => {
                 process.catch_up.asked = None;
                 // Our context report may have been lost, so send it in full next time.
-                process.comparison.told = Context::new();
-                process.comparison.untold.clear();
+                process.comparison.reported = Context::new();
+                process.comparison.unreported.clear();
                 let then = now.before(timing.retry);
                 if !process.catch_up.incoming.is_catching_up(then) {
-                    process.due.add(Due::Digest);
+                    process.control.add(ControlFrame::Digest);
                     if !self.is_caught_up() {
                         self.peers.resume_deferred_requests();
                     }

@@ -4,9 +4,9 @@ use crdt_core::{HybridClock, holds};
 
 use crate::NodeId;
 use crate::replica::Replica;
-use crate::replica::expiry::cluster_clock::{Poll, agree, clamped};
+use crate::replica::expiry::cluster_clock::{ClockReadings, agree, clamped};
 use crate::replica::peer::clock::Reading;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
@@ -29,8 +29,8 @@ impl Peers {
             return;
         }
         for process in self.processes_mut() {
-            process.due.add(Due::Features);
-            process.due.add(Due::Clock);
+            process.control.add(ControlFrame::Features);
+            process.control.add(ControlFrame::Clock);
         }
     }
 }
@@ -42,7 +42,8 @@ impl Process {
         let offset = state.confirmed_offset.filter(|_| !role.is_reader());
 
         self.clock.handle_offset(offset);
-        self.due.add_if(state.wants_reading, Due::Clock);
+        self.control
+            .add_if(state.wants_reading, ControlFrame::Clock);
     }
 }
 
@@ -60,7 +61,7 @@ impl Replica {
                 process.clock.handle_local_step(step);
             }
             if !agree(step, 0) {
-                self.peers.queue_for_all(&Due::Clock);
+                self.peers.queue_for_all(&ControlFrame::Clock);
                 if step < 0 {
                     // Otherwise the replica's timestamps would stay in the future, and later writes
                     // from other nodes would lose.
@@ -88,7 +89,7 @@ impl Replica {
                 .reading()
                 .filter(|_| holds!("members-share-cluster-clock"))
         };
-        let poll = Poll {
+        let poll = ClockReadings {
             readings: self.peers.values().filter_map(reading).collect(),
             nodes: self.nodes(),
             is_reader: self.is_reader(),
@@ -114,7 +115,7 @@ impl Replica {
         }
         if (clock.is_trusted(), clock.is_disputed()) != (before.is_trusted(), before.is_disputed())
         {
-            self.expired_keys.look_at_expired_keys_again();
+            self.expired_keys.rescan_expired();
         }
         if clock.confirmed_offset() != before.confirmed_offset() {
             self.peers
@@ -123,12 +124,12 @@ impl Replica {
         self.deadlines.local_mut().record_clock_shift(moved);
         // After a step back, keys that had expired may be live again.
         if moved != 0 || step < 0 && !agree(step, 0) {
-            self.note_all_words(now);
+            self.reindex_all_expiry(now);
         }
     }
 
     /// Handles a reading of a peer's clock.
-    pub(crate) fn note_wall(&mut self, now: Time, node: &NodeId, theirs: u64) {
+    pub(crate) fn handle_clock_reading(&mut self, now: Time, node: &NodeId, theirs: u64) {
         let Some(own) = self.cluster_clock.wall(now).filter(|_| theirs > 0) else {
             return;
         };
@@ -145,7 +146,7 @@ impl Replica {
         if process.clock.handle_reading(now, skew, expected, age) {
             // Repeat the offset while it matters, in case a frame was lost.
             let repeats = announces && !agree(skew, 0);
-            process.due.add_if(repeats, Due::Features);
+            process.control.add_if(repeats, ControlFrame::Features);
             self.update_cluster_clock(now, 0);
         } else {
             self.cluster_clock.schedule_recheck(now);

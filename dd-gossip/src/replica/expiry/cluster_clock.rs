@@ -17,7 +17,7 @@ use crate::keyspace::lifetime::MembersClock;
 use crate::keyspace::values::Moment;
 use crate::replica::peer::Peer;
 use crate::replica::peer::clock::Reading;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
@@ -27,12 +27,12 @@ const TOLERANCE: u64 = 1_000;
 /// Skews are clamped to this many milliseconds, whatever a peer reports.
 const MAX_SKEW: i128 = 1 << 62;
 /// How long a new process waits for other clocks before it expires keys by its own.
-const ALONE: Duration = Duration::from_secs(10);
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after the first comparison the remaining members' clocks are expected to be known.
-const SETTLES: Duration = Duration::from_secs(10);
+const SETTLING_DELAY: Duration = Duration::from_secs(10);
 /// How long after a reading was held back its sender is asked for another. Each reading causes at
 /// most one request, so a peer that ignores requests is not asked over and over.
-const RECHECK: Duration = Duration::from_millis(1_500);
+const RECHECK_DELAY: Duration = Duration::from_millis(1_500);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterClock {
@@ -46,13 +46,13 @@ pub(crate) struct ClusterClock {
     is_confirmed: bool,
     is_disputed: bool,
     /// When keys begin to expire even without a comparison.
-    alone: Time,
+    comparison_deadline: Time,
     /// When to ask again for the clock readings that were held back.
     recheck_at: Option<Time>,
 }
 
 /// The clocks that the cluster clock is chosen from.
-pub(crate) struct Poll {
+pub(crate) struct ClockReadings {
     /// The readings of the connected members.
     pub(crate) readings: Vec<Reading>,
     /// The number of members, including this node.
@@ -65,7 +65,7 @@ pub(crate) struct Poll {
 impl ClusterClock {
     /// Starts the wait for other clocks.
     pub(crate) fn start(&mut self, now: Time) {
-        self.alone = now + ALONE;
+        self.comparison_deadline = now + COMPARISON_TIMEOUT;
     }
 
     /// Returns the local wall clock, if it has been set.
@@ -105,8 +105,8 @@ impl ClusterClock {
     }
 
     /// Returns when keys begin to expire even without a comparison.
-    pub(crate) fn alone_at(&self) -> Time {
-        self.alone
+    pub(crate) fn comparison_deadline(&self) -> Time {
+        self.comparison_deadline
     }
 
     fn is_compared(&self) -> bool {
@@ -124,7 +124,7 @@ impl ClusterClock {
 
     /// Returns whether the local clock is right, and no correction is expected any more.
     pub(crate) fn is_settled(&self, now: Time) -> bool {
-        let has_waited = self.compared.is_some_and(|at| now >= at + SETTLES);
+        let has_waited = self.compared.is_some_and(|at| now >= at + SETTLING_DELAY);
         has_waited && self.is_trusted() && self.offset.ahead == 0
     }
 
@@ -133,12 +133,12 @@ impl ClusterClock {
     pub(crate) fn set_wall(&mut self, now: Time, wall: u64) -> i64 {
         let origin = i128::from(wall) - now.since_start().as_millis() as i128;
         self.latest = wall;
-        let former = self.origin.replace(origin);
-        former.map_or(0, |former| clamped(origin - former))
+        let previous = self.origin.replace(origin);
+        previous.map_or(0, |previous| clamped(origin - previous))
     }
 
     /// Recomputes the cluster clock. `step` is how far the local clock has just stepped.
-    pub(crate) fn update(&mut self, now: Time, poll: &Poll, step: i64) {
+    pub(crate) fn update(&mut self, now: Time, poll: &ClockReadings, step: i64) {
         let step = if agree(step, 0) { 0 } else { step };
         // The offset at which the cluster clock runs on without a jump.
         let steady = self.offset.ahead.saturating_sub(step);
@@ -162,7 +162,7 @@ impl ClusterClock {
     }
 
     /// Returns the median offset, and records how well it is supported.
-    fn compare(&mut self, now: Time, poll: &Poll, steady: i64) -> i64 {
+    fn compare(&mut self, now: Time, poll: &ClockReadings, steady: i64) -> i64 {
         let skews = poll.readings.iter().map(|reading| reading.skew);
         let own = (!poll.is_reader || !holds!("read-replica-follows-cluster-clock")).then_some(0);
         let clocks: Vec<i64> = skews.chain(own).collect();
@@ -198,7 +198,8 @@ impl ClusterClock {
 
     /// Returns whether any deadline may pass, and not only those that this process wrote.
     pub(crate) fn knows_time(&self, now: Time, peers: &Peers) -> bool {
-        self.is_known(peers) || now >= self.alone_at() && holds!("isolated-node-trusts-own-clock")
+        self.is_known(peers)
+            || now >= self.comparison_deadline() && holds!("isolated-node-trusts-own-clock")
     }
 
     /// Returns whether expired keys may be deleted by the cluster clock.
@@ -220,7 +221,7 @@ impl ClusterClock {
 
     /// Schedules a request for the readings that were held back, unless one is scheduled.
     pub(crate) fn schedule_recheck(&mut self, now: Time) {
-        self.recheck_at.get_or_insert(now + RECHECK);
+        self.recheck_at.get_or_insert(now + RECHECK_DELAY);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
@@ -232,7 +233,7 @@ impl ClusterClock {
         if self.recheck_at.take_if(|at| now >= *at).is_some() {
             for process in peers.processes_mut() {
                 let asks = process.clock.request_if_suspect();
-                process.due.add_if(asks, Due::Features);
+                process.control.add_if(asks, ControlFrame::Features);
             }
         }
     }

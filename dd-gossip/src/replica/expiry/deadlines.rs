@@ -9,8 +9,8 @@ use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::lifetime::{NEVER, has_value, word_of};
 use crate::keyspace::values::Moment;
 use crate::replica::expiry::cluster_clock::ClusterClock;
-use crate::replica::expiry::local_deadlines::OwnDeadlines;
-use crate::replica::local::transaction::Lives;
+use crate::replica::expiry::local_deadlines::LocalDeadlines;
+use crate::replica::local::transaction::ExpiryContext;
 use crate::replica::peers::Peers;
 use crate::time::Time;
 
@@ -20,7 +20,7 @@ pub(crate) type ByTime = BTreeSet<(Time, Name)>;
 /// Indexes every key that has an expiry record. A key is either in `by_deadline` or in `waiting`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadlines {
-    words: BTreeMap<Name, Word>,
+    records: BTreeMap<Name, ExpiryRecord>,
     /// Visible keys, ordered by their deadline.
     by_deadline: BTreeSet<(u64, Name)>,
     /// Keys with data to delete, ordered by the time of their last change.
@@ -29,15 +29,15 @@ pub(crate) struct Deadlines {
     hidden: usize,
     /// Whether any key in the store has ever had a deadline.
     is_used: bool,
-    local: OwnDeadlines,
+    local: LocalDeadlines,
 }
 
 /// A key's expiry record, as last read from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Word {
+struct ExpiryRecord {
     at: u64,
     /// Whether the key has a visible value.
-    shows: bool,
+    is_visible: bool,
     /// When the key last changed, if it has data awaiting deletion.
     since: Option<Time>,
 }
@@ -60,26 +60,26 @@ impl Deadlines {
 
     /// Returns all keys that have an expiry record.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Name> {
-        self.words.keys()
+        self.records.keys()
     }
 
     /// Returns the cluster time in the expiry record of `key`, even if the key is hidden.
     pub(crate) fn expires_at(&self, key: &[u8]) -> Option<u64> {
-        self.words.get(key).map(|word| word.at)
+        self.records.get(key).map(|record| record.at)
     }
 
     /// Returns the deadline of `key` in cluster time, if it has one and is visible.
     pub(crate) fn visible_deadline(&self, key: &[u8]) -> Option<u64> {
-        let word = self.words.get(key)?;
-        (word.shows && word.at < NEVER).then_some(word.at)
+        let record = self.records.get(key)?;
+        (record.is_visible && record.at < NEVER).then_some(record.at)
     }
 
     /// Returns the deadlines that this process wrote while a clock may have been wrong.
-    pub(crate) fn local(&self) -> &OwnDeadlines {
+    pub(crate) fn local(&self) -> &LocalDeadlines {
         &self.local
     }
 
-    pub(crate) fn local_mut(&mut self) -> &mut OwnDeadlines {
+    pub(crate) fn local_mut(&mut self) -> &mut LocalDeadlines {
         &mut self.local
     }
 
@@ -100,33 +100,47 @@ impl Deadlines {
         (*at <= wall && clock.knows_time(now, peers)).then(|| key.clone())
     }
 
-    /// Updates the indexes for `key`. `word` holds its expiry record and whether it has a visible
+    /// Updates the indexes for `key`. `record` holds its expiry record and whether it has a visible
     /// value, or is `None` if the key has no record.
-    fn set_word(&mut self, now: Time, key: &Name, word: Option<(u64, bool)>) {
-        let former = self.words.get(key).copied();
-        let is_same = |former: Word| word == Some((former.at, former.shows));
+    fn set_record(&mut self, now: Time, key: &Name, record: Option<(u64, bool)>) {
+        let previous = self.records.get(key).copied();
+        let is_same = |previous: ExpiryRecord| record == Some((previous.at, previous.is_visible));
         // If the key awaits deletion, any change restarts the wait, because the other members must
         // receive that change first.
-        if former.is_some_and(|former| former.since.is_none() && is_same(former)) {
+        if previous.is_some_and(|previous| previous.since.is_none() && is_same(previous)) {
             return;
         }
-        if let Some(Word { at, shows, since }) = self.words.remove(key) {
-            self.hidden -= usize::from(!shows);
+        if let Some(ExpiryRecord {
+            at,
+            is_visible,
+            since,
+        }) = self.records.remove(key)
+        {
+            self.hidden -= usize::from(!is_visible);
             match since {
                 None => self.by_deadline.remove(&(at, key.clone())),
                 Some(since) => self.waiting.remove(&(since, key.clone())),
             };
         }
-        let Some((at, shows)) = word else { return };
+        let Some((at, is_visible)) = record else {
+            return;
+        };
         self.is_used = true;
-        self.hidden += usize::from(!shows);
-        let ends = shows && at < NEVER;
+        self.hidden += usize::from(!is_visible);
+        let ends = is_visible && at < NEVER;
         let since = (!ends).then_some(now);
         match since {
             None => self.by_deadline.insert((at, key.clone())),
             Some(since) => self.waiting.insert((since, key.clone())),
         };
-        self.words.insert(key.clone(), Word { at, shows, since });
+        self.records.insert(
+            key.clone(),
+            ExpiryRecord {
+                at,
+                is_visible,
+                since,
+            },
+        );
     }
 
     /// Returns the moment at which values are read, given the local wall clock `wall`.
@@ -175,7 +189,7 @@ impl Deadlines {
         if clock.is_known(peers) {
             return first;
         }
-        let alone = first.map(|at| at.max(clock.alone_at()));
+        let alone = first.map(|at| at.max(clock.comparison_deadline()));
         let own = self.local.next().and_then(passes);
         alone.into_iter().chain(own).min()
     }
@@ -187,16 +201,16 @@ impl Deadlines {
         wall: u64,
         clock: &ClusterClock,
         peers: &Peers,
-    ) -> Lives {
-        Lives {
+    ) -> ExpiryContext {
+        ExpiryContext {
             wall: clock.offset().to_members(wall),
-            has_compared: clock.is_known(peers),
+            is_clock_known: clock.is_known(peers),
             trusts_clock: clock.allows_deletion(peers),
             knows_time: clock.knows_time(now, peers),
             clock: clock.offset(),
             hidden: self.hidden,
             is_used: self.is_used,
-            is_away: self.is_used && peers.any_member_absent(),
+            any_member_absent: self.is_used && peers.any_member_absent(),
         }
     }
 
@@ -215,18 +229,23 @@ impl Deadlines {
             return false;
         }
         let place = keys.store().root().children().get(key);
-        let word = place.and_then(|place| {
+        let record = place.and_then(|place| {
             let at = word_of(place.children())?;
-            let shows = has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
-            Some((at, shows))
+            let is_visible =
+                has_value(place.children()) && !self.has_passed(now, key, at, clock, peers);
+            Some((at, is_visible))
         });
-        let showed = self.words.get(key).is_some_and(|word| word.shows);
+        let was_visible = self
+            .records
+            .get(key)
+            .is_some_and(|record| record.is_visible);
         let has_value = || place.is_some_and(|place| has_value(place.children()));
-        let has_expired = showed && word.is_some_and(|(_, shows)| !shows) && has_value();
+        let has_expired =
+            was_visible && record.is_some_and(|(_, is_visible)| !is_visible) && has_value();
 
-        let said = word.map(|(at, _)| at);
-        self.local.compare(key, said);
-        self.set_word(now, key, word);
+        let stored = record.map(|(at, _)| at);
+        self.local.compare(key, stored);
+        self.set_record(now, key, record);
         has_expired
     }
 }

@@ -1,4 +1,4 @@
-//! The gate: a barrier that a replica must pass before it deletes keys on its own initiative.
+//! The delete barrier, which a replica must pass before it deletes expired or idle keys.
 //!
 //! Merging never loses data, but a node that decides alone that a key has expired or is idle can:
 //! its clock may be wrong, it may have been paused, or other nodes may have written in the
@@ -25,41 +25,41 @@ use crate::replica::quorum::{Quorum, Refresh};
 use crate::time::Time;
 
 /// How long the responses to a request remain valid.
-const FRESH: Duration = Duration::from_secs(5);
+const RESPONSE_LIFETIME: Duration = Duration::from_secs(5);
 /// A connected member that has not identified itself for this long is assumed to run no store.
-const SILENT: Duration = Duration::from_secs(60);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Gate {
-    question: Option<GateQuestion>,
+pub(crate) struct DeleteBarrier {
+    request: Option<BarrierRequest>,
     /// The events that absent nodes may have, with the membership epoch in which they were recorded.
     may_have: Option<(u64, Context)>,
 }
 
 #[derive(Clone, Debug)]
-struct GateQuestion {
-    asked: Refresh,
+struct BarrierRequest {
+    refresh: Refresh,
     at: Time,
-    /// When the first attempt was made. `noted` is our context at that time.
+    /// When the first attempt was made. `context` is our context at that time.
     since: Time,
-    noted: Context,
-    changes: u64,
+    context: Context,
+    membership_epoch: u64,
 }
 
 /// The outcome of a request that all required nodes have answered.
 #[derive(Clone, Debug)]
-pub(crate) struct Verdict {
-    /// The verdict does not cover changes made after this time.
+pub(crate) struct Clearance {
+    /// The clearance does not cover changes made after this time.
     pub(crate) since: Time,
     /// The events that absent nodes may have, or `None` if no node is absent.
     pub(crate) may_have: Option<Context>,
 }
 
-impl Gate {
+impl DeleteBarrier {
     /// Cancels the open request, if any.
     pub(crate) fn cancel(&mut self, quorum: &mut Quorum) {
-        if let Some(question) = self.question.take() {
-            quorum.end_refresh(question.asked);
+        if let Some(request) = self.request.take() {
+            quorum.end_refresh(request.refresh);
         }
     }
 
@@ -67,21 +67,21 @@ impl Gate {
         &mut self,
         now: Time,
         since: Time,
-        noted: Context,
+        context: Context,
         peers: &mut Peers,
         quorum: &mut Quorum,
     ) {
         self.cancel(quorum);
-        self.question = Some(GateQuestion {
-            asked: quorum.query_all(peers),
+        self.request = Some(BarrierRequest {
+            refresh: quorum.query_all(peers),
             at: now,
             since,
-            noted,
-            changes: peers.membership_epoch(),
+            context,
+            membership_epoch: peers.membership_epoch(),
         });
     }
 
-    /// Polls the gate: sends a request if needed, and returns a verdict once the responses are
+    /// Polls the barrier: sends a request if needed, and returns a clearance once the responses are
     /// valid.
     ///
     /// Call this until nothing is left to decide, then call [`cancel`](Self::cancel).
@@ -91,50 +91,56 @@ impl Gate {
         here: &Context,
         peers: &mut Peers,
         quorum: &mut Quorum,
-    ) -> Option<Verdict> {
-        let counts = |question: &GateQuestion| {
+    ) -> Option<Clearance> {
+        let counts = |request: &BarrierRequest| {
             // Otherwise we could delete a key that was written while this process was paused, or by
             // a node that was only briefly connected.
-            (now <= question.at + FRESH || !holds!("delete-clearance-expires"))
-                && (question.changes == peers.membership_epoch()
+            (now <= request.at + RESPONSE_LIFETIME || !holds!("delete-clearance-expires"))
+                && (request.membership_epoch == peers.membership_epoch()
                     || !holds!("delete-clearance-needs-stable-membership"))
         };
-        let Some(question) = self.question.clone().filter(counts) else {
+        let Some(request) = self.request.clone().filter(counts) else {
             self.send_request(now, now, here.clone(), peers, quorum);
             return None;
         };
         let present = peers.values();
         // Wait for every response, because any member may have extended a key's lifetime.
-        let answers = present
+        let responses = present
             .filter(|peer| peer.must_answer() && !peer.is_absent())
-            .map(|peer| quorum.reported_context(question.asked, &peer.node))
-            .filter(|answer| answer.is_some() || holds!("clearing-waits-for-all-members"));
-        let answers: Vec<&Context> = answers.collect::<Option<_>>()?;
-        if !answers.iter().all(|has| question.noted.is_subset(has)) {
+            .map(|peer| quorum.reported_context(request.refresh, &peer.node))
+            .filter(|response| response.is_some() || holds!("clearing-waits-for-all-members"));
+        let responses: Vec<&Context> = responses.collect::<Option<_>>()?;
+        if !responses.iter().all(|has| request.context.is_subset(has)) {
             // Some of our events have not reached all peers yet.
-            self.send_request(now, question.since, question.noted, peers, quorum);
+            self.send_request(now, request.since, request.context, peers, quorum);
             return None;
         }
-        if !answers.iter().all(|has| has.is_subset(here)) {
+        if !responses.iter().all(|has| has.is_subset(here)) {
             return None;
         }
         let absent = peers.values();
         let mut absent = absent.filter(|peer| peer.is_absent());
         // An absent node that is still alive gets new events from other nodes, unless it runs no
         // store.
-        let runs_none = |peer: &Peer| peer.connected && now >= peer.seen + SILENT;
-        if absent.clone().any(|peer| peer.alive && !runs_none(peer)) {
+        let runs_no_store = |peer: &Peer| peer.connected && now >= peer.seen + HELLO_TIMEOUT;
+        if absent
+            .clone()
+            .any(|peer| peer.alive && !runs_no_store(peer))
+        {
             return None;
         }
         let is_anybody_absent = absent.next().is_some();
         let may_have = is_anybody_absent.then(|| {
             let known = self.may_have.take();
-            let known = known.filter(|(changes, _)| *changes == question.changes);
+            let known =
+                known.filter(|(membership_epoch, _)| *membership_epoch == request.membership_epoch);
             known.map_or_else(|| here.clone(), |(_, known)| known)
         });
-        self.may_have = may_have.clone().map(|known| (question.changes, known));
-        Some(Verdict {
-            since: question.since,
+        self.may_have = may_have
+            .clone()
+            .map(|known| (request.membership_epoch, known));
+        Some(Clearance {
+            since: request.since,
             may_have,
         })
     }

@@ -20,10 +20,10 @@ use crate::keyspace::key_names::DEADLINE;
 use crate::keyspace::lifetime::{NEVER, has_value, word_of};
 use crate::replica::Replica;
 use crate::replica::expiry::deadlines::{ByTime, Deadlines};
-use crate::replica::expiry::delete_barrier::Verdict;
+use crate::replica::expiry::delete_barrier::Clearance;
 use crate::replica::expiry::idle_timeouts::IdleTimeouts;
 use crate::replica::peers::Peers;
-use crate::replica::topology::members::TURN;
+use crate::replica::topology::members::DELETION_STAGGER;
 use crate::time::Time;
 
 /// Log filters refer to this name, so it does not follow the module path.
@@ -36,9 +36,9 @@ pub const MAX_WAITING: usize = 640 * 1024;
 
 /// How long a key must have had no visible value before we poll the other members. This is also the
 /// tolerated clock skew between members.
-const GRACE: Duration = Duration::from_secs(2);
+const GRACE_PERIOD: Duration = Duration::from_secs(2);
 /// Maximum number of keys deleted per step. Clients are blocked during a step.
-const BATCH: usize = 64;
+const DELETE_BATCH: usize = 64;
 
 /// The progress of the search for data to delete.
 #[derive(Clone, Debug, Default)]
@@ -56,12 +56,12 @@ pub(crate) struct ExpiredKeys {
 
 impl ExpiredKeys {
     /// Revisits the expired keys that were kept, because the trust in the clock has changed.
-    pub(crate) fn look_at_expired_keys_again(&mut self) {
+    pub(crate) fn rescan_expired(&mut self) {
         self.expired_cursor = None;
     }
 
     /// Restarts the scan of idle keys, because they may now expire earlier.
-    pub(crate) fn look_at_idle_keys_again(&mut self) {
+    pub(crate) fn rescan_idle(&mut self) {
         self.idle_cursor = None;
     }
 
@@ -71,7 +71,7 @@ impl ExpiredKeys {
 
     /// Schedules the next check: immediately if there is `more` to delete, and later otherwise.
     pub(crate) fn schedule_check(&mut self, now: Time, more: bool) {
-        self.next_check = if more { now } else { now + TURN };
+        self.next_check = if more { now } else { now + DELETION_STAGGER };
     }
 
     /// Restarts both scans if the membership has changed.
@@ -134,70 +134,72 @@ impl ExpiredKeys {
 impl Replica {
     /// Deletes expired data once the other members have agreed. Returns true if more can be deleted
     /// immediately.
-    pub(crate) fn delete_what_ended(&mut self, now: Time) -> bool {
+    pub(crate) fn delete_due_keys(&mut self, now: Time) -> bool {
         if self.deadlines.waiting().len() > MAX_WAITING
             && self.cluster_clock.allows_deletion(&self.peers)
         {
-            return self.clear_before(now, now);
+            return self.clear_expired_before(now, now);
         }
         let next =
             self.expired_keys
                 .next_deletion(&self.config, &self.peers, &self.deadlines, &self.idle);
         if next.is_none_or(|due| now < due) {
-            self.gate.cancel(&mut self.quorum);
+            self.delete_barrier.cancel(&mut self.quorum);
             return false;
         }
         let here = self.keys.context();
-        let verdict = self.gate.poll(now, here, &mut self.peers, &mut self.quorum);
-        let Some(verdict) = verdict else {
+        let clearance = self
+            .delete_barrier
+            .poll(now, here, &mut self.peers, &mut self.quorum);
+        let Some(clearance) = clearance else {
             return false;
         };
         self.expired_keys.set_epoch(self.peers.membership_epoch());
         // Leave a margin, or we could delete a value that a member extended after responding.
         let before = match holds!("clearance-must-follow-expiry") {
-            true => verdict
+            true => clearance
                 .since
                 .before(grace_period(&self.config, &self.peers)),
             false => now,
         };
-        let more = match &verdict.may_have {
+        let more = match &clearance.may_have {
             None if self.cluster_clock.allows_deletion(&self.peers) => {
-                self.clear_before(now, before)
+                self.clear_expired_before(now, before)
             }
-            None => self.remove_ended_values(now, before, &Context::new()),
-            Some(known) => self.remove_ended_values(now, before, known),
+            None => self.remove_expired_values(now, before, &Context::new()),
+            Some(known) => self.remove_expired_values(now, before, known),
         };
-        let more = self.delete_idle(now, &verdict) || more;
+        let more = self.delete_idle(now, &clearance) || more;
         if !more {
-            self.gate.cancel(&mut self.quorum);
+            self.delete_barrier.cancel(&mut self.quorum);
         }
         more
     }
 
     /// Clears a batch of keys unchanged since `before`. Returns true if there may be more.
-    fn clear_before(&mut self, now: Time, before: Time) -> bool {
+    fn clear_expired_before(&mut self, now: Time, before: Time) -> bool {
         let waiting = self.deadlines.waiting().iter();
         let due = waiting.take_while(|(since, _)| *since <= before);
-        let due: Vec<Name> = due.take(BATCH).map(|(_, key)| key.clone()).collect();
+        let due: Vec<Name> = due.take(DELETE_BATCH).map(|(_, key)| key.clone()).collect();
         for key in &due {
             self.clear(now, key);
         }
-        due.len() == BATCH
+        due.len() == DELETE_BATCH
     }
 
     /// Removes the expired value or obsolete deadline at `key`, unless another node owns the key.
     fn clear(&mut self, now: Time, key: &Name) {
         let place = self.keys.store().root().children().get(key);
-        let word = place.and_then(|place| word_of(place.children()));
-        let shows = place.is_some_and(|place| has_value(place.children()));
+        let record = place.and_then(|place| word_of(place.children()));
+        let is_visible = place.is_some_and(|place| has_value(place.children()));
         let has_passed = |at| {
             self.deadlines
                 .has_passed(now, key, at, &self.cluster_clock, &self.peers)
         };
-        let path = match word {
+        let path = match record {
             _ if self.is_owned_by_another(key) => None,
-            Some(NEVER..) if shows => Some(vec![key.clone(), Name::new(DEADLINE)]),
-            Some(at) if !shows || has_passed(at) => Some(vec![key.clone()]),
+            Some(NEVER..) if is_visible => Some(vec![key.clone(), Name::new(DEADLINE)]),
+            Some(at) if !is_visible || has_passed(at) => Some(vec![key.clone()]),
             _ => None,
         };
         if let Some(path) = path
@@ -206,29 +208,29 @@ impl Replica {
             tracing::warn!(target: LOG_TARGET, %error, "a key that is over stays");
         }
         // Reindex the key, so that any remaining data is checked again later.
-        self.note_word(now, key);
+        self.reindex_expiry(now, key);
     }
 
     /// Removes expired values that have no events in `known`, the events that absent members may
     /// have. Keeps their expiry records. Returns true if there may be more.
-    fn remove_ended_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
+    fn remove_expired_values(&mut self, now: Time, before: Time, known: &Context) -> bool {
         let trusts_clock = self.cluster_clock.allows_deletion(&self.peers);
         let waiting = self
             .expired_keys
             .unchecked_expired(&self.deadlines, &self.peers);
         let due = waiting.take_while(|(since, _)| *since <= before);
-        let due: Vec<(Time, Name)> = due.take(BATCH).cloned().collect();
+        let due: Vec<(Time, Name)> = due.take(DELETE_BATCH).cloned().collect();
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
-            let may_go = place.is_some_and(|place| {
-                let word = word_of(place.children());
+            let may_delete = place.is_some_and(|place| {
+                let record = word_of(place.children());
                 let is_certain = |at| {
                     trusts_clock
                         || self
                             .deadlines
                             .is_local_and_undisputed(key, at, &self.cluster_clock)
                 };
-                let is_over = word.is_some_and(|at| {
+                let is_expired = record.is_some_and(|at| {
                     self.deadlines
                         .has_passed(now, key, at, &self.cluster_clock, &self.peers)
                         && is_certain(at)
@@ -236,9 +238,9 @@ impl Replica {
                 // An absent member that has the value may have extended its lifetime.
                 let is_known =
                     holds!("absent-member-keeps-its-expired-values") && has_any(place, known);
-                is_over && has_value(place.children()) && !is_known
+                is_expired && has_value(place.children()) && !is_known
             });
-            if !may_go || self.is_owned_by_another(key) {
+            if !may_delete || self.is_owned_by_another(key) {
                 continue;
             }
             // Keep the deadline, or a counter incremented by an absent member would come back
@@ -251,7 +253,7 @@ impl Replica {
                 tracing::warn!(target: LOG_TARGET, %error, "a value that has ended stays");
             }
         }
-        let more = due.len() == BATCH;
+        let more = due.len() == DELETE_BATCH;
         if let Some(last) = due.last() {
             self.expired_keys.expired_cursor = Some(last.clone());
         }
@@ -260,16 +262,20 @@ impl Replica {
 
     /// Deletes keys that have not been written for their prefix's idle timeout. Returns true if
     /// there may be more.
-    fn delete_idle(&mut self, now: Time, verdict: &Verdict) -> bool {
-        let turn = self.peers.deletion_delay(&self.config);
+    fn delete_idle(&mut self, now: Time, clearance: &Clearance) -> bool {
+        let delay = self.peers.deletion_delay(&self.config);
         let is_due = |(end, key): &&(Time, Name)| {
-            now >= *end + turn && !self.idle.has_changed_after(key, verdict.since)
+            now >= *end + delay && !self.idle.has_changed_after(key, clearance.since)
         };
         let idle = self.expired_keys.unchecked_idle(&self.idle, &self.peers);
-        let due: Vec<(Time, Name)> = idle.take_while(is_due).take(BATCH).cloned().collect();
+        let due: Vec<(Time, Name)> = idle
+            .take_while(is_due)
+            .take(DELETE_BATCH)
+            .cloned()
+            .collect();
         for (_, key) in &due {
             let place = self.keys.store().root().children().get(key);
-            let is_known = verdict.may_have.as_ref().zip(place);
+            let is_known = clearance.may_have.as_ref().zip(place);
             let is_known = is_known.is_some_and(|(known, place)| has_any(place, known));
             // An absent node that has the key may still be writing to it.
             if is_known && holds!("absent-node-keeps-its-idle-keys")
@@ -284,7 +290,7 @@ impl Replica {
         if let Some(last) = due.last() {
             self.expired_keys.idle_cursor = Some(last.clone());
         }
-        due.len() == BATCH
+        due.len() == DELETE_BATCH
     }
 }
 
@@ -309,5 +315,5 @@ fn has_any(key: NodeRef<'_>, known: &Context) -> bool {
 /// Returns how long a key must have had no visible value before this node polls the others. Members
 /// with lower names poll earlier.
 fn grace_period(config: &Config, peers: &Peers) -> Duration {
-    GRACE + peers.deletion_delay(config) * 5
+    GRACE_PERIOD + peers.deletion_delay(config) * 5
 }

@@ -10,7 +10,7 @@ use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::lifetime::has_value;
 use crate::replica::Replica;
 use crate::replica::expiry::deadlines::ByTime;
-use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_family};
+use crate::replica::local::update_error::{MAX_FAMILY, MIN_IDLE, UpdateError, check_prefix};
 use crate::time::Time;
 
 /// Maximum number of key prefixes that can have an idle timeout.
@@ -18,7 +18,7 @@ pub const MAX_IDLE_FAMILIES: usize = 256;
 /// Maximum idle timeout, about 100 years.
 pub const MAX_IDLE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-type Families = LwwMap<Vec<u8>, u64>;
+type StoredTimeouts = LwwMap<Vec<u8>, u64>;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdleTimeouts {
@@ -41,7 +41,7 @@ impl IdleTimeouts {
 
     /// Restarts the idle timer of `key`, or stops it if the key no longer has a value.
     pub(crate) fn handle_change(&mut self, now: Time, key: &Name, keys: &KeySpace) {
-        if self.lasts(key).is_some() {
+        if self.timeout_of(key).is_some() {
             let place = keys.store().root().children().get(key);
             let exists = place.is_some_and(|place| has_value(place.children()));
             self.set_changed(key, exists.then_some(now));
@@ -52,18 +52,18 @@ impl IdleTimeouts {
         if let Some((_, end)) = self.changed.remove(key) {
             self.by_end.remove(&(end, key.clone()));
         }
-        if let Some((at, lasts)) = changed.zip(self.lasts(key)) {
-            let end = at + lasts;
+        if let Some((at, timeout)) = changed.zip(self.timeout_of(key)) {
+            let end = at + timeout;
             self.changed.insert(key.clone(), (at, end));
             self.by_end.insert((end, key.clone()));
         }
     }
 
     /// Returns the idle timeout of the longest prefix that matches `key`.
-    fn lasts(&self, key: &[u8]) -> Option<Duration> {
-        let families = self.by_prefix.iter().rev();
-        let mut families = families.filter(|(prefix, _)| key.starts_with(prefix));
-        families.next().map(|(_, lasts)| *lasts)
+    fn timeout_of(&self, key: &[u8]) -> Option<Duration> {
+        let timeouts = self.by_prefix.iter().rev();
+        let mut timeouts = timeouts.filter(|(prefix, _)| key.starts_with(prefix));
+        timeouts.next().map(|(_, timeout)| *timeout)
     }
 
     /// Returns the key prefixes to watch for changes.
@@ -73,12 +73,12 @@ impl IdleTimeouts {
 
     /// Reads the timeouts from the store, and starts the timers of the keys that they newly cover.
     pub(crate) fn load(&mut self, now: Time, keys: &KeySpace) {
-        let all = Families::view(keys.value(IDLE, &Shape::of::<Families>()));
-        let usable = |(prefix, lasts): (Vec<u8>, Result<u64, _>)| {
+        let all = StoredTimeouts::view(keys.value(IDLE, &Shape::of::<StoredTimeouts>()));
+        let usable = |(prefix, timeout): (Vec<u8>, Result<u64, _>)| {
             let prefix = Some(prefix).filter(|p| (1..=MAX_FAMILY).contains(&p.len()))?;
             // Other nodes may have written an out-of-range value.
-            let lasts = Duration::from_millis(lasts.ok()?).clamp(MIN_IDLE, MAX_IDLE);
-            Some((Name::new(prefix.as_slice()), lasts))
+            let timeout = Duration::from_millis(timeout.ok()?).clamp(MIN_IDLE, MAX_IDLE);
+            Some((Name::new(prefix.as_slice()), timeout))
         };
         let idle = all.iter().filter_map(usable).take(MAX_IDLE_FAMILIES);
         self.by_prefix = idle.collect();
@@ -96,15 +96,15 @@ impl IdleTimeouts {
 }
 
 impl Replica {
-    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `lasts` is `None`.
-    /// Such a key expires once it has not been written for `lasts`.
+    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `timeout` is `None`.
+    /// Such a key expires once it has not been written for `timeout`.
     ///
     /// The timeout must be at least [`MIN_IDLE`]. It is rounded up to whole milliseconds and capped
     /// at [`MAX_IDLE`].
     ///
     /// # Errors
     ///
-    /// * [`UpdateError::Idle`] if `lasts` is too short.
+    /// * [`UpdateError::Idle`] if `timeout` is too short.
     /// * [`UpdateError::Family`] if `prefix` is empty or too long.
     /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store's internal keys.
     /// * [`UpdateError::TooManyFamilies`] if too many prefixes already have an idle timeout.
@@ -113,29 +113,29 @@ impl Replica {
         now: Time,
         wall: u64,
         prefix: &[u8],
-        lasts: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Result<(), UpdateError> {
-        if let Some(lasts) = lasts.filter(|lasts| *lasts < MIN_IDLE) {
-            return Err(UpdateError::Idle(lasts));
+        if let Some(timeout) = timeout.filter(|timeout| *timeout < MIN_IDLE) {
+            return Err(UpdateError::Idle(timeout));
         }
         // Normalize to the stored form before comparing.
-        let lasts = lasts.map(|lasts| lasts.min(MAX_IDLE).as_nanos().div_ceil(1_000_000));
-        let lasts = lasts.map(|millis| Duration::from_millis(millis as u64));
+        let timeout = timeout.map(|timeout| timeout.min(MAX_IDLE).as_nanos().div_ceil(1_000_000));
+        let timeout = timeout.map(|millis| Duration::from_millis(millis as u64));
         let known = self.idle.by_prefix.get(prefix).copied();
-        if known == lasts {
+        if known == timeout {
             return Ok(());
         }
         // Updating an existing prefix does not count against the limit.
         let others = self.idle.by_prefix.len() - usize::from(known.is_some());
-        check_family(prefix, others, MAX_IDLE_FAMILIES)?;
+        check_prefix(prefix, others, MAX_IDLE_FAMILIES)?;
         let clock = self.clock.read(&mut || wall);
-        let change = |families: &mut LwwMapEdit<'_, Vec<u8>, u64>| {
-            match lasts {
-                Some(lasts) => families.insert(&prefix.to_vec(), &(lasts.as_millis() as u64)),
-                None => drop(families.remove(&prefix.to_vec())),
+        let change = |timeouts: &mut LwwMapEdit<'_, Vec<u8>, u64>| {
+            match timeout {
+                Some(timeout) => timeouts.insert(&prefix.to_vec(), &(timeout.as_millis() as u64)),
+                None => drop(timeouts.remove(&prefix.to_vec())),
             }
             Ok::<_, UpdateError>(())
         };
-        self.write_at::<Families, _, _>(now, clock, IDLE, change)
+        self.write_at::<StoredTimeouts, _, _>(now, clock, IDLE, change)
     }
 }

@@ -13,7 +13,7 @@ use crate::replica::expiry::cluster_clock::agree;
 pub(crate) type ByKey = Arc<BTreeMap<Name, u64>>;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OwnDeadlines {
+pub(crate) struct LocalDeadlines {
     by_key: ByKey,
     /// The deadlines whose keys have not been hidden yet, in expiry order.
     by_time: BTreeSet<(u64, Name)>,
@@ -22,7 +22,7 @@ pub(crate) struct OwnDeadlines {
     shift: i64,
 }
 
-impl OwnDeadlines {
+impl LocalDeadlines {
     pub(crate) fn by_key(&self) -> &ByKey {
         &self.by_key
     }
@@ -39,23 +39,23 @@ impl OwnDeadlines {
     }
 
     pub(crate) fn set(&mut self, key: Name, at: u64) {
-        let former = Arc::make_mut(&mut self.by_key).insert(key.clone(), at);
-        if let Some(former) = former {
-            self.by_time.remove(&(former, key.clone()));
+        let previous = Arc::make_mut(&mut self.by_key).insert(key.clone(), at);
+        if let Some(previous) = previous {
+            self.by_time.remove(&(previous, key.clone()));
         }
         self.by_time.insert((at, key));
     }
 
-    /// Forgets the deadline of `key` if it differs from `said`, the one now in the store.
-    pub(crate) fn compare(&mut self, key: &Name, said: Option<u64>) {
-        if self.by_key.get(key).copied() == said {
+    /// Forgets the deadline of `key` if it differs from `stored`, the one now in the store.
+    pub(crate) fn compare(&mut self, key: &Name, stored: Option<u64>) {
+        if self.by_key.get(key).copied() == stored {
             return;
         }
         // Don't copy the map if a transaction shares it: the transaction compares again when it
         // ends.
         let by_key = Arc::get_mut(&mut self.by_key);
-        if let Some(former) = by_key.and_then(|by_key| by_key.remove(key)) {
-            self.by_time.remove(&(former, key.clone()));
+        if let Some(previous) = by_key.and_then(|by_key| by_key.remove(key)) {
+            self.by_time.remove(&(previous, key.clone()));
         }
     }
 

@@ -42,7 +42,7 @@ use crate::keyspace::key_names::{DEADLINE, IDLE};
 use crate::keyspace::lifetime::write_word;
 use crate::keyspace::values::Moment;
 use crate::replica::Replica;
-use crate::replica::expiry::local_deadlines::OwnDeadlines;
+use crate::replica::expiry::local_deadlines::LocalDeadlines;
 use crate::replica::local::update_error::{UpdateError, check_key};
 use crate::time::Time;
 
@@ -51,7 +51,7 @@ const LOG_TARGET: &str = "dd_gossip::replica::expiry";
 
 /// Maximum number of keys hidden per step when many expire together. Clients are blocked during a
 /// step.
-const BATCH: usize = 64;
+const HIDE_BATCH: usize = 64;
 
 impl Replica {
     /// Returns the number of visible keys that have a deadline.
@@ -72,15 +72,15 @@ impl Replica {
     }
 
     /// Re-evaluates every deadline after the cluster clock has changed.
-    pub(crate) fn note_all_words(&mut self, now: Time) {
+    pub(crate) fn reindex_all_expiry(&mut self, now: Time) {
         let keys: Vec<Name> = self.deadlines.keys().cloned().collect();
-        keys.iter().for_each(|key| self.note_word(now, key));
+        keys.iter().for_each(|key| self.reindex_expiry(now, key));
     }
 
     /// Rewrites the deadlines that this process wrote, to match the corrected cluster clock.
-    pub(crate) fn restate_deadlines(&mut self, now: Time) {
+    pub(crate) fn rewrite_deadlines(&mut self, now: Time) {
         let own = std::mem::take(self.deadlines.local_mut());
-        let mut restated = OwnDeadlines::default();
+        let mut rewritten = LocalDeadlines::default();
         // Otherwise a key such as a session would keep a deadline computed from the wrong clock.
         for (key, at) in own
             .by_key()
@@ -98,13 +98,13 @@ impl Replica {
                 Ok(())
             });
             match written {
-                Ok(()) => restated.set(key.clone(), at),
+                Ok(()) => rewritten.set(key.clone(), at),
                 Err(error) => {
                     tracing::warn!(target: LOG_TARGET, %error, "a key ends by a wrong clock");
                 }
             }
         }
-        *self.deadlines.local_mut() = restated;
+        *self.deadlines.local_mut() = rewritten;
     }
 
     /// Sets the deadline of `key`, in milliseconds since the Unix epoch, or clears it if `deadline`
@@ -143,24 +143,24 @@ impl Replica {
 
     /// Starts the wait for other members' clocks, and builds the expiry indexes from the stored
     /// state.
-    pub(crate) fn begin_expiry(&mut self, now: Time) {
+    pub(crate) fn load_expiry(&mut self, now: Time) {
         self.cluster_clock.start(now);
         self.idle.load(now, &self.keys);
         for key in self.keys.keys_with(DEADLINE) {
-            self.note_word(now, &key);
+            self.reindex_expiry(now, &key);
         }
     }
 
     /// Handles a change to a watched `key`. Returns `true` if it is the key that stores the idle
     /// timeouts, in which case the change does not concern owned keys.
-    pub(crate) fn note_for_expiry(&mut self, now: Time, key: &Name) -> bool {
+    pub(crate) fn update_expiry(&mut self, now: Time, key: &Name) -> bool {
         if key.as_bytes() == IDLE {
-            self.expired_keys.look_at_idle_keys_again();
+            self.expired_keys.rescan_idle();
             self.idle.load(now, &self.keys);
-            self.mark_keys();
+            self.update_watched_prefixes();
             return true;
         }
-        self.note_word(now, key);
+        self.reindex_expiry(now, key);
         self.idle.handle_change(now, key, &self.keys);
         false
     }
@@ -188,35 +188,35 @@ impl Replica {
         // Members may have come or gone since the last reading.
         self.update_cluster_clock(now, 0);
         if self.deadlines.local().need_rewrite() {
-            self.restate_deadlines(now);
+            self.rewrite_deadlines(now);
         }
-        self.hide_what_is_over(now);
+        self.hide_expired(now);
         if self.cluster_clock.is_settled(now) {
-            *self.deadlines.local_mut() = OwnDeadlines::default();
+            *self.deadlines.local_mut() = LocalDeadlines::default();
         }
         if now >= self.expired_keys.next_check() {
-            let more = self.delete_what_ended(now);
+            let more = self.delete_due_keys(now);
             self.expired_keys.schedule_check(now, more);
         }
     }
 
     /// Hides a batch of keys whose deadline has passed, and notifies subscribers. If more remain,
     /// [`deadlines::Deadlines::poll_timeout`] returns a time that is already due.
-    pub(crate) fn hide_what_is_over(&mut self, now: Time) {
-        for _ in 0..BATCH {
+    pub(crate) fn hide_expired(&mut self, now: Time) {
+        for _ in 0..HIDE_BATCH {
             let Some(key) = self
                 .deadlines
                 .next_passed(now, &self.cluster_clock, &self.peers)
             else {
                 break;
             };
-            self.note_word(now, &key);
+            self.reindex_expiry(now, &key);
             self.keys.note_change(key);
         }
     }
 
     /// Updates the deadline index after `key` changed or its deadline passed.
-    pub(crate) fn note_word(&mut self, now: Time, key: &Name) {
+    pub(crate) fn reindex_expiry(&mut self, now: Time, key: &Name) {
         let has_expired =
             self.deadlines
                 .reindex(now, key, &self.cluster_clock, &self.keys, &self.peers);

@@ -26,9 +26,9 @@ use crate::keyspace::key_names::{DEADLINE, FAMILIES};
 use crate::keyspace::lifetime::{TAKEN, word_of};
 use crate::membership::Member;
 use crate::replica::Replica;
-use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_family};
+use crate::replica::local::update_error::{MAX_FAMILY, UpdateError, check_prefix};
 use crate::replica::peers::Peers;
-use crate::replica::topology::members::TURN;
+use crate::replica::topology::members::DELETION_STAGGER;
 use crate::time::Time;
 use crate::{MAX_NAME, NodeId};
 
@@ -39,21 +39,21 @@ const LOG_TARGET: &str = "dd_gossip::replica::owned";
 pub const MAX_FAMILIES: usize = 256;
 
 /// Maximum number of owned keys deleted in one batch.
-const BATCH: usize = 1024;
+const DELETE_BATCH: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Owned {
     /// The registered key prefixes.
-    families: BTreeSet<Name>,
+    prefixes: BTreeSet<Name>,
     /// The values that this process wrote under its own keys.
-    mine: BTreeMap<Name, Node>,
+    local_values: BTreeMap<Name, Node>,
     /// Dead nodes whose keys are to be deleted.
-    dead: BTreeMap<NodeId, Dead>,
-    look_at: Option<Time>,
+    dead: BTreeMap<NodeId, DeadNode>,
+    next_check: Option<Time>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Dead {
+struct DeadNode {
     since: Time,
     /// Whether the node was removed from the cluster. We track it until its keys are gone.
     is_removed: bool,
@@ -61,7 +61,7 @@ struct Dead {
 
 impl Owned {
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.look_at
+        self.next_check
     }
 
     /// Schedules the next search for the keys of dead nodes.
@@ -69,9 +69,9 @@ impl Owned {
         let turn = peers.deletion_delay(config);
         let grace = config.timing.orphaned;
         let first = self.dead.values().map(|dead| dead.since + grace).min();
-        let first = first.filter(|_| !self.families.is_empty());
+        let first = first.filter(|_| !self.prefixes.is_empty());
         let own_turn = first.map(|first| first.max(now) + turn);
-        self.look_at = own_turn.map(|at| self.look_at.unwrap_or(at).max(now).min(at));
+        self.next_check = own_turn.map(|at| self.next_check.unwrap_or(at).max(now).min(at));
     }
 
     /// Updates the set of dead nodes after a membership change.
@@ -89,13 +89,13 @@ impl Owned {
         };
         let dead = members.iter().filter(is_dead);
         let dead: BTreeSet<&NodeId> = dead.map(|member| &member.node).collect();
-        let has_families = !self.families.is_empty();
+        let has_prefixes = !self.prefixes.is_empty();
         self.dead.retain(|node, known| {
             known.is_removed = !members.iter().any(|member| member.node == *node);
-            dead.contains(node) || (known.is_removed && has_families)
+            dead.contains(node) || (known.is_removed && has_prefixes)
         });
         for node in dead.into_iter().filter(|node| *node != own) {
-            let new = Dead {
+            let new = DeadNode {
                 since: now,
                 is_removed: false,
             };
@@ -106,14 +106,14 @@ impl Owned {
 
     /// Returns whether this node owns `key`.
     fn is_local(&self, key: &Name, config: &Config) -> bool {
-        let mut own = self.families.iter();
-        own.any(|family| key.starts_with(&keys_of(family, &config.node)))
+        let mut own = self.prefixes.iter();
+        own.any(|prefix| key.starts_with(&keys_of(prefix, &config.node)))
     }
 
     /// Returns the values that this process wrote under `key`, with their paths.
     fn intended_values(&self, key: &Name) -> Vec<(Path, Value)> {
         let mut values = Vec::new();
-        if let Some(node) = self.mine.get(key) {
+        if let Some(node) = self.local_values.get(key) {
             node.visit(&mut vec![key.clone()], &mut |path, entry| {
                 let Entry { value, .. } = entry.to_entry();
                 values.push((path.into(), value));
@@ -123,9 +123,9 @@ impl Owned {
     }
 }
 
-/// Returns `<family><node>/`, the prefix of the keys that `node` owns.
-fn keys_of(family: &[u8], node: &NodeId) -> Vec<u8> {
-    [family, node.as_str().as_bytes(), b"/"].concat()
+/// Returns `<prefix><node>/`, the prefix of the keys that `node` owns.
+fn keys_of(prefix: &[u8], node: &NodeId) -> Vec<u8> {
+    [prefix, node.as_str().as_bytes(), b"/"].concat()
 }
 
 impl Replica {
@@ -141,12 +141,12 @@ impl Replica {
     /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store.
     /// * [`UpdateError::TooManyFamilies`] if the maximum number of prefixes is reached.
     pub fn own(&mut self, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
-        if self.owned.families.contains(prefix) {
+        if self.owned.prefixes.contains(prefix) {
             return Ok(());
         }
-        check_family(prefix, self.owned.families.len(), MAX_FAMILIES)?;
-        let insert = |families: &mut GSetEdit<'_, Vec<u8>>| {
-            families.insert(&prefix.to_vec());
+        check_prefix(prefix, self.owned.prefixes.len(), MAX_FAMILIES)?;
+        let insert = |prefixes: &mut GSetEdit<'_, Vec<u8>>| {
+            prefixes.insert(&prefix.to_vec());
             Ok::<_, UpdateError>(())
         };
         self.write_at::<GSet<Vec<u8>>, _, _>(now, Timestamp::ZERO, FAMILIES, insert)
@@ -157,19 +157,19 @@ impl Replica {
     /// Call this before stopping or leaving, so that the keys disappear without waiting for failure
     /// detection.
     pub fn delete_owned(&mut self, now: Time) -> bool {
-        let mine = &mut self.owned.mine;
-        let next = mine.keys().nth(BATCH).cloned();
-        let rest = next.map_or_else(BTreeMap::new, |next| mine.split_off(&next));
-        let some = std::mem::replace(mine, rest);
+        let local_values = &mut self.owned.local_values;
+        let next = local_values.keys().nth(DELETE_BATCH).cloned();
+        let rest = next.map_or_else(BTreeMap::new, |next| local_values.split_off(&next));
+        let some = std::mem::replace(local_values, rest);
         if some.is_empty() {
             return false;
         }
-        self.write_own(now, |tx| {
+        self.write_owned(now, |tx| {
             for key in some.keys() {
                 tx.at(std::slice::from_ref(key)).remove();
             }
         });
-        !self.owned.mine.is_empty()
+        !self.owned.local_values.is_empty()
     }
 
     /// Deletes all observed values of every type under `keys`, like [`delete`](Self::delete), and
@@ -204,22 +204,22 @@ impl Replica {
 
     /// Deletes a batch of the keys owned by dead nodes, if that is due.
     pub(crate) fn delete_orphans(&mut self, now: Time) {
-        if self.owned.look_at.is_none_or(|at| now < at) {
+        if self.owned.next_check.is_none_or(|at| now < at) {
             return;
         }
         let grace = self.config.timing.orphaned;
-        let is_due = |dead: &Dead| now.since(dead.since) >= grace;
+        let is_due = |dead: &DeadNode| now.since(dead.since) >= grace;
         // Without this, a dead node's keys would never be deleted.
         let goes =
-            |(_, dead): &(&NodeId, &Dead)| holds!("orphaned-keys-are-deleted") && is_due(dead);
+            |(_, dead): &(&NodeId, &DeadNode)| holds!("orphaned-keys-are-deleted") && is_due(dead);
         let mut keys = Vec::new();
         for (node, _) in self.owned.dead.iter().filter(goes) {
-            for family in &self.owned.families {
-                let begin = keys_of(family, node);
-                keys.extend(self.keys.keys(&begin, None, BATCH - keys.len()));
+            for prefix in &self.owned.prefixes {
+                let begin = keys_of(prefix, node);
+                keys.extend(self.keys.keys(&begin, None, DELETE_BATCH - keys.len()));
             }
         }
-        let more = keys.len() >= BATCH;
+        let more = keys.len() >= DELETE_BATCH;
         for key in &keys {
             // The key exists, and the only limit that a removal can exceed is the number of counter
             // shares, which a single key does not reach in practice. If it does, we retry later.
@@ -232,117 +232,121 @@ impl Replica {
         // Forget a removed node once no more keys are found.
         dead.retain(|_, dead| !keys.is_empty() || !dead.is_removed || !is_due(dead));
         // Check again later, because a dead node's writes may still arrive through other peers.
-        let late = if more { now } else { now + (turn + TURN) * 5 };
-        let next = |dead: &Dead| {
+        let late = if more {
+            now
+        } else {
+            now + (turn + DELETION_STAGGER) * 5
+        };
+        let next = |dead: &DeadNode| {
             if is_due(dead) {
                 late
             } else {
                 dead.since + grace + turn
             }
         };
-        self.owned.look_at = dead.values().map(next).min();
+        self.owned.next_check = dead.values().map(next).min();
     }
 
     /// After a local write, records the contents of our changed owned keys as their intended state.
-    pub(crate) fn note_own_writes(&mut self, now: Time) {
+    pub(crate) fn record_local_writes(&mut self, now: Time) {
         // Fast path: usually no watched key has changed.
         if !self.keys.has_watched() {
             return;
         }
         for key in self.keys.take_watched() {
             if key.as_bytes() == FAMILIES {
-                self.read_families();
+                self.load_owned_prefixes();
                 continue;
             }
-            if self.note_for_expiry(now, &key) || !self.owned.is_local(&key, &self.config) {
+            if self.update_expiry(now, &key) || !self.owned.is_local(&key, &self.config) {
                 continue;
             }
             match self.keys.store().root().get(std::slice::from_ref(&key)) {
-                Some(node) => self.owned.mine.insert(key, node.to_node()),
-                None => self.owned.mine.remove(&key),
+                Some(node) => self.owned.local_values.insert(key, node.to_node()),
+                None => self.owned.local_values.remove(&key),
             };
         }
     }
 
     /// Restores our owned keys to their intended state after applying remote events.
-    pub(crate) fn settle_owned(&mut self, now: Time) {
+    pub(crate) fn handle_remote_changes(&mut self, now: Time) {
         let mut marked = self.keys.take_watched();
         if marked.iter().any(|key| key.as_bytes() == FAMILIES) {
-            self.read_families();
+            self.load_owned_prefixes();
             self.owned
                 .schedule_orphan_check(now, &self.config, &self.peers);
-            for family in self.owned.families.clone() {
-                let begin = keys_of(&family, &self.config.node);
+            for prefix in self.owned.prefixes.clone() {
+                let begin = keys_of(&prefix, &self.config.node);
                 marked.extend(self.keys.keys(&begin, None, usize::MAX));
             }
             // Keys under a prefix that we only just learned of may have been deleted earlier.
-            marked.extend(self.owned.mine.keys().cloned());
+            marked.extend(self.owned.local_values.keys().cloned());
         }
         for key in marked {
-            if !self.note_for_expiry(now, &key) && self.owned.is_local(&key, &self.config) {
-                self.put_right(now, &key);
+            if !self.update_expiry(now, &key) && self.owned.is_local(&key, &self.config) {
+                self.repair_owned_key(now, &key);
             }
         }
     }
 
     /// At startup, deletes the values that a previous process left under our owned keys.
-    pub(crate) fn drop_what_a_former_process_owned(&mut self, now: Time) {
-        for family in self.owned.families.clone() {
-            let begin = keys_of(&family, &self.config.node);
+    pub(crate) fn delete_stale_owned_keys(&mut self, now: Time) {
+        for prefix in self.owned.prefixes.clone() {
+            let begin = keys_of(&prefix, &self.config.node);
             for key in self.keys.keys(&begin, None, usize::MAX) {
-                self.put_right(now, &key);
+                self.repair_owned_key(now, &key);
             }
         }
     }
 
     /// Copies our owned keys into the new replica after a reset. Must run before any other write.
-    pub(crate) fn take_own_keys_over(&mut self, now: Time, former: &Owned) {
-        if former.mine.is_empty() {
+    pub(crate) fn inherit_owned_keys(&mut self, now: Time, previous: &Owned) {
+        if previous.local_values.is_empty() {
             return;
         }
-        for family in &former.families {
-            if let Err(error) = self.own(now, family) {
+        for prefix in &previous.prefixes {
+            if let Err(error) = self.own(now, prefix) {
                 tracing::warn!(target: LOG_TARGET, %error, "a family of owned keys can't be taken over");
             }
         }
-        self.owned.mine.clone_from(&former.mine);
+        self.owned.local_values.clone_from(&previous.local_values);
         // Otherwise the first write to an owned key would be mistaken for its entire intended
         // state.
-        for key in former
-            .mine
+        for key in previous
+            .local_values
             .keys()
             .filter(|_| holds!("reset-keeps-owned-keys"))
         {
-            self.put_right(now, key);
+            self.repair_owned_key(now, key);
         }
     }
 
-    fn put_right(&mut self, now: Time, key: &Name) {
+    fn repair_owned_key(&mut self, now: Time, key: &Name) {
         if self.is_reader() {
             return;
         }
-        let stands = self.keys.store().root().get(std::slice::from_ref(key));
-        let word = stands.and_then(|stands| word_of(stands.children()));
-        let stands = stands.map(NodeRef::to_node);
-        let wanted = self.owned.mine.get(key);
-        let is_taken = word == Some(TAKEN) && stands.as_ref() != wanted;
+        let stored = self.keys.store().root().get(std::slice::from_ref(key));
+        let record = stored.and_then(|stored| word_of(stored.children()));
+        let stored = stored.map(NodeRef::to_node);
+        let wanted = self.owned.local_values.get(key);
+        let is_taken = record == Some(TAKEN) && stored.as_ref() != wanted;
         if wanted.is_some() && is_taken && holds!("owner-accepts-explicit-delete") {
             // Remove only the marker, so that our concurrent writes survive.
-            let word = [key.clone(), Name::new(DEADLINE)];
-            return self.write_own(now, |tx| _ = tx.at(&word).remove());
+            let record = [key.clone(), Name::new(DEADLINE)];
+            return self.write_owned(now, |tx| _ = tx.at(&record).remove());
         }
         // Restore values that other nodes deleted, and remove those left by a previous process.
-        let counts = (stands.is_some() || holds!("owner-restores-its-keys"))
+        let counts = (stored.is_some() || holds!("owner-restores-its-keys"))
             && (wanted.is_some() || holds!("owner-deletes-previous-process-keys"));
-        if counts && stands.as_ref() != wanted {
-            self.write_anew(now, key);
+        if counts && stored.as_ref() != wanted {
+            self.rewrite_owned_key(now, key);
         }
     }
 
     /// Replaces the contents of the owned `key` with the values that this process wrote there.
-    fn write_anew(&mut self, now: Time, key: &Name) {
+    fn rewrite_owned_key(&mut self, now: Time, key: &Name) {
         let wanted = self.owned.intended_values(key);
-        self.write_own(now, |tx| {
+        self.write_owned(now, |tx| {
             tx.at(std::slice::from_ref(key)).remove();
             for (path, value) in wanted {
                 match value {
@@ -353,7 +357,7 @@ impl Replica {
         });
     }
 
-    fn write_own(&mut self, now: Time, write: impl FnOnce(&mut Transaction<'_>)) {
+    fn write_owned(&mut self, now: Time, write: impl FnOnce(&mut Transaction<'_>)) {
         let (replica, limits) = (self.config.replica, self.config.limits);
         let written = self.keys.transact(replica, Timestamp::ZERO, limits, |tx| {
             write(tx);
@@ -362,36 +366,36 @@ impl Replica {
         if let Err(error) = written {
             tracing::warn!(target: LOG_TARGET, %error, "an own key can't be written anew");
         }
-        self.note_own_writes(now);
+        self.record_local_writes(now);
         self.schedule_pushes(now);
     }
 
     /// Returns whether another member owns `key`. Only the owner deletes such a key when it
     /// expires.
     pub fn is_owned_by_another(&self, key: &[u8]) -> bool {
-        let owner = |family: &Name| {
-            let rest = key.strip_prefix(family.as_bytes())?;
+        let owner = |prefix: &Name| {
+            let rest = key.strip_prefix(prefix.as_bytes())?;
             let name = rest.split(|byte| *byte == b'/').next()?;
             std::str::from_utf8(name).ok()?.parse::<NodeId>().ok()
         };
-        let mut owners = self.owned.families.iter().filter_map(owner);
+        let mut owners = self.owned.prefixes.iter().filter_map(owner);
         owners.any(|owner| self.peers.get(&owner).is_some_and(|peer| peer.member))
     }
 
     /// Loads the owned key prefixes from the store.
-    pub(crate) fn read_families(&mut self) {
+    pub(crate) fn load_owned_prefixes(&mut self) {
         let all = self.view::<GSet<Vec<u8>>>(FAMILIES);
-        let usable = |family: &Vec<u8>| (1..=MAX_FAMILY).contains(&family.len());
+        let usable = |prefix: &Vec<u8>| (1..=MAX_FAMILY).contains(&prefix.len());
         let usable = all.iter().filter(usable).take(MAX_FAMILIES);
-        let families = usable.map(|family| Name::new(family.as_slice()));
-        self.owned.families = families.collect();
-        self.mark_keys();
+        let prefixes = usable.map(|prefix| Name::new(prefix.as_slice()));
+        self.owned.prefixes = prefixes.collect();
+        self.update_watched_prefixes();
     }
 
     /// Tells the key space which prefixes to watch for changes.
-    pub(crate) fn mark_keys(&mut self) {
-        let own = self.owned.families.iter();
-        let own = own.map(|family| Name::new(keys_of(family, &self.config.node).as_slice()));
+    pub(crate) fn update_watched_prefixes(&mut self) {
+        let own = self.owned.prefixes.iter();
+        let own = own.map(|prefix| Name::new(keys_of(prefix, &self.config.node).as_slice()));
         let all = own.chain([Name::new(FAMILIES)]);
         let all = all.chain(self.idle.prefixes()).collect();
         self.keys.watch_prefixes(all);

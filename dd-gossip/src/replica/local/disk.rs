@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::disk::reader::Restored;
 use crate::disk::snapshot::{DiskSnapshot, Kept, Leaps};
 use crate::replica::Replica;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::topology::read_replicas::Role;
 use crate::time::Time;
 
@@ -123,7 +123,7 @@ impl Replica {
         self.disk.written = kept.context().clone();
         self.keys.followed_mut().forget_replaced(&self.disk.written);
         if self.disk.acknowledges {
-            self.peers.queue_for_all(&Due::Kept);
+            self.peers.queue_for_all(&ControlFrame::Kept);
             self.quorum
                 .update_all_holders(&self.config, &self.disk, &mut self.peers);
         }
@@ -156,9 +156,9 @@ impl Replica {
         let own = config.replica.node();
         let seen = context.iter().map(|(origin, _)| origin);
         let sealed = context.seals().iter().map(|(last, _)| last);
-        let former = seen.chain(sealed).filter(|former| former.node() == own);
+        let previous = seen.chain(sealed).filter(|previous| previous.node() == own);
         // If the clock was set back, new events could otherwise reuse the dots of old ones.
-        if let Some(last) = former.map(ReplicaId::incarnation).max()
+        if let Some(last) = previous.map(ReplicaId::incarnation).max()
             && last >= config.replica.incarnation()
             && holds!("resumed-incarnation-is-later")
         {
@@ -169,8 +169,8 @@ impl Replica {
         }
         // The restored state includes the writes that this node acknowledged earlier.
         config.bootstrap |= restored.votes;
-        let mut replica = Self::over(config, restored.keys, Role::Member, now);
-        replica.start.set_resumed(true);
+        let mut replica = Self::from_key_space(config, restored.keys, Role::Member, now);
+        replica.startup.set_resumed(true);
         replica
             .syncing
             .resume(&replica.config, replica.keys.context(), &mut replica.peers);

@@ -22,23 +22,23 @@ use crate::keyspace::values::{KeyValues, Moment, Values};
 use crate::replica::Replica;
 use crate::replica::expiry::local_deadlines::ByKey;
 use crate::replica::local::update_error::{UpdateError, check_key};
-use crate::replica::local::writes::Refused;
+use crate::replica::local::writes::WriteError;
 use crate::time::Time;
 
 /// A transaction in progress. See [`Replica::transaction`].
 #[derive(Debug)]
 pub struct Transaction<'a> {
     inner: kernel::Transaction<'a>,
-    notes: &'a mut Notes,
+    bookkeeping: &'a mut Bookkeeping,
 }
 
 /// The expiry state that a transaction needs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lives {
+pub(crate) struct ExpiryContext {
     /// The current cluster time.
     pub(crate) wall: u64,
     /// Whether our clock has been compared with the clocks of most members.
-    pub(crate) has_compared: bool,
+    pub(crate) is_clock_known: bool,
     /// The cluster clock is confirmed and undisputed.
     pub(crate) trusts_clock: bool,
     /// Whether any deadline may expire, rather than only those written by this process.
@@ -49,24 +49,24 @@ pub(crate) struct Lives {
     /// Whether any key in the store has ever had a deadline.
     pub(crate) is_used: bool,
     /// Whether a member is absent.
-    pub(crate) is_away: bool,
+    pub(crate) any_member_absent: bool,
 }
 
 /// A transaction's bookkeeping, apart from its writes.
 #[derive(Debug)]
-struct Notes {
+struct Bookkeeping {
     /// `None` if deadlines are ignored.
-    lives: Option<Lives>,
+    expiry: Option<ExpiryContext>,
     /// The edit whose outcome is not yet known.
     open: Option<OpenEdit>,
     /// The modified keys that have an expiry record, and whether each was hidden beforehand.
     touched: BTreeMap<Name, bool>,
     /// Deadlines that this process wrote based on its local clock. `new_deadlines` holds the ones
     /// added by this transaction.
-    own_deadlines: ByKey,
+    local_deadlines: ByKey,
     new_deadlines: Vec<(Name, u64)>,
     /// The error for the first invalid key.
-    refused: OnceCell<UpdateError>,
+    error: OnceCell<UpdateError>,
     paths: Paths,
     is_syncing: bool,
 }
@@ -75,9 +75,9 @@ struct Notes {
 #[derive(Debug)]
 struct OpenEdit {
     key: Name,
-    shows: bool,
+    is_visible: bool,
     /// The key's expiry record before the edit.
-    word: Option<u64>,
+    record: Option<u64>,
     /// Savepoint from before the expiry record and expired values were cleared for this edit.
     cleared: Option<Savepoint>,
     /// The transaction's event count before the edit.
@@ -86,19 +86,19 @@ struct OpenEdit {
 
 /// A key's value and expiry status.
 #[derive(Clone, Copy, Debug, Default)]
-struct Look {
+struct KeyState {
     has_value: bool,
-    word: Option<u64>,
+    record: Option<u64>,
     /// Whether the deadline is known to have passed.
-    is_over: bool,
+    is_expired: bool,
     /// Whether the deadline has passed by the local clock, which reads use even while the cluster
     /// time is unknown.
     is_hidden: bool,
 }
 
-impl Look {
-    fn shows(self) -> bool {
-        self.has_value && !self.is_over
+impl KeyState {
+    fn is_visible(self) -> bool {
+        self.has_value && !self.is_expired
     }
 }
 
@@ -106,11 +106,11 @@ impl Transaction<'_> {
     /// Returns an editor for the value of type `T` at `key`. An expired value starts out empty. If
     /// `key` is invalid, the whole transaction fails when its closure returns.
     pub fn edit<T: Crdt>(&mut self, key: &[u8]) -> T::Edit<'_> {
-        self.settle(None);
-        if self.check(key) && self.notes.lives.is_some_and(|lives| lives.is_used) {
+        self.finish_edit(None);
+        if self.check(key) && self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
             self.open(key);
         }
-        T::edit(self.inner.at_path(self.notes.paths.of::<T>(key)))
+        T::edit(self.inner.at_path(self.bookkeeping.paths.of::<T>(key)))
     }
 
     /// Returns the value of type `T` at `key`, including this transaction's writes. An expired
@@ -126,8 +126,8 @@ impl Transaction<'_> {
             return None;
         }
         let value = self.inner.node(&[Name::new(key), shape.name().clone()])?;
-        let ends = self.notes.lives.is_some_and(|lives| lives.is_used);
-        (!ends || self.look(key).shows()).then_some(value)
+        let ends = self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used);
+        (!ends || self.state(key).is_visible()).then_some(value)
     }
 
     /// Returns the causal context. It may lack the newest events of this transaction.
@@ -137,30 +137,30 @@ impl Transaction<'_> {
 
     /// Returns true if a long sync is applied only in part; see [`Replica::syncing`].
     pub fn is_syncing(&self) -> bool {
-        self.notes.is_syncing
+        self.bookkeeping.is_syncing
     }
 
     /// Returns all values, including this transaction's writes.
     #[inline]
     pub fn values(&self) -> Values<'_> {
-        let lives = self.notes.lives.filter(|lives| lives.is_used);
-        let moment = lives.map(|lives| Moment {
-            wall: lives.wall.max(1),
-            clock: lives.clock,
-            hidden: lives.hidden,
+        let expiry = self.bookkeeping.expiry.filter(|expiry| expiry.is_used);
+        let moment = expiry.map(|expiry| Moment {
+            wall: expiry.wall.max(1),
+            clock: expiry.clock,
+            hidden: expiry.hidden,
         });
         let values = Values::new(self.inner.node(&[]), moment.unwrap_or_default());
-        values.with_touched(&self.notes.touched)
+        values.with_touched(&self.bookkeeping.touched)
     }
 
     /// Deletes all observed values at `key`, of every type. Returns `true` if any was visible.
     pub fn delete(&mut self, key: &[u8]) -> bool {
-        self.settle(None);
-        let look = self.look(key);
-        if !self.check(key) || !look.shows() || look.is_hidden {
+        self.finish_edit(None);
+        let state = self.state(key);
+        if !self.check(key) || !state.is_visible() || state.is_hidden {
             return false;
         }
-        if look.word.is_some() {
+        if state.record.is_some() {
             self.touch(key);
         }
         remove_values(&mut self.inner, key)
@@ -171,7 +171,7 @@ impl Transaction<'_> {
     pub(crate) fn take(&mut self, key: &[u8]) -> bool {
         let was_there = self.delete(key);
         if was_there {
-            self.say(key, None, TAKEN);
+            self.write_record(key, None, TAKEN);
         }
         was_there
     }
@@ -180,13 +180,13 @@ impl Transaction<'_> {
     /// state](Replica::former_values). Concurrent writes from other nodes are preserved. Returns
     /// `true` if anything changed.
     pub fn put_back(&mut self, key: &[u8], former: KeyValues<'_>) -> bool {
-        self.settle(None);
+        self.finish_edit(None);
         let present = self.values().key(key);
         if !self.check(key) || present.is_some_and(|present| present.is_same_as(former)) {
             return false;
         }
         self.delete(key);
-        if self.notes.lives.is_some_and(|lives| lives.is_used) {
+        if self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
             self.open(key);
         }
         for shape in former.shapes() {
@@ -205,25 +205,25 @@ impl Transaction<'_> {
     /// Returns `true` if the key has a value, including one written by this transaction. Otherwise
     /// does nothing and creates no event.
     pub fn expire_at(&mut self, key: &[u8], deadline: Option<u64>) -> bool {
-        self.settle(deadline.and(Some(key)));
-        let look = self.look(key);
-        let stands = self.check(key) && look.shows() && !look.is_hidden;
+        self.finish_edit(deadline.and(Some(key)));
+        let state = self.state(key);
+        let exists = self.check(key) && state.is_visible() && !state.is_hidden;
         match deadline {
-            _ if !stands => {}
+            _ if !exists => {}
             Some(at) => {
-                let at = self.members_time(key, at);
-                self.say(key, look.word, at);
+                let at = self.to_cluster_time(key, at);
+                self.write_record(key, state.record, at);
             }
             // Normally we write `NEVER` instead. If the record is only removed, a deadline still in
             // flight would expire the key anyway.
-            None if look.word.is_some() && !holds!("persist-writes-expiry-record") => {
-                let word = [Name::new(key), Name::new(DEADLINE)];
-                self.inner.at(&word).remove();
+            None if state.record.is_some() && !holds!("persist-writes-expiry-record") => {
+                let record = [Name::new(key), Name::new(DEADLINE)];
+                self.inner.at(&record).remove();
             }
-            None if look.word.is_some() => self.say(key, look.word, NEVER),
+            None if state.record.is_some() => self.write_record(key, state.record, NEVER),
             None => {}
         }
-        stands
+        exists
     }
 
     /// Makes this transaction atomically visible on other nodes, as
@@ -236,23 +236,28 @@ impl Transaction<'_> {
     /// earlier expiry. It expires at `deadline`, in milliseconds since the Unix epoch, or never if
     /// that is `None`.
     pub fn begin_life(&mut self, key: &[u8], deadline: Option<u64>) {
-        let is_used = self.notes.lives.is_some_and(|lives| lives.is_used);
+        let is_used = self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used);
         if deadline.is_none() && !is_used {
             return;
         }
-        self.settle(Some(key));
-        let look = self.look(key);
-        let stands = self.check(key) && look.shows();
-        let is_away = self.notes.lives.is_some_and(Lives::may_be_told);
+        self.finish_edit(Some(key));
+        let state = self.state(key);
+        let exists = self.check(key) && state.is_visible();
+        let any_member_absent = self
+            .bookkeeping
+            .expiry
+            .is_some_and(ExpiryContext::may_have_missed_deadline);
         match deadline {
-            _ if !stands => {}
+            _ if !exists => {}
             // Always write a new record. One that predates the value could lose to a record that
             // has not arrived yet.
             Some(at) => {
-                let at = self.members_time(key, at);
-                self.say(key, None, at);
+                let at = self.to_cluster_time(key, at);
+                self.write_record(key, None, at);
             }
-            None if look.word.is_some() || is_away => self.say(key, None, NEVER),
+            None if state.record.is_some() || any_member_absent => {
+                self.write_record(key, None, NEVER)
+            }
             None => {}
         }
     }
@@ -261,95 +266,95 @@ impl Transaction<'_> {
     /// deadline that a connected node wrote concurrently. Costs one event, and nothing in a store
     /// that has never had a deadline.
     pub fn begin_endless_life(&mut self, key: &[u8]) {
-        if self.notes.lives.is_some_and(|lives| lives.is_used) {
-            self.settle(Some(key));
-            if self.check(key) && self.look(key).shows() {
-                self.say(key, None, NEVER);
+        if self.bookkeeping.expiry.is_some_and(|expiry| expiry.is_used) {
+            self.finish_edit(Some(key));
+            if self.check(key) && self.state(key).is_visible() {
+                self.write_record(key, None, NEVER);
             }
         }
     }
 
-    /// Writes `word` as the expiry record of `key`, unless it equals `former`.
-    fn say(&mut self, key: &[u8], former: Option<u64>, word: u64) {
-        if former == Some(word) {
+    /// Writes `record` as the expiry record of `key`, unless it equals `former`.
+    fn write_record(&mut self, key: &[u8], former: Option<u64>, record: u64) {
+        if former == Some(record) {
             return;
         }
         self.touch(key);
-        write_word(&mut self.inner, key, word);
-        if let Some(lives) = &mut self.notes.lives
-            && !std::mem::replace(&mut lives.is_used, true)
+        write_word(&mut self.inner, key, record);
+        if let Some(expiry) = &mut self.bookkeeping.expiry
+            && !std::mem::replace(&mut expiry.is_used, true)
         {
             write_word(&mut self.inner, DEADLINES, NEVER);
         }
     }
 
     /// Converts the deadline `own` of `key` from the local clock to cluster time.
-    fn members_time(&mut self, key: &[u8], own: u64) -> u64 {
-        let lives = self.notes.lives;
-        let clock = lives.map(|lives| lives.clock).unwrap_or_default();
+    fn to_cluster_time(&mut self, key: &[u8], own: u64) -> u64 {
+        let expiry = self.bookkeeping.expiry;
+        let clock = expiry.map(|expiry| expiry.clock).unwrap_or_default();
         let at = clock.to_members(own);
         // Remember the deadline, so that it can be rewritten if the clock is corrected.
-        if lives.is_some_and(Lives::may_be_wrong) {
-            self.notes.new_deadlines.push((Name::new(key), at));
+        if expiry.is_some_and(ExpiryContext::may_be_wrong) {
+            self.bookkeeping.new_deadlines.push((Name::new(key), at));
         }
         at
     }
 
     /// Returns the current value and expiry status of `key`.
-    fn look(&self, key: &[u8]) -> Look {
+    fn state(&self, key: &[u8]) -> KeyState {
         let Some(place) = self.inner.node(&[Name::new(key)]) else {
-            return Look::default();
+            return KeyState::default();
         };
         let places = place.children();
-        let (has_value, word) = (has_value(places), word_of(places));
-        let lives = self.notes.lives.filter(|lives| lives.is_used);
-        let is_hidden = lives.is_some_and(|lives| word.is_some_and(|at| at <= lives.wall));
-        let is_own = || self.notes.own_deadlines.get(key).copied() == word;
-        let is_over = is_hidden && (lives.is_some_and(|lives| lives.knows_time) || is_own());
-        Look {
+        let (has_value, record) = (has_value(places), word_of(places));
+        let expiry = self.bookkeeping.expiry.filter(|expiry| expiry.is_used);
+        let is_hidden = expiry.is_some_and(|expiry| record.is_some_and(|at| at <= expiry.wall));
+        let is_own = || self.bookkeeping.local_deadlines.get(key).copied() == record;
+        let is_expired = is_hidden && (expiry.is_some_and(|expiry| expiry.knows_time) || is_own());
+        KeyState {
             has_value,
-            word,
-            is_over,
+            record,
+            is_expired,
             is_hidden,
         }
     }
 
     /// Records whether a key with an expiry record is hidden, before the transaction changes that.
     fn touch(&mut self, key: &[u8]) {
-        if !self.notes.touched.contains_key(key) {
-            let look = self.look(key);
-            let is_hidden = look.word.is_some() && !look.shows();
-            self.notes.touched.insert(Name::new(key), is_hidden);
+        if !self.bookkeeping.touched.contains_key(key) {
+            let state = self.state(key);
+            let is_hidden = state.record.is_some() && !state.is_visible();
+            self.bookkeeping.touched.insert(Name::new(key), is_hidden);
         }
     }
 
     /// Starts an edit of `key`, first clearing any expired contents.
     fn open(&mut self, key: &[u8]) {
-        let look = self.look(key);
-        if look.word.is_some() {
+        let state = self.state(key);
+        if state.record.is_some() {
             self.touch(key);
         }
         let (key, before) = (Name::new(key), self.inner.savepoint());
-        let is_cleared = !look.shows() && self.inner.at(std::slice::from_ref(&key)).remove();
-        self.notes.open = Some(OpenEdit {
+        let is_cleared = !state.is_visible() && self.inner.at(std::slice::from_ref(&key)).remove();
+        self.bookkeeping.open = Some(OpenEdit {
             key,
-            shows: look.shows(),
-            word: look.word,
+            is_visible: state.is_visible(),
+            record: state.record,
             cleared: is_cleared.then_some(before),
             events: self.inner.events(),
         });
     }
 
-    /// Finishes the open edit. Only now can we tell whether it began a new life. `told` is a key
+    /// Finishes the open edit. Only now can we tell whether it began a new life. `recorded` is a key
     /// whose expiry record the caller is about to write.
     #[inline]
-    fn settle(&mut self, told: Option<&[u8]>) {
-        if let Some(open) = self.notes.open.take() {
-            self.close(open, told);
+    fn finish_edit(&mut self, recorded: Option<&[u8]>) {
+        if let Some(open) = self.bookkeeping.open.take() {
+            self.close(open, recorded);
         }
     }
 
-    fn close(&mut self, open: OpenEdit, told: Option<&[u8]>) {
+    fn close(&mut self, open: OpenEdit, recorded: Option<&[u8]>) {
         if self.inner.events() == open.events {
             // Nothing was written, so restore the expired values. Another node may extend their
             // deadline.
@@ -358,26 +363,35 @@ impl Transaction<'_> {
             }
             return;
         }
-        let look = self.look(&open.key);
-        let is_away = self.notes.lives.is_some_and(Lives::may_be_told);
-        let repeats = self.notes.lives.is_some_and(|lives| !lives.has_compared);
-        let repeats = repeats && look.has_value && holds!("write-repeats-unconfirmed-deadline");
-        let begins = look.has_value && !open.shows;
-        let deadline = open.word.filter(|at| *at < NEVER);
+        let state = self.state(&open.key);
+        let any_member_absent = self
+            .bookkeeping
+            .expiry
+            .is_some_and(ExpiryContext::may_have_missed_deadline);
+        let repeats = self
+            .bookkeeping
+            .expiry
+            .is_some_and(|expiry| !expiry.is_clock_known);
+        let repeats = repeats && state.has_value && holds!("write-repeats-unconfirmed-deadline");
+        let begins = state.has_value && !open.is_visible;
+        let deadline = open.record.filter(|at| *at < NEVER);
         // Otherwise a late deadline for the previous value would expire the new one.
-        let had_word = holds!("new-value-clears-old-ttl") && open.word.is_some();
-        if begins && (had_word || is_away) && told != Some(&open.key) {
-            self.say(&open.key, None, NEVER);
-        } else if let (false, None, Some(at)) = (look.has_value, look.word, deadline) {
+        let had_record = holds!("new-value-clears-old-ttl") && open.record.is_some();
+        if begins && (had_record || any_member_absent) && recorded != Some(&open.key) {
+            self.write_record(&open.key, None, NEVER);
+        } else if let (false, None, Some(at)) = (state.has_value, state.record, deadline) {
             // The edit left no value, so restore the deadline.
-            self.say(&open.key, None, at);
-        } else if repeats && told != Some(&open.key) && look.word.is_some_and(|at| at < NEVER) {
+            self.write_record(&open.key, None, at);
+        } else if repeats
+            && recorded != Some(&open.key)
+            && state.record.is_some_and(|at| at < NEVER)
+        {
             // The key may already have expired and been cleared on another node. Without a
             // deadline, this write would stay there forever.
             repeat_word(&mut self.inner, &open.key);
-        } else if !look.has_value && look.word.is_some_and(|word| word >= NEVER) {
-            let word = [open.key, Name::new(DEADLINE)];
-            self.inner.at(&word).remove();
+        } else if !state.has_value && state.record.is_some_and(|record| record >= NEVER) {
+            let record = [open.key, Name::new(DEADLINE)];
+            self.inner.at(&record).remove();
         }
     }
 
@@ -391,34 +405,34 @@ impl Transaction<'_> {
         &mut self,
         part: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
-        self.settle(None);
-        let notes = &mut *self.notes;
-        let (lives, deadlines) = (notes.lives, notes.new_deadlines.len());
+        self.finish_edit(None);
+        let bookkeeping = &mut *self.bookkeeping;
+        let (expiry, deadlines) = (bookkeeping.expiry, bookkeeping.new_deadlines.len());
         let done = self.inner.attempt(|inner| {
             let inner = inner.reborrow();
-            let notes = &mut *notes;
-            Transaction { inner, notes }.run(part)
+            let bookkeeping = &mut *bookkeeping;
+            Transaction { inner, bookkeeping }.run(part)
         });
         if done.is_err() {
-            notes.open = None;
-            notes.lives = lives;
-            notes.new_deadlines.truncate(deadlines);
+            bookkeeping.open = None;
+            bookkeeping.expiry = expiry;
+            bookkeeping.new_deadlines.truncate(deadlines);
         }
-        done.map_err(Refused::into_error)
+        done.map_err(WriteError::into_error)
     }
 
     /// Runs the closure, and fails if it used an invalid key.
     fn run<R, E: From<UpdateError>>(
         &mut self,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
-    ) -> Result<R, Refused<E>> {
+    ) -> Result<R, WriteError<E>> {
         let done = run(self);
         if done.is_ok() {
-            self.settle(None);
+            self.finish_edit(None);
         }
-        match self.notes.refused.take() {
-            Some(error) if done.is_ok() => Err(Refused::Caller(error.into())),
-            _ => done.map_err(Refused::Caller),
+        match self.bookkeeping.error.take() {
+            Some(error) if done.is_ok() => Err(WriteError::Caller(error.into())),
+            _ => done.map_err(WriteError::Caller),
         }
     }
 
@@ -438,7 +452,7 @@ impl Transaction<'_> {
     pub fn reborrow(&mut self) -> Transaction<'_> {
         Transaction {
             inner: self.inner.reborrow(),
-            notes: self.notes,
+            bookkeeping: self.bookkeeping,
         }
     }
 
@@ -447,14 +461,14 @@ impl Transaction<'_> {
         match check_key(key) {
             Ok(()) => true,
             Err(error) => {
-                self.notes.refused.get_or_init(|| error);
+                self.bookkeeping.error.get_or_init(|| error);
                 false
             }
         }
     }
 }
 
-impl Lives {
+impl ExpiryContext {
     /// Returns `true` if our estimate of the cluster clock may later be corrected.
     fn may_be_wrong(self) -> bool {
         !self.trusts_clock || self.clock.ahead != 0
@@ -462,8 +476,8 @@ impl Lives {
 
     /// Returns `true` if an absent member may have written a deadline that we have not seen. A
     /// store that has never had a deadline skips the extra expiry records.
-    fn may_be_told(self) -> bool {
-        holds!("new-value-clears-ttl-of-absent-member") && self.is_away && self.is_used
+    fn may_have_missed_deadline(self) -> bool {
+        holds!("new-value-clears-ttl-of-absent-member") && self.any_member_absent && self.is_used
     }
 }
 
@@ -531,56 +545,56 @@ impl Replica {
         &mut self,
         now: Time,
         wall: u64,
-        is_seen_together: bool,
+        is_atomic: bool,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         let clock = self.clock.read(&mut || wall);
-        let lives = self
+        let expiry = self
             .deadlines
             .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(lives), is_seen_together, run)
+        self.run_transaction(now, clock, Some(expiry), is_atomic, run)
     }
 
     pub(crate) fn run_transaction<R, E: From<UpdateError>>(
         &mut self,
         now: Time,
         clock: Timestamp,
-        lives: Option<Lives>,
-        is_seen_together: bool,
+        expiry: Option<ExpiryContext>,
+        is_atomic: bool,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<R, E>,
     ) -> Result<R, E> {
         // Correct old deadlines first, because the ones this transaction writes need no correction.
         if self.deadlines.local().need_rewrite() {
-            self.restate_deadlines(now);
+            self.rewrite_deadlines(now);
         }
-        let mut notes = Notes {
-            lives,
+        let mut bookkeeping = Bookkeeping {
+            expiry,
             open: None,
             touched: BTreeMap::new(),
-            own_deadlines: Arc::clone(self.deadlines.local().by_key()),
+            local_deadlines: Arc::clone(self.deadlines.local().by_key()),
             new_deadlines: Vec::new(),
-            refused: OnceCell::new(),
+            error: OnceCell::new(),
             paths: std::mem::take(&mut self.keys.paths),
             is_syncing: self.syncing().0,
         };
         let value = self.write(now, clock, |inner| {
-            if is_seen_together {
+            if is_atomic {
                 inner.make_atomic();
             }
             let mut transaction = Transaction {
                 inner: inner.reborrow(),
-                notes: &mut notes,
+                bookkeeping: &mut bookkeeping,
             };
             transaction.run(run)
         })?;
-        self.keys.paths = notes.paths;
-        drop(notes.own_deadlines);
-        for (key, at) in notes.new_deadlines {
+        self.keys.paths = bookkeeping.paths;
+        drop(bookkeeping.local_deadlines);
+        for (key, at) in bookkeeping.new_deadlines {
             self.deadlines.local_mut().set(key, at);
         }
         if !self.deadlines.local().by_key().is_empty() {
-            for key in notes.touched.keys() {
-                self.note_word(now, key);
+            for key in bookkeeping.touched.keys() {
+                self.reindex_expiry(now, key);
             }
         }
         self.make_room_for_transactions(now);

@@ -70,14 +70,14 @@ pub fn check_key(key: &[u8]) -> Result<(), UpdateError> {
     }
 }
 
-/// Validates a new key prefix, given that `there` prefixes exist and `most` are allowed.
-pub(crate) fn check_family(prefix: &[u8], there: usize, most: usize) -> Result<(), UpdateError> {
+/// Validates a new key prefix, given that `count` prefixes exist and `max` are allowed.
+pub(crate) fn check_prefix(prefix: &[u8], count: usize, max: usize) -> Result<(), UpdateError> {
     if !(1..=MAX_FAMILY).contains(&prefix.len()) {
         Err(UpdateError::Family(prefix.len()))
     } else if is_reserved(prefix) {
         Err(UpdateError::Reserved)
-    } else if there >= most {
-        Err(UpdateError::TooManyFamilies(there))
+    } else if count >= max {
+        Err(UpdateError::TooManyFamilies(count))
     } else {
         Ok(())
     }

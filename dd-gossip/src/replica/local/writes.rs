@@ -35,10 +35,10 @@ impl Replica {
             return self.update_at::<T, R, E>(now, clock, key, update);
         }
         check_key(key)?;
-        let lives = self
+        let expiry = self
             .deadlines
             .expiry_context(now, wall, &self.cluster_clock, &self.peers);
-        self.run_transaction(now, clock, Some(lives), false, |tx| {
+        self.run_transaction(now, clock, Some(expiry), false, |tx| {
             update(&mut tx.edit::<T>(key))
         })
     }
@@ -70,7 +70,7 @@ impl Replica {
     ) -> Result<R, E> {
         let path = self.keys.paths.of::<T>(key);
         self.write(now, clock, |tx| {
-            update(&mut T::edit(tx.at_path(path))).map_err(Refused::Caller)
+            update(&mut T::edit(tx.at_path(path))).map_err(WriteError::Caller)
         })
     }
 
@@ -83,7 +83,7 @@ impl Replica {
         &mut self,
         now: Time,
         clock: Timestamp,
-        update: impl FnOnce(&mut kernel::Transaction<'_>) -> Result<R, Refused<E>>,
+        update: impl FnOnce(&mut kernel::Transaction<'_>) -> Result<R, WriteError<E>>,
     ) -> Result<R, E> {
         if self.is_reader() {
             return Err(UpdateError::ReadOnly.into());
@@ -98,9 +98,9 @@ impl Replica {
                 }
                 Ok((update(tx)?, tx.events()))
             })
-            .map_err(Refused::into_error)?;
+            .map_err(WriteError::into_error)?;
         if events > 0 {
-            self.note_own_writes(now);
+            self.record_local_writes(now);
             self.schedule_pushes(now);
         }
         Ok(value)
@@ -203,21 +203,21 @@ impl Replica {
 }
 
 /// Distinguishes the closure's errors from edit errors.
-pub(crate) enum Refused<E> {
+pub(crate) enum WriteError<E> {
     Caller(E),
     Edit(EditError),
 }
 
-impl<E: From<UpdateError>> Refused<E> {
+impl<E: From<UpdateError>> WriteError<E> {
     pub(crate) fn into_error(self) -> E {
         match self {
-            Refused::Caller(error) => error,
-            Refused::Edit(error) => UpdateError::Edit(error).into(),
+            WriteError::Caller(error) => error,
+            WriteError::Edit(error) => UpdateError::Edit(error).into(),
         }
     }
 }
 
-impl<E> From<EditError> for Refused<E> {
+impl<E> From<EditError> for WriteError<E> {
     fn from(error: EditError) -> Self {
         Self::Edit(error)
     }

@@ -20,7 +20,7 @@ use crate::replica::peer::CARRIES_CUTS;
 use crate::replica::peers::Peers;
 
 /// Tombstone count at which inheritance pauses, because inheriting temporarily adds a tombstone.
-const ENOUGH: usize = MAX_TOMBSTONES / 2;
+const TOMBSTONE_THRESHOLD: usize = MAX_TOMBSTONES / 2;
 
 /// Tracks whether this process may inherit counter runs.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ impl Inheritance {
 
     /// Returns this node's newest previous incarnation whose runs may be inherited now.
     pub(crate) fn inheritable(&self, keys: &KeySpace) -> Option<ReplicaId> {
-        let has_room = keys.store().tombstone_count() < ENOUGH;
+        let has_room = keys.store().tombstone_count() < TOMBSTONE_THRESHOLD;
         self.up_to.filter(|_| has_room)
     }
 
@@ -76,7 +76,7 @@ impl Peers {
 fn last_sealed_incarnation(own: ReplicaId, context: &Context) -> Option<ReplicaId> {
     let first = ReplicaId::new(own.node(), 0);
     let (last, _) = context.seals().digest_of(first)?;
-    let is_former = |origin: ReplicaId| origin.node() == own.node() && origin < own;
-    let is_open = context.iter().any(|(origin, _)| is_former(origin));
+    let is_previous = |origin: ReplicaId| origin.node() == own.node() && origin < own;
+    let is_open = context.iter().any(|(origin, _)| is_previous(origin));
     (!is_open && last < own).then_some(last)
 }

@@ -26,7 +26,7 @@ use crate::config::Config;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
 use crate::keyspace::snapshot::Snapshot;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
 use crate::rng::Rng;
@@ -36,9 +36,9 @@ use crate::time::Time;
 const LOG_TARGET: &str = "dd_gossip::replica::scrub";
 
 /// Number of live events hashed per step. A step blocks readers for a few tenths of a millisecond.
-const STEP: usize = 256;
+const EVENTS_PER_STEP: usize = 256;
 /// Delay between two scrub steps.
-const PAUSE: Duration = Duration::from_millis(5);
+const SCRUB_STEP_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The reason why a replica considers itself damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -72,7 +72,7 @@ pub(crate) struct Scrub {
     due: Time,
     pass: Option<ScrubPass>,
     /// For each peer, the last context hash that matched ours and its fingerprint at that point.
-    opinions: BTreeMap<NodeId, (u128, u64)>,
+    peer_fingerprints: BTreeMap<NodeId, (u128, u64)>,
     damaged: bool,
     /// The latest incarnation of this node that a peer has sealed.
     sealed: Option<ReplicaId>,
@@ -80,11 +80,11 @@ pub(crate) struct Scrub {
     sealed_by: Option<NodeId>,
     /// After a reset caused by a seal: the only peer to resync from, and when that restriction
     /// expires.
-    teacher: Option<(NodeId, Time)>,
+    resync_source: Option<(NodeId, Time)>,
     /// Whether we detected that this process was rolled back.
-    set_back: bool,
+    rolled_back: bool,
     /// Whether replication has stopped in both directions, pending a reset.
-    over: bool,
+    stopped: bool,
     /// Our events that some peer was known to have when it disconnected.
     shared: Context,
 }
@@ -93,7 +93,7 @@ pub(crate) struct Scrub {
 #[derive(Clone, Debug)]
 struct ScrubPass {
     snapshot: Snapshot,
-    kept: u128,
+    expected: u128,
     sum: u128,
     /// The last path hashed, after which the next step resumes.
     done: Option<Path>,
@@ -108,8 +108,8 @@ impl Scrub {
     }
 
     /// Forgets the fingerprint reported by the peer's previous process.
-    pub(crate) fn forget_opinion(&mut self, node: &NodeId) {
-        self.opinions.remove(node);
+    pub(crate) fn remove_peer_fingerprint(&mut self, node: &NodeId) {
+        self.peer_fingerprints.remove(node);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
@@ -118,12 +118,12 @@ impl Scrub {
 
     /// Returns the only peer to resync from after a reset, and when that restriction expires.
     pub(crate) fn resync_source(&self) -> Option<&(NodeId, Time)> {
-        self.teacher.as_ref()
+        self.resync_source.as_ref()
     }
 
     /// Returns true if this replica has stopped replicating.
     pub(crate) fn has_stopped_replicating(&self) -> bool {
-        self.over
+        self.stopped
     }
 
     /// Records which of our events `node` has, before the disconnect discards that knowledge.
@@ -146,11 +146,11 @@ impl Scrub {
         if now < self.due || self.damaged {
             return None;
         }
-        let (snapshot, kept) = (keys.freeze(), keys.fingerprint());
+        let (snapshot, expected) = (keys.freeze(), keys.fingerprint());
         let hashes = keys.hashes();
         let new = || ScrubPass {
             snapshot,
-            kept,
+            expected,
             sum: 0,
             done: None,
         };
@@ -159,7 +159,7 @@ impl Scrub {
             self.pass = None;
             self.due = now + rng.spread(config.timing.scrub);
         } else {
-            self.due = now + PAUSE;
+            self.due = now + SCRUB_STEP_INTERVAL;
         }
         outcome
     }
@@ -169,21 +169,21 @@ impl ScrubPass {
     /// Hashes the next batch of events. Returns `Some` when the pass completes or finds damage.
     fn step(&mut self, hashes: &Hashes) -> Option<Result<(), Damage>> {
         let store = &self.snapshot.store;
-        let (sum, mut unseen, mut room) = (&mut self.sum, false, Writer::new());
+        let (sum, mut unseen, mut scratch) = (&mut self.sum, false, Writer::new());
         let mut check = |path: &[Name], entry: EntryRef<'_>| {
-            *sum = sum.wrapping_add(hashes.entry(path, entry, &mut room));
+            *sum = sum.wrapping_add(hashes.entry(path, entry, &mut scratch));
             unseen |= !store.context().contains(entry.dot);
         };
         let root = store.root().as_ref();
-        self.done = root.visit_some(self.done.as_deref(), STEP, &mut check);
+        self.done = root.visit_some(self.done.as_deref(), EVENTS_PER_STEP, &mut check);
         if unseen {
             return Some(Err(Damage::Index));
         }
         if self.done.is_some() {
             return None;
         }
-        let sound = self.sum == self.kept;
-        Some(if sound { Ok(()) } else { Err(Damage::Sum) })
+        let matches = self.sum == self.expected;
+        Some(if matches { Ok(()) } else { Err(Damage::Sum) })
     }
 }
 
@@ -200,7 +200,7 @@ impl Replica {
     /// as shared too. Copies on read replicas never count, because members don't sync from them.
     pub fn unshared(&self) -> u64 {
         let mut own = self.keys.context().restrict([self.config.replica]);
-        if self.scrub.set_back || self.scrub.over {
+        if self.scrub.rolled_back || self.scrub.stopped {
             own = own.difference(&self.scrub.shared);
         }
         let processes = self.peers.processes();
@@ -217,8 +217,8 @@ impl Replica {
     /// clock and members again. If `replica` is not a later incarnation, for example because the
     /// clock was set back, its incarnation is raised.
     pub fn reset(&self, replica: ReplicaId, nonce: u64, now: Time) -> Self {
-        let former = self.scrub.sealed.max(Some(self.config.replica));
-        let later = former.map_or(0, |former| former.incarnation().saturating_add(1));
+        let previous = self.scrub.sealed.max(Some(self.config.replica));
+        let later = previous.map_or(0, |previous| previous.incarnation().saturating_add(1));
         let replica = ReplicaId::new(replica.node(), replica.incarnation().max(later));
         let config = Config {
             replica,
@@ -228,7 +228,7 @@ impl Replica {
             bootstrap: false,
             ..self.config.clone()
         };
-        let mut reborn = if self.is_reader() {
+        let mut next = if self.is_reader() {
             Self::reader(config, None, now)
         } else {
             Self::new(config, now)
@@ -236,47 +236,48 @@ impl Replica {
         // Resync from the peer that reported the seal. Other peers may need a reset too, and would
         // give us our old state back.
         let until = now + self.config.timing.retry;
-        let teacher = self
+        let resync_source = self
             .scrub
             .sealed_by
             .clone()
             .filter(|_| holds!("reset-syncs-from-reporting-peer"));
-        reborn.scrub.teacher = teacher.map(|node| (node, until));
-        reborn.accepted = self.accepted;
-        reborn.syncing.continue_from(&self.syncing);
+        next.scrub.resync_source = resync_source.map(|node| (node, until));
+        next.accepted = self.accepted;
+        next.syncing.continue_from(&self.syncing);
         // The process is still running, so it keeps its owned keys.
-        reborn.take_own_keys_over(now, &self.owned);
-        reborn.keys.take_stale_views_over(self.keys.stale_views());
+        next.inherit_owned_keys(now, &self.owned);
+        next.keys.take_stale_views_over(self.keys.stale_views());
         if self.keys.followed().notes_replaced() {
-            reborn.note_replaced();
+            next.note_replaced();
         }
-        reborn.quorum = self.quorum.reset();
-        reborn.disk = self.disk.reset();
-        reborn.recover(now);
-        reborn
+        next.quorum = self.quorum.reset();
+        next.disk = self.disk.reset();
+        next.try_gain_vote(now);
+        next
     }
 
     /// Compares our fingerprint with `theirs`, reported by a peer with the same context.
-    pub(crate) fn compare_sums(&mut self, node: &NodeId, theirs: u64) {
+    pub(crate) fn compare_fingerprints(&mut self, node: &NodeId, theirs: u64) {
         let (hash, own) = (self.keys.context_hash(), self.keys.fingerprint() as u64);
-        let opinion = (hash, theirs);
-        let known = self.scrub.opinions.insert(node.clone(), opinion);
+        let reported = (hash, theirs);
+        let known = self.scrub.peer_fingerprints.insert(node.clone(), reported);
         if theirs == own {
             return;
         }
         self.emit(Event::Diverged(node.clone()));
-        if known != Some(opinion) {
+        if known != Some(reported) {
             // Send every peer a digest, which prompts it to send us its fingerprint.
-            self.peers.queue_for_all(&Due::Digest);
+            self.peers.queue_for_all(&ControlFrame::Digest);
         }
         let agree = |sum: u64| {
-            let opinions = self.scrub.opinions.iter();
-            let agree = opinions.filter(|(node, of)| **of == (hash, sum) && self.peers.is_up(node));
+            let peer_fingerprints = self.scrub.peer_fingerprints.iter();
+            let agree = peer_fingerprints
+                .filter(|(node, of)| **of == (hash, sum) && self.peers.is_up(node));
             agree.count()
         };
         // A read replica that differs from its source always considers itself damaged.
         if agree(own) == 0 && agree(theirs) >= 2 || self.is_reader() {
-            self.be_damaged(Damage::Others);
+            self.report_damage(Damage::Others);
         }
     }
 
@@ -290,7 +291,7 @@ impl Replica {
     /// removed a value that its source still has, their fingerprints differ afterwards.
     pub(crate) fn is_sealed_by(&mut self, node: &NodeId, context: &Context) -> bool {
         if self.is_reader() {
-            return self.scrub.over;
+            return self.scrub.stopped;
         }
         let own = self.config.replica;
         let sealed = context.seals().digest_of(own).map(|(last, _)| last);
@@ -310,12 +311,12 @@ impl Replica {
             self.scrub.sealed_by = Some(node.clone());
             self.stop_replicating(Damage::Sealed);
         }
-        self.scrub.over
+        self.scrub.stopped
     }
 
     /// Handles a rollback: a peer has seen events with our ID that we never created.
-    pub(crate) fn note_set_back(&mut self) {
-        self.scrub.set_back = true;
+    pub(crate) fn handle_rollback(&mut self) {
+        self.scrub.rolled_back = true;
         // Peers that have not seen those events yet would mistake our newer writes for them.
         self.stop_replicating(Damage::SetBack);
     }
@@ -323,14 +324,14 @@ impl Replica {
     /// Stops replicating until the replica is reset. Reports `damage` even if other damage was
     /// reported while we were still replicating.
     pub(crate) fn stop_replicating(&mut self, damage: Damage) {
-        if !std::mem::replace(&mut self.scrub.over, true) {
+        if !std::mem::replace(&mut self.scrub.stopped, true) {
             self.scrub.damaged = false;
         }
-        self.be_damaged(damage);
+        self.report_damage(damage);
     }
 
     /// Reports `damage`, unless this replica is already known to be damaged.
-    pub(crate) fn be_damaged(&mut self, damage: Damage) {
+    pub(crate) fn report_damage(&mut self, damage: Damage) {
         if !std::mem::replace(&mut self.scrub.damaged, true) {
             let node = &self.config.node;
             if damage == Damage::Sealed {
@@ -394,7 +395,7 @@ mod tests {
 
     #[test]
     fn a_sound_replica_is_scrubbed_in_steps_while_it_is_written() {
-        let mut replica = replica(3 * STEP);
+        let mut replica = replica(3 * EVENTS_PER_STEP);
         let (steps, damage) = scrubbed(&mut replica);
         assert!((4..200).contains(&steps), "{steps}");
         assert_eq!(damage, None);
@@ -411,7 +412,7 @@ mod tests {
                 replica.update::<OrSet<u64>, _, UpdateError>(Time::ZERO, 1, b"large", insert);
             assert!(result.unwrap());
         };
-        (0..5 * STEP as u64).for_each(|element| insert(&mut replica, element));
+        (0..5 * EVENTS_PER_STEP as u64).for_each(|element| insert(&mut replica, element));
         let (steps, damage) = scrubbed(&mut replica);
         assert!((6..200).contains(&steps), "{steps}");
         assert_eq!(damage, None);
@@ -430,18 +431,18 @@ mod tests {
     #[test]
     fn a_barrier_of_a_replica_that_was_made_anew_is_none_of_the_new_one() {
         let mut replica = replica(1);
-        let former = replica.begin_confirm(2).unwrap();
+        let previous = replica.begin_confirm(2).unwrap();
         let mut after = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
         let new = after.begin_confirm(1).unwrap();
-        assert_ne!(former, new);
-        assert!(after.confirmed_by(former).is_empty());
+        assert_ne!(previous, new);
+        assert!(after.confirmed_by(previous).is_empty());
         assert_eq!(after.confirmed_by(new).len(), 1);
     }
 
     #[test]
     fn a_live_event_that_is_not_in_the_context_is_found() {
-        let mut replica = replica(2 * STEP);
-        let dot = crdt_core::Dot::new(ReplicaId::new(1, 1), STEP as u64 + 5);
+        let mut replica = replica(2 * EVENTS_PER_STEP);
+        let dot = crdt_core::Dot::new(ReplicaId::new(1, 1), EVENTS_PER_STEP as u64 + 5);
         replica.keys.plant_unseen(dot);
         assert_eq!(scrubbed(&mut replica).1, Some(Damage::Index));
     }

@@ -47,7 +47,7 @@ use crdt_core::{ReplicaId, holds};
 use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::time::Time;
 use crate::wire::frame::{FrameError, MAX_SEALS};
@@ -58,43 +58,43 @@ const LOG_TARGET: &str = "dd_gossip::replica::sealing";
 #[derive(Clone, Debug, Default)]
 /// The coordinator's state. On other members only the timer runs.
 pub(crate) struct Sealing {
-    look_at: Time,
-    questions: u64,
-    question: Option<SealQuestion>,
+    next_check: Time,
+    round_count: u64,
+    round: Option<SealRound>,
 }
 
 /// One round of requests to all peers, and the responses so far.
 #[derive(Clone, Debug)]
-struct SealQuestion {
+struct SealRound {
     /// Matches responses to this round.
     number: u64,
     /// The incarnations to seal, each with our digest from the start of the first round. The digest
     /// becomes `None` as soon as a peer abstains or reports a different one.
     candidates: Vec<(ReplicaId, Option<u64>)>,
     /// Peers that have not responded yet.
-    awaited: BTreeSet<NodeId>,
+    pending: BTreeSet<NodeId>,
     /// The membership epoch when the round started.
-    changes: u64,
+    membership_epoch: u64,
     second: bool,
 }
 
 impl Sealing {
-    pub(crate) fn new(look_at: Time) -> Self {
+    pub(crate) fn new(next_check: Time) -> Self {
         Self {
-            look_at,
+            next_check,
             ..Self::default()
         }
     }
 
     pub(crate) fn poll_timeout(&self) -> Time {
-        self.look_at
+        self.next_check
     }
 
     /// Returns the incarnations to list in a seal request, or `None` if round `number` is over.
     pub(crate) fn requested_incarnations(&self, number: u64) -> Option<Vec<ReplicaId>> {
-        let question = self.question.as_ref();
-        let question = question.filter(|question| question.number == number)?;
-        Some(question.candidates.iter().map(|(last, _)| *last).collect())
+        let round = self.round.as_ref();
+        let round = round.filter(|round| round.number == number)?;
+        Some(round.candidates.iter().map(|(last, _)| *last).collect())
     }
 
     /// Queues a seal request for every connected peer, including non-members but not read replicas.
@@ -104,20 +104,20 @@ impl Sealing {
         second: bool,
         peers: &mut Peers,
     ) {
-        self.questions += 1;
-        let number = self.questions;
-        let mut awaited = BTreeSet::new();
+        self.round_count += 1;
+        let number = self.round_count;
+        let mut pending = BTreeSet::new();
         for peer in peers.values_mut() {
             if let Some(process) = peer.process.as_mut().filter(|of| !of.is_reader()) {
-                process.due.add(Due::SealAsk(number));
-                awaited.insert(peer.node.clone());
+                process.control.add(ControlFrame::SealAsk(number));
+                pending.insert(peer.node.clone());
             }
         }
-        self.question = Some(SealQuestion {
+        self.round = Some(SealRound {
             number,
             candidates,
-            awaited,
-            changes: peers.membership_epoch(),
+            pending,
+            membership_epoch: peers.membership_epoch(),
             second,
         });
     }
@@ -130,15 +130,15 @@ impl Sealing {
         number: u64,
         digests: Vec<Option<u64>>,
     ) -> Result<bool, FrameError> {
-        let question = self.question.as_mut();
-        let Some(question) = question.filter(|question| question.number == number) else {
+        let round = self.round.as_mut();
+        let Some(round) = round.filter(|round| round.number == number) else {
             return Ok(false); // A late response to an earlier round.
         };
-        if digests.len() != question.candidates.len() {
+        if digests.len() != round.candidates.len() {
             return Err(FrameError::Untrue("an answer to another question"));
         }
-        question.awaited.remove(node);
-        for ((_, digest), theirs) in question.candidates.iter_mut().zip(digests) {
+        round.pending.remove(node);
+        for ((_, digest), theirs) in round.candidates.iter_mut().zip(digests) {
             // Sealing despite a mismatch would force this peer to reset.
             if *digest != theirs && holds!("seal-needs-all-views") {
                 *digest = None;
@@ -164,24 +164,25 @@ impl Peers {
 
 impl Replica {
     /// Starts a new sealing attempt if one is due, abandoning any unfinished round.
-    pub(crate) fn look_for_seals(&mut self, now: Time) {
-        if now < self.sealing.look_at {
+    pub(crate) fn handle_seal_timeout(&mut self, now: Time) {
+        if now < self.sealing.next_check {
             return;
         }
-        self.sealing.look_at = now + self.rng.spread(self.config.timing.seal);
-        self.sealing.question = None;
-        let asks = self
+        self.sealing.next_check = now + self.rng.spread(self.config.timing.seal);
+        self.sealing.round = None;
+        let is_coordinator = self
             .peers
             .other_members()
             .all(|node| self.config.node < *node);
         // An absent member may have seen more events. Sealing without it would force it to reset.
-        if !asks || self.peers.any_member_absent() && holds!("absent-member-blocks-seal") {
+        if !is_coordinator || self.peers.any_member_absent() && holds!("absent-member-blocks-seal")
+        {
             return;
         }
-        let candidates = self.candidates();
+        let candidates = self.seal_candidates();
         if !candidates.is_empty() {
             self.sealing.start_round(candidates, false, &mut self.peers);
-            self.weigh_seals(now);
+            self.finish_seal_round(now);
         }
     }
 
@@ -190,7 +191,7 @@ impl Replica {
     ///
     /// An incarnation is dead if a later one of the same node is running, or if the node is neither
     /// connected nor a member.
-    fn candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
+    fn seal_candidates(&self) -> Vec<(ReplicaId, Option<u64>)> {
         let running = self.peers.running_incarnations(&self.config);
         let members: Vec<u64> = self.peers.other_members().map(NodeId::hashed).collect();
         let mut last: BTreeMap<u64, ReplicaId> = BTreeMap::new();
@@ -213,7 +214,7 @@ impl Replica {
     }
 
     /// Queues the response to a seal request: one digest per incarnation, or `None` to abstain.
-    pub(crate) fn seal_asked(
+    pub(crate) fn handle_seal_request(
         &mut self,
         node: &NodeId,
         number: u64,
@@ -239,19 +240,19 @@ impl Replica {
             digest.or_else(|| (!context.is_sealed(*last)).then(|| context.digest_up_to(*last)))
         };
         let digests = last.iter().map(digest).collect();
-        let answer = Due::SealAnswer { number, digests };
-        self.peers.process_mut(node)?.due.add(answer);
+        let answer = ControlFrame::SealAnswer { number, digests };
+        self.peers.process_mut(node)?.control.add(answer);
         Ok(())
     }
 
     /// Once all peers have responded, starts the second round or, after that one, seals.
-    pub(crate) fn weigh_seals(&mut self, now: Time) {
-        let is_answered = |question: &mut SealQuestion| question.awaited.is_empty();
-        let Some(question) = self.sealing.question.take_if(is_answered) else {
+    pub(crate) fn finish_seal_round(&mut self, now: Time) {
+        let is_answered = |round: &mut SealRound| round.pending.is_empty();
+        let Some(round) = self.sealing.round.take_if(is_answered) else {
             return;
         };
         // A node that connected during the round was not asked, and may have seen more events.
-        if question.changes != self.peers.membership_epoch()
+        if round.membership_epoch != self.peers.membership_epoch()
             && holds!("seal-needs-stable-membership")
         {
             return;
@@ -261,7 +262,7 @@ impl Replica {
         let is_same = |last, digest| {
             context.digest_up_to(last) == digest || !holds!("seal-covers-requested-events")
         };
-        let mut agreed = question.candidates;
+        let mut agreed = round.candidates;
         agreed.retain(|(last, digest)| {
             digest.is_some_and(|digest| is_same(*last, digest)) && !context.is_sealed(*last)
         });
@@ -270,17 +271,17 @@ impl Replica {
         }
         // An early responder may have received more events before the last peer responded.
         if holds!("seal-needs-two-rounds")
-            && !question.second
+            && !round.second
             && self.peers.other_members().next().is_some()
         {
             self.sealing.start_round(agreed, true, &mut self.peers);
-            return self.weigh_seals(now);
+            return self.finish_seal_round(now);
         }
         tracing::debug!(target: LOG_TARGET, node = %self.config.node, sealed = agreed.len(), "sealed");
         for (last, digest) in agreed {
             self.keys.seal(last, digest.unwrap_or_default());
         }
-        self.peers.queue_for_all(&Due::Digest);
+        self.peers.queue_for_all(&ControlFrame::Digest);
         // Tombstones that were waiting for the sealed incarnations may be collectable now.
         self.tombstone_gc.schedule(now, &self.keys);
     }

@@ -15,33 +15,33 @@ use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::known::Known;
 use crate::replica::peers::Peers;
-use crate::replica::topology::regions::{FAR, Regions};
+use crate::replica::topology::regions::{REMOTE_PROPAGATION_DELAY, Regions};
 use crate::time::Time;
 
 /// Delay before a pass starts, so that one pass handles many tombstones.
-const DELAY: Duration = Duration::from_millis(250);
+const GC_DELAY: Duration = Duration::from_millis(250);
 /// Work budget per step. A step blocks readers for a few tenths of a millisecond. See
 /// [`DotStore::forget_some`](crdt_core::kernel::DotStore::forget_some).
-const STEP: usize = 768;
+const GC_STEP_BUDGET: usize = 768;
 /// Number of atomic groups per step, which takes about as long as a tombstone step.
-const GROUPS: usize = 768;
+const GROUPS_PER_STEP: usize = 768;
 /// Number of atomic groups examined per new transaction while there are too many.
-const FEW_GROUPS: usize = 64;
+const GROUPS_PER_TRANSACTION: usize = 64;
 /// Delay between two steps.
-const PAUSE: Duration = Duration::from_millis(1);
-/// Delay between two steps when there are [`MANY`] tombstones. Short enough for collection to keep
+const GC_STEP_INTERVAL: Duration = Duration::from_millis(1);
+/// Delay between two steps when there are [`FAST_GC_THRESHOLD`] tombstones. Short enough for collection to keep
 /// up, while still letting other work run.
-const SHORT_PAUSE: Duration = Duration::from_micros(50);
-const MANY: usize = 32 * 1024;
+const FAST_GC_STEP_INTERVAL: Duration = Duration::from_micros(50);
+const FAST_GC_THRESHOLD: usize = 32 * 1024;
 /// Minimum retention of counter inheritance tombstones. Other tombstones have no minimum.
 ///
 /// A process that restarts from a disk without such a tombstone may remove the inherited runs, and
 /// disks are rarely an hour behind. Collecting one also forces a new snapshot file, so it must be
 /// rare.
-const HEIRS_KEPT: Duration = Duration::from_secs(60 * 60);
+const INHERITANCE_RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum number of tombstones kept while waiting for peers. At about 100 bytes each, this is 64
 /// MiB.
@@ -66,26 +66,26 @@ pub(crate) struct TombstoneGc {
     atomic_groups: Option<Dot>,
     pass: Option<GcPass>,
     /// Whether something changed during this pass, so that another is needed.
-    again: bool,
-    /// Tracks which events are older than [`HEIRS_KEPT`].
-    seen: Seen,
-    /// Tracks which events are older than [`FAR`].
-    lately: Seen,
+    needs_another_pass: bool,
+    /// Tracks which events are older than [`INHERITANCE_RETENTION`].
+    inheritance_age: ContextHistory,
+    /// Tracks which events are older than [`REMOTE_PROPAGATION_DELAY`].
+    remote_age: ContextHistory,
     /// Whether any counter tombstones are waiting for peers to report their contexts.
     waits: bool,
 }
 
 /// Past copies of our context. Tombstones have no timestamp, so these determine their age.
 #[derive(Clone, Debug, Default)]
-struct Seen {
+struct ContextHistory {
     at: Time,
     then: Context,
     old: Context,
 }
 
-impl Seen {
+impl ContextHistory {
     /// Rotates the copies every `ago`, so that `old` only holds events at least that old.
-    fn note(&mut self, now: Time, context: &Context, ago: Duration) {
+    fn rotate(&mut self, now: Time, context: &Context, ago: Duration) {
         if now >= self.at + ago {
             self.at = now;
             self.old = std::mem::replace(&mut self.then, context.clone());
@@ -102,7 +102,7 @@ struct GcPass {
     from: Path,
     /// Our context at the start of the pass, if there were too many tombstones. Tombstones in it
     /// are collected without waiting for peers.
-    crowded: Option<Context>,
+    overflow: Option<Context>,
 }
 
 impl TombstoneGc {
@@ -114,8 +114,8 @@ impl TombstoneGc {
     pub(crate) fn schedule(&mut self, now: Time, keys: &KeySpace) {
         let store = keys.store();
         if store.tombstone_count() + store.atomic_group_count() > 0 {
-            self.at.get_or_insert(now + DELAY);
-            self.again |= self.pass.is_some() || self.atomic_groups.is_some();
+            self.at.get_or_insert(now + GC_DELAY);
+            self.needs_another_pass |= self.pass.is_some() || self.atomic_groups.is_some();
         }
     }
 
@@ -125,159 +125,174 @@ impl TombstoneGc {
         if !std::mem::take(&mut self.waits) || !holds!("counter-tombstones-query-remote-regions") {
             return;
         }
-        let far = peers.values_mut().filter(|peer| peer.is_far);
+        let far = peers.values_mut().filter(|peer| peer.in_remote_region);
         for process in far.filter_map(|peer| peer.process.as_mut()) {
-            process.due.add(Due::Digest);
+            process.control.add(ControlFrame::Digest);
         }
     }
 }
 
 impl Replica {
-    pub(crate) fn forget_if_due(&mut self, now: Time) {
+    pub(crate) fn handle_gc_timeout(&mut self, now: Time) {
         if self.tombstone_gc.at.take_if(|at| *at <= now).is_none() {
             return;
         }
         if self.tombstone_gc.pass.is_none() {
-            self.forget_transactions(now, GROUPS);
+            self.collect_transactions(now, GROUPS_PER_STEP);
             if self.tombstone_gc.atomic_groups.is_some() {
                 let many = has_many_transactions(&self.keys);
-                let pause = if many { SHORT_PAUSE } else { PAUSE };
+                let pause = if many {
+                    FAST_GC_STEP_INTERVAL
+                } else {
+                    GC_STEP_INTERVAL
+                };
                 self.tombstone_gc.at = Some(now + pause);
                 return;
             }
         }
-        self.forget_tombstones(now);
+        self.collect_tombstones(now);
     }
 
     /// Called after each new transaction. If there are too many, collects a few immediately so that
     /// collection keeps up.
     pub(crate) fn make_room_for_transactions(&mut self, now: Time) {
         if has_many_transactions(&self.keys) {
-            self.forget_transactions(now, FEW_GROUPS);
+            self.collect_transactions(now, GROUPS_PER_TRANSACTION);
         }
     }
 
     /// Continues the scan of atomic groups, collecting those that every peer has. Does not wait for
     /// peers that have been away too long, nor for any peer while there are too many groups.
-    fn forget_transactions(&mut self, now: Time, most: usize) {
+    fn collect_transactions(&mut self, now: Time, max: usize) {
         let mut excess = (self.keys.store().atomic_group_count()).saturating_sub(MAX_TRANSACTIONS);
-        self.tombstone_gc.lately.note(now, self.keys.context(), FAR);
-        let far = (&self.regions, &self.tombstone_gc.lately.old);
-        let awaited = Awaited::of(&self.config, &self.peers, far, now);
+        self.tombstone_gc
+            .remote_age
+            .rotate(now, self.keys.context(), REMOTE_PROPAGATION_DELAY);
+        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
+        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
         // No need to wait for the disk: a commit holds all events up to one point in time, with or
         // without their groups.
-        let may_go = |group: &AtomicGroup| {
-            let is_everywhere = awaited.all_have(group);
-            let goes = is_everywhere || excess > 0 || !holds!("transaction-kept-until-replicated");
-            excess -= usize::from(goes && excess > 0);
-            goes
+        let may_collect = |group: &AtomicGroup| {
+            let is_everywhere = progress.all_have(group);
+            let collects =
+                is_everywhere || excess > 0 || !holds!("transaction-kept-until-replicated");
+            excess -= usize::from(collects && excess > 0);
+            collects
         };
         let from = self.tombstone_gc.atomic_groups.take();
-        let (gone, next) = self.keys.forget_atomic_groups(from, most, may_go);
+        let (collected, next) = self.keys.forget_atomic_groups(from, max, may_collect);
         self.tombstone_gc.atomic_groups = next;
-        self.counts.transactions_forgotten += gone as u64;
+        self.counts.transactions_forgotten += collected as u64;
     }
 
     /// Starts or continues a pass, collecting the tombstones that every peer has.
-    fn forget_tombstones(&mut self, now: Time) {
+    fn collect_tombstones(&mut self, now: Time) {
         let count = self.keys.store().tombstone_count();
         let too_many = count > MAX_TOMBSTONES;
         let pass = self.tombstone_gc.pass.take();
         // Once there are too many tombstones, abandon a pass that waits for peers.
-        let pass = pass.filter(|pass| pass.crowded.is_some() || !too_many);
+        let pass = pass.filter(|pass| pass.overflow.is_some() || !too_many);
         if pass.is_none() {
             self.peers.settle_reported_contexts(self.keys.context());
         }
         let GcPass {
             mut overwrites,
             from,
-            crowded,
+            overflow,
         } = pass.unwrap_or_else(|| GcPass {
             overwrites: Some(Path::default()),
             from: Path::default(),
-            crowded: too_many.then(|| self.keys.context().clone()),
+            overflow: too_many.then(|| self.keys.context().clone()),
         });
         let context = self.keys.context();
-        self.tombstone_gc.seen.note(now, context, HEIRS_KEPT);
-        let old = &self.tombstone_gc.seen.old;
-        let far = (&self.regions, &self.tombstone_gc.lately.old);
-        let awaited = Awaited::of(&self.config, &self.peers, far, now);
-        let (disk, leapt) = (self.disk.kept(), Cell::new(false));
+        self.tombstone_gc
+            .inheritance_age
+            .rotate(now, context, INHERITANCE_RETENTION);
+        let old = &self.tombstone_gc.inheritance_age.old;
+        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
+        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
+        let (disk, needs_snapshot) = (self.disk.kept(), Cell::new(false));
         let is_reader = self.is_reader();
         // Returns whether the tombstone of `event` may be collected.
-        let may_go = |event: Dot| {
+        let may_collect = |event: Dot| {
             let is_on_disk =
                 !holds!("tombstones-wait-for-disk") || disk.is_none_or(|disk| disk.contains(event));
             // Tombstones newer than the pass are kept, because they are still in flight to the
             // members.
-            let is_old = || crowded.as_ref().is_some_and(|old| old.contains(event));
+            let is_old = || overflow.as_ref().is_some_and(|old| old.contains(event));
             let has_all = || {
-                awaited.lacking(event).next().is_none()
+                progress.missing(event).next().is_none()
                     || !holds!("tombstone-waits-for-all-members")
             };
             // A read replica only accepts data from a source that has seen all its events (see
             // `read_replicas.rs`). Such a source never sends a value that the tombstone removed.
-            let goes = is_on_disk && (is_reader || has_all()) || !is_reader && is_old();
-            leapt.set(leapt.get() || goes && !is_on_disk);
-            goes
+            let collects = is_on_disk && (is_reader || has_all()) || !is_reader && is_old();
+            needs_snapshot.set(needs_snapshot.get() || collects && !is_on_disk);
+            collects
         };
-        let mut gone = 0;
+        let mut collected = 0;
         if let Some(at) = overwrites {
-            (gone, overwrites) = self.keys.forget_overwrites(&at, STEP, may_go);
+            (collected, overwrites) = self
+                .keys
+                .forget_overwrites(&at, GC_STEP_BUDGET, may_collect);
         }
-        let next = if gone > 0 && overwrites.is_some() {
+        let next = if collected > 0 && overwrites.is_some() {
             Some(from)
         } else {
             let waits = &mut self.tombstone_gc.waits;
             let stable = |here: &Context, _: &Path, tombstone: &Tombstone| {
                 let (event, is_heirs) = (tombstone.dot, tombstone.is_heirs());
                 let is_settled = is_reader
-                    || awaited.is_settled(here, tombstone)
+                    || progress.is_settled(here, tombstone)
                     || !holds!("counter-tombstone-waits-for-all");
                 *waits |= !is_settled;
                 let is_new = !is_reader
                     && is_heirs
                     && !old.contains(event)
                     && holds!("heir-tombstone-is-retained");
-                let goes = is_settled && !is_new && may_go(event);
+                let collects = is_settled && !is_new && may_collect(event);
                 // Force a new snapshot file. The current one still has the inheritance tombstone,
                 // through which later commits would cut the heir's run.
-                leapt.set(leapt.get() || goes && is_heirs && disk.is_some());
-                goes
+                needs_snapshot.set(needs_snapshot.get() || collects && is_heirs && disk.is_some());
+                collects
             };
-            let (more, rest) = self.keys.forget(&from, STEP, stable);
-            gone += more;
+            let (more, rest) = self.keys.forget(&from, GC_STEP_BUDGET, stable);
+            collected += more;
             rest
         };
-        if leapt.get() {
+        if needs_snapshot.get() {
             self.keys.note_rewrite();
         }
-        self.counts.records_forgotten += gone as u64;
+        self.counts.records_forgotten += collected as u64;
         self.tombstone_gc.pass = next.map(|from| GcPass {
             overwrites,
             from,
-            crowded,
+            overflow,
         });
         if self.tombstone_gc.pass.is_some() {
-            let pause = if count < MANY { PAUSE } else { SHORT_PAUSE };
+            let pause = if count < FAST_GC_THRESHOLD {
+                GC_STEP_INTERVAL
+            } else {
+                FAST_GC_STEP_INTERVAL
+            };
             self.tombstone_gc.at = Some(now + pause);
-        } else if std::mem::take(&mut self.tombstone_gc.again) {
+        } else if std::mem::take(&mut self.tombstone_gc.needs_another_pass) {
             self.tombstone_gc.schedule(now, &self.keys);
         }
     }
 
     /// Reports why tombstones are being kept, ignoring [`MAX_TOMBSTONES`]. O(tombstones × peers).
     pub fn tombstones_awaited(&self, now: Time) -> TombstonesAwaited {
-        let far = (&self.regions, &self.tombstone_gc.lately.old);
-        let awaited = Awaited::of(&self.config, &self.peers, far, now);
-        let mut why = TombstonesAwaited::default();
+        let far = (&self.regions, &self.tombstone_gc.remote_age.old);
+        let progress = PeerProgress::new(&self.config, &self.peers, far, now);
+        let mut awaited = TombstonesAwaited::default();
         for (_, tombstone) in self.keys.store().tombstones() {
-            for node in awaited.lacking(tombstone.dot) {
-                *why.by_peer.entry(node.clone()).or_default() += 1;
+            for node in progress.missing(tombstone.dot) {
+                *awaited.by_peer.entry(node.clone()).or_default() += 1;
             }
-            why.of_counters += u64::from(!awaited.is_settled(self.keys.context(), &tombstone));
+            awaited.of_counters += u64::from(!progress.is_settled(self.keys.context(), &tombstone));
         }
-        why
+        awaited
     }
 }
 
@@ -294,7 +309,7 @@ pub struct TombstonesAwaited {
 }
 
 /// The events that peers are known to have, which determine what may be collected.
-struct Awaited<'a> {
+struct PeerProgress<'a> {
     own: ReplicaId,
     known: Vec<(&'a NodeId, Option<&'a Known>)>,
     /// Up-to-date members of remote regions. They are also assumed to have the events in `old`.
@@ -302,12 +317,12 @@ struct Awaited<'a> {
     old: &'a Context,
     /// Each peer process with its [settled](crate::replica::peer::Process::settled) events.
     settled: Vec<(ReplicaId, &'a Context)>,
-    is_anybody_away: bool,
+    any_member_absent: bool,
 }
 
-impl<'a> Awaited<'a> {
-    /// Gathers the peers to wait for. `old` holds the events received at least [`FAR`] ago.
-    fn of(
+impl<'a> PeerProgress<'a> {
+    /// Gathers the peers to wait for. `old` holds the events received at least [`REMOTE_PROPAGATION_DELAY`] ago.
+    fn new(
         config: &Config,
         peers: &'a BTreeMap<NodeId, Peer>,
         (regions, old): (&Regions, &'a Context),
@@ -339,7 +354,7 @@ impl<'a> Awaited<'a> {
             far,
             old,
             settled,
-            is_anybody_away: peers.values().any(Peer::is_absent),
+            any_member_absent: peers.values().any(Peer::is_absent),
         }
     }
 
@@ -351,16 +366,16 @@ impl<'a> Awaited<'a> {
     }
 
     /// Returns the peers that are not known to have `event`.
-    fn lacking(&self, event: Dot) -> impl Iterator<Item = &'a NodeId> {
+    fn missing(&self, event: Dot) -> impl Iterator<Item = &'a NodeId> {
         let has = move |known: &Known| known.contains(event);
-        let lacking = self.known.iter().filter(move |(_, k)| !k.is_some_and(has));
+        let missing = self.known.iter().filter(move |(_, k)| !k.is_some_and(has));
         let far = if self.old.contains(event) {
             &[]
         } else {
             &self.far[..]
         };
         let far = far.iter().filter(move |(_, known)| !has(known));
-        lacking
+        missing
             .map(|(node, _)| *node)
             .chain(far.map(|(node, _)| *node))
     }
@@ -389,7 +404,7 @@ impl<'a> Awaited<'a> {
         let is_known = !tombstone.is_heirs() && counted().all(runs);
         is_heard
             && (is_known
-                || !self.is_anybody_away
+                || !self.any_member_absent
                 || !holds!("heir-tombstone-waits-for-absent-members"))
     }
 }

@@ -8,7 +8,7 @@ use crate::time::Time;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CatchUp {
     /// When the peer last responded with events that we were missing, and those events.
-    pub(crate) lacking: Option<(Time, Context)>,
+    pub(crate) missing: Option<(Time, Context)>,
     /// When we requested missing events from the peer. Cleared once they arrive.
     pub(crate) asked: Option<Time>,
     /// The peer has events we are missing, but we already requested them from another peer.

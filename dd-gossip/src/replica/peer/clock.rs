@@ -69,7 +69,7 @@ impl PeerClock {
     ) -> bool {
         let is_slower = |skew: i64, other: i64| skew < other && !agree(skew, other);
         let may_be_delayed = match self.accepted {
-            Some(former) => is_slower(skew, former.skew),
+            Some(previous) => is_slower(skew, previous.skew),
             None => {
                 let max_delay = i64::try_from(connection_age.as_millis()).unwrap_or(i64::MAX);
                 is_slower(skew, expected) && !is_slower(skew.saturating_add(max_delay), expected)

@@ -10,7 +10,7 @@ use crdt_core::{Context, Dot, ReplicaId};
 #[derive(Clone, Default)]
 pub(crate) struct Known {
     /// Events that the peer reported or sent.
-    said: Context,
+    reported: Context,
     /// Our context at the end of the last sync that the peer acknowledged.
     acknowledged: Context,
 }
@@ -23,13 +23,13 @@ impl fmt::Debug for Known {
 }
 
 impl Known {
-    pub(crate) fn say(&mut self, context: &Context) {
-        self.said.union(context);
+    pub(crate) fn add_reported(&mut self, context: &Context) {
+        self.reported.union(context);
     }
 
     /// Adds `events` that the peer sent, which must be sorted.
     pub(crate) fn extend_sorted(&mut self, events: &[Dot]) {
-        self.said.extend_sorted(events);
+        self.reported.extend_sorted(events);
     }
 
     pub(crate) fn acknowledge(&mut self, context: &Context) {
@@ -37,26 +37,28 @@ impl Known {
     }
 
     pub(crate) fn contains(&self, event: Dot) -> bool {
-        self.acknowledged.contains(event) || self.said.contains(event)
+        self.acknowledged.contains(event) || self.reported.contains(event)
     }
 
     /// Returns the highest sequence number that the peer has from `origin`.
     pub(crate) fn max(&self, origin: ReplicaId) -> u64 {
-        self.said.max(origin).max(self.acknowledged.max(origin))
+        self.reported.max(origin).max(self.acknowledged.max(origin))
     }
 
     /// Returns whether the peer has all of `events`.
     pub(crate) fn has_all(&self, events: &Context) -> bool {
         events.is_subset(&self.acknowledged)
-            || events.is_subset(&self.said)
-            || events.difference(&self.acknowledged).is_subset(&self.said)
+            || events.is_subset(&self.reported)
+            || events
+                .difference(&self.acknowledged)
+                .is_subset(&self.reported)
     }
 
     /// Returns the union of both parts. O(origins) if the peer has acknowledged many events since
     /// its last report.
     pub(crate) fn whole(&self) -> Context {
         let mut whole = self.acknowledged.clone();
-        whole.union(&self.said);
+        whole.union(&self.reported);
         whole
     }
 
@@ -69,7 +71,7 @@ impl Known {
         };
         let mut from = group.first;
         while from <= group.last {
-            let next = next_missing(&self.said, next_missing(&self.acknowledged, from));
+            let next = next_missing(&self.reported, next_missing(&self.acknowledged, from));
             if next == from {
                 return false;
             }
@@ -96,12 +98,12 @@ mod tests {
             let seqs = (1..=6).filter(|seq| bits >> (seq - 1) & 1 == 1);
             seqs.map(|seq| Dot::new(replica, seq)).collect()
         };
-        for (said, acknowledged) in (0..64 * 64).map(|both| (both / 64, both % 64)) {
+        for (reported, acknowledged) in (0..64 * 64).map(|both| (both / 64, both % 64)) {
             let known = Known {
-                said: events(said),
+                reported: events(reported),
                 acknowledged: events(acknowledged),
             };
-            let has_all = (said | acknowledged) & 0b1_1110 == 0b1_1110;
+            let has_all = (reported | acknowledged) & 0b1_1110 == 0b1_1110;
             assert_eq!(known.has_group(&group), has_all, "{known:?}");
         }
     }

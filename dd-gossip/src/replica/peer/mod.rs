@@ -3,7 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod clock;
 pub(crate) mod comparison;
-pub(crate) mod due;
+pub(crate) mod control_queue;
 pub(crate) mod known;
 pub(crate) mod push;
 mod reply;
@@ -15,7 +15,7 @@ use crate::keyspace::snapshot::Snapshot;
 use crate::replica::peer::catch_up::CatchUp;
 use crate::replica::peer::clock::PeerClock;
 use crate::replica::peer::comparison::ContextComparison;
-use crate::replica::peer::due::DueFrames;
+use crate::replica::peer::control_queue::ControlQueue;
 use crate::replica::peer::known::Known;
 use crate::replica::peer::push::Push;
 use crate::sync::sender::OutgoingSync;
@@ -45,7 +45,7 @@ pub(crate) const FEATURES: u64 = CARRIES_CUTS | COUNTS_FROM_LAST | REPLIES | SUM
 
 /// Selects which events are pushed to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Takes {
+pub(crate) enum PushScope {
     /// Our own events, and events that we forward from other regions.
     Own,
     /// All events. Used for read replicas.
@@ -71,7 +71,7 @@ pub(crate) struct Peer {
     pub(crate) connected_at: Time,
     pub(crate) region: Option<Region>,
     /// Whether the peer is in another region.
-    pub(crate) is_far: bool,
+    pub(crate) in_remote_region: bool,
     /// When we last heard from the peer, or when its last connection closed.
     pub(crate) seen: Time,
     pub(crate) hello_due: bool,
@@ -79,7 +79,7 @@ pub(crate) struct Peer {
     pub(crate) process: Option<Process>,
     /// The peer's last known context. Used only for status reports, because its next process may
     /// start empty.
-    pub(crate) left_with: Context,
+    pub(crate) last_context: Context,
     /// Number of syncs from this peer that began since the last complete one, on any connection.
     pub(crate) sync_attempts: u8,
 }
@@ -94,12 +94,12 @@ pub(crate) struct Process {
     pub(crate) bind_out: u64,
     pub(crate) bind_in: u64,
     /// Whether the peer is in another region.
-    pub(crate) is_far: bool,
+    pub(crate) in_remote_region: bool,
     /// The feature bits that the peer advertised.
-    pub(crate) said: u64,
-    /// The advertised bits that apply to us. `knows_features` records whether we have sent ours.
+    pub(crate) advertised: u64,
+    /// The advertised bits that apply to us. `features_sent` records whether we have sent ours.
     pub(crate) features: u64,
-    pub(crate) knows_features: bool,
+    pub(crate) features_sent: bool,
     pub(crate) clock: PeerClock,
     pub(crate) known: Known,
     /// Union of the contexts that the peer reported, each of which covers all events it had created
@@ -111,7 +111,7 @@ pub(crate) struct Process {
     /// The latest reported context whose events we have all received. Any event still to come from
     /// the peer was created after it had seen these.
     pub(crate) settled: Context,
-    pub(crate) due: DueFrames,
+    pub(crate) control: ControlQueue,
     pub(crate) comparison: ContextComparison,
     pub(crate) catch_up: CatchUp,
     pub(crate) push: Push,
@@ -146,12 +146,12 @@ impl Peer {
             connected: false,
             connected_at: now,
             region: None,
-            is_far: false,
+            in_remote_region: false,
             seen: now,
             hello_due: false,
             hello_sent: None,
             process: None,
-            left_with: Context::new(),
+            last_context: Context::new(),
             sync_attempts: 0,
         }
     }
@@ -174,11 +174,11 @@ impl Peer {
 
     /// Recomputes the peer's effective features. `is_reader` is whether *we* are a read replica, in
     /// which case our source never counts as one, whatever it is to other nodes.
-    pub(crate) fn note_role(&mut self, is_reader: bool) {
+    pub(crate) fn update_features(&mut self, is_reader: bool) {
         let is_source = is_reader && self.member;
         if let Some(process) = &mut self.process {
             let hidden = if is_source { READS | FED } else { 0 };
-            process.features = process.said & !hidden;
+            process.features = process.advertised & !hidden;
         }
     }
 
@@ -212,16 +212,16 @@ impl Process {
             replica,
             bind_out: hashes.binding(own_nonce, nonce),
             bind_in: hashes.binding(nonce, own_nonce),
-            is_far: false,
-            said: 0,
+            in_remote_region: false,
+            advertised: 0,
             features: 0,
-            knows_features: false,
+            features_sent: false,
             clock: PeerClock::default(),
             known: Known::default(),
             stated: Context::new(),
             kept: Context::new(),
             settled: Context::new(),
-            due: DueFrames::default(),
+            control: ControlQueue::default(),
             comparison: ContextComparison::default(),
             catch_up: CatchUp::default(),
             push: Push::default(),
@@ -236,34 +236,34 @@ impl Process {
     }
 
     /// Returns which events we push to the peer.
-    pub(crate) fn takes(&self) -> Takes {
+    pub(crate) fn push_scope(&self) -> PushScope {
         let is_fed = self.features & FED != 0;
-        match (self.is_reader(), self.is_far) {
-            (true, _) if is_fed => Takes::All,
-            (false, true) if is_fed => Takes::Region,
-            (false, false) => Takes::Own,
-            _ => Takes::Nothing,
+        match (self.is_reader(), self.in_remote_region) {
+            (true, _) if is_fed => PushScope::All,
+            (false, true) if is_fed => PushScope::Region,
+            (false, false) => PushScope::Own,
+            _ => PushScope::Nothing,
         }
     }
 
     pub(crate) fn is_pushed_to(&self) -> bool {
-        self.takes() != Takes::Nothing
+        self.push_scope() != PushScope::Nothing
     }
 
     /// Returns `true` if we also forward other nodes' events to the peer.
     pub(crate) fn is_fed(&self) -> bool {
-        matches!(self.takes(), Takes::All | Takes::Region)
+        matches!(self.push_scope(), PushScope::All | PushScope::Region)
     }
 
     /// Records a context that the peer reported.
-    pub(crate) fn states(&mut self, context: &Context) {
-        self.known.say(context);
+    pub(crate) fn record_reported(&mut self, context: &Context) {
+        self.known.add_reported(context);
         self.stated.union(context);
     }
 
     /// Records that both replicas had exactly `context` at some point.
     pub(crate) fn set_equal(&mut self, context: &Context) {
-        self.states(context);
+        self.record_reported(context);
         self.catch_up.incoming.set_equal(context);
         let Outgoing { sync, base, .. } = &mut self.outgoing;
         let is_newer = base.as_ref().is_none_or(|base| base.is_subset(context));

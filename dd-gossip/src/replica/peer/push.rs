@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crdt_core::{Context, ReplicaId, holds};
 
-use crate::replica::peer::{Process, Takes};
+use crate::replica::peer::{Process, PushScope};
 use crate::time::Time;
 
 /// Maximum number of unacknowledged pushes per peer. Further pushes wait for an acknowledgement.
@@ -29,7 +29,7 @@ pub(crate) struct Push {
 
 impl Push {
     /// Returns whether a push is due and the window of unacknowledged pushes has room.
-    pub(crate) fn may_go(&self, now: Time) -> bool {
+    pub(crate) fn is_ready(&self, now: Time) -> bool {
         let is_due = self.is_due || self.due_at.is_some_and(|at| at <= now);
         is_due && self.unacknowledged.len() < MAX_UNACKNOWLEDGED
     }
@@ -54,11 +54,11 @@ impl Process {
         (own, newest): (ReplicaId, u64),
         interval: Duration,
     ) {
-        let takes = self.takes();
-        let lacks = |base: &Context| match takes {
-            Takes::Own => base.max(own) < newest,
-            Takes::All | Takes::Region => base != here,
-            Takes::Nothing => false,
+        let scope = self.push_scope();
+        let lacks = |base: &Context| match scope {
+            PushScope::Own => base.max(own) < newest,
+            PushScope::All | PushScope::Region => base != here,
+            PushScope::Nothing => false,
         };
         if self.outgoing.base.as_ref().is_some_and(lacks) {
             self.push_after(now, interval);
@@ -73,7 +73,7 @@ impl Process {
     }
 
     /// Makes the scheduled push due now, if all earlier pushes are acknowledged.
-    pub(crate) fn hurry_push(&mut self) {
+    pub(crate) fn expedite_push(&mut self) {
         if self.push.unacknowledged.is_empty() && self.push.due_at.take().is_some() {
             self.push.is_due = true;
         }

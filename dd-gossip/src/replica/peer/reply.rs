@@ -13,7 +13,7 @@ impl Process {
     ///
     /// Returns `None` if the contexts are equal, the peer does not support deltas, the query is a
     /// repeat, there is no earlier context to build on, or the delta does not fit.
-    pub(crate) fn reply(
+    pub(crate) fn encode_delta(
         &mut self,
         (number, asked): (u64, u128),
         (context, context_hash): (&Context, u128),
@@ -22,18 +22,22 @@ impl Process {
         if self.features & REPLIES == 0 {
             return None;
         }
-        let saying = self.comparison.saying.replace((number, context.clone()));
+        let latest_response = self
+            .comparison
+            .latest_response
+            .replace((number, context.clone()));
         // A repeated query means that our last response was lost or could not be decoded.
-        let is_repeated = saying.is_some_and(|(last, _)| last == number);
+        let is_repeated = latest_response.is_some_and(|(last, _)| last == number);
         if is_repeated || context_hash == asked {
             return None;
         }
-        let (last_end, said) = (&self.outgoing.last_end, &self.comparison.said);
-        let former = last_end.as_ref().or(said.as_ref())?;
-        let moved = Moved::of(&context.difference(former), former);
+        let (last_end, delivered_response) =
+            (&self.outgoing.last_end, &self.comparison.delivered_response);
+        let previous = last_end.as_ref().or(delivered_response.as_ref())?;
+        let moved = Moved::of(&context.difference(previous), previous);
         let moved = moved.filter(|moved| moved.size() <= MAX_CONTEXT)?;
         Some(Answer::Moved {
-            since: hashes.context(former) as u64,
+            since: hashes.context(previous) as u64,
             moved,
             hash: context_hash as u64,
         })
@@ -41,7 +45,7 @@ impl Process {
 
     /// Reconstructs the peer's context from a delta-encoded response. Returns `None` if we don't
     /// have the context that it builds on, as when a sync has ended since or is still in flight.
-    pub(crate) fn replied(
+    pub(crate) fn decode_delta(
         &self,
         since: u64,
         moved: &Moved,
@@ -49,9 +53,9 @@ impl Process {
         hashes: &Hashes,
     ) -> Option<Context> {
         let last_end = self.catch_up.incoming.last_end();
-        let formers = last_end.into_iter().chain(&self.comparison.heard);
-        let mut formers = formers.filter(|former| hashes.context(former) as u64 == since);
-        let context = moved.added_to(formers.next()?)?;
+        let bases = last_end.into_iter().chain(&self.comparison.heard);
+        let mut bases = bases.filter(|previous| hashes.context(previous) as u64 == since);
+        let context = moved.added_to(bases.next()?)?;
         (hashes.context(&context) as u64 == hash).then_some(context)
     }
 }

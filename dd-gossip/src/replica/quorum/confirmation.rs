@@ -8,10 +8,12 @@ use crdt_core::{Context, Seqs, holds};
 use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::local::disk::Disk;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Process, REPLIES};
 use crate::replica::peers::{Mark, Peers};
-use crate::replica::quorum::{Confirm, MAX_BARRIERS, NOT_ASKED, Quorum, Refresh, TooManyBarriers};
+use crate::replica::quorum::{
+    Confirm, MAX_BARRIERS, Quorum, Refresh, TooManyBarriers, UNSOLICITED,
+};
 use crate::time::Time;
 use crate::wire::frame::FrameError;
 use crate::{Consistency, NodeId};
@@ -26,7 +28,7 @@ pub(super) struct Confirmation {
     events: Context,
     /// The peer processes that hold `events`.
     holders: Processes,
-    again: Option<Again>,
+    second_round: Option<SecondRound>,
 }
 
 /// Maps each node to the nonce of its process.
@@ -34,7 +36,7 @@ type Processes = BTreeMap<NodeId, u64>;
 
 /// The second round of a confirmation, sent to the nodes that acknowledged.
 #[derive(Clone, Debug)]
-struct Again {
+struct SecondRound {
     /// The processes we asked, except any that went away before responding.
     asked: Processes,
     answered: BTreeSet<NodeId>,
@@ -46,7 +48,7 @@ struct Again {
 impl Confirmation {
     /// Returns `true` if a second round is needed, because the acknowledging processes may not have
     /// been running at the same time.
-    fn is_asked_again(&self) -> bool {
+    fn needs_second_round(&self) -> bool {
         holds!("write-quorum-is-reconfirmed") && self.needed > 2
     }
 
@@ -63,9 +65,9 @@ impl Confirmation {
 
     /// Returns whether the second round has fallen back to a refresh.
     pub(super) fn uses_refresh(&self) -> bool {
-        self.again
+        self.second_round
             .as_ref()
-            .is_some_and(|again| again.refresh.is_some())
+            .is_some_and(|second_round| second_round.refresh.is_some())
     }
 }
 
@@ -84,7 +86,7 @@ impl Quorum {
         let number = self.last;
         let newest = here.max(config.replica);
         if let Ok(process) = peers.process_mut(node) {
-            process.due.ask_whether_it_has(number, newest);
+            process.control.add_confirm_request(number, newest);
         }
         number
     }
@@ -97,7 +99,7 @@ impl Quorum {
         here: &Context,
         peers: &mut Peers,
     ) {
-        let far = peers.values().filter(|peer| peer.is_far);
+        let far = peers.values().filter(|peer| peer.in_remote_region);
         let far: Vec<NodeId> = far.map(|peer| peer.node.clone()).collect();
         for node in far {
             self.request_confirmation(&node, config, here, peers);
@@ -123,11 +125,11 @@ impl Quorum {
                     Some(nonce) => drop(confirmation.holders.insert(node.clone(), nonce)),
                     None => drop(confirmation.holders.remove(node)),
                 }
-                if let Some(again) = &mut confirmation.again
-                    && !again.answered.contains(node)
-                    && again.asked.get(node).copied() != nonce
+                if let Some(second_round) = &mut confirmation.second_round
+                    && !second_round.answered.contains(node)
+                    && second_round.asked.get(node).copied() != nonce
                 {
-                    again.asked.remove(node);
+                    second_round.asked.remove(node);
                 }
             }
         }
@@ -141,15 +143,17 @@ impl Quorum {
             if let Some(level) = confirmation.level {
                 confirmation.needed = level.needed(peers.member_count());
             }
-            if let Some(again) = &mut confirmation.again {
+            if let Some(second_round) = &mut confirmation.second_round {
                 if confirmation.level.is_some() {
                     let is_member = |node: &NodeId| peers.get(node).is_some_and(|p| p.member);
-                    again.asked.retain(|node, _| is_member(node));
+                    second_round.asked.retain(|node, _| is_member(node));
                 }
-                let (holders, answered) = (&confirmation.holders, &again.answered);
+                let (holders, answered) = (&confirmation.holders, &second_round.answered);
                 let runs = |node: &NodeId, nonce: u64| holders.get(node) == Some(&nonce);
                 let counts = |node: &NodeId, nonce| answered.contains(node) || runs(node, nonce);
-                again.asked.retain(|node, nonce| counts(node, *nonce));
+                second_round
+                    .asked
+                    .retain(|node, nonce| counts(node, *nonce));
             }
         }
         self.update_second_rounds(config, disk, peers);
@@ -162,21 +166,21 @@ impl Quorum {
         let mut to_end = Vec::new();
         let mut lacks_voters = false;
         for (confirm, confirmation) in &self.confirmations {
-            let again = confirmation.again.as_ref();
-            let is_asked_again = confirmation.is_asked_again();
-            if is_asked_again
-                && again.is_some_and(|of| {
+            let second_round = confirmation.second_round.as_ref();
+            let needs_second_round = confirmation.needs_second_round();
+            if needs_second_round
+                && second_round.is_some_and(|of| {
                     self.is_satisfied(confirmation, &of.asked, config, disk, peers)
                 })
             {
                 continue;
             }
-            to_end.extend(again.map(|_| *confirm));
+            to_end.extend(second_round.map(|_| *confirm));
             let holders = &confirmation.holders;
             if !self.is_satisfied(confirmation, holders, config, disk, peers) {
                 lacks_voters |=
                     confirmation.with_local(holders, config, disk).count() >= confirmation.needed;
-            } else if is_asked_again {
+            } else if needs_second_round {
                 to_ask.push((*confirm, confirmation.clone()));
             }
         }
@@ -184,9 +188,9 @@ impl Quorum {
             self.cancel_second_round(confirm);
         }
         for (confirm, confirmation) in to_ask {
-            let again = self.start_second_round(confirmation, config, disk, peers);
+            let second_round = self.start_second_round(confirmation, config, disk, peers);
             if let Some(confirmation) = self.confirmations.get_mut(&confirm) {
-                confirmation.again = Some(again);
+                confirmation.second_round = Some(second_round);
             }
         }
         self.poll_voters(lacks_voters, peers);
@@ -200,7 +204,7 @@ impl Quorum {
         config: &Config,
         disk: &Disk,
         peers: &mut Peers,
-    ) -> Again {
+    ) -> SecondRound {
         let newest = confirmation.events.max(config.replica);
         let takes = |node: &NodeId| {
             let process = peers.process(node);
@@ -211,7 +215,7 @@ impl Quorum {
         let answered = BTreeSet::new();
         if !self.is_satisfied(&confirmation, &asked, config, disk, peers) {
             let refresh = self.query_all(peers);
-            return Again {
+            return SecondRound {
                 asked: confirmation.holders,
                 answered,
                 number: refresh.0,
@@ -222,10 +226,10 @@ impl Quorum {
         let number = self.last;
         for node in asked.keys() {
             if let Ok(process) = peers.process_mut(node) {
-                process.due.ask_whether_it_has(number, newest);
+                process.control.add_confirm_request(number, newest);
             }
         }
-        Again {
+        SecondRound {
             asked,
             answered,
             number,
@@ -235,8 +239,8 @@ impl Quorum {
 
     fn cancel_second_round(&mut self, confirm: Confirm) {
         let confirmation = self.confirmations.get_mut(&confirm);
-        let again = confirmation.and_then(|confirmation| confirmation.again.take());
-        if let Some(refresh) = again.and_then(|again| again.refresh) {
+        let second_round = confirmation.and_then(|confirmation| confirmation.second_round.take());
+        if let Some(refresh) = second_round.and_then(|second_round| second_round.refresh) {
             self.end_refresh(refresh);
         }
     }
@@ -244,11 +248,14 @@ impl Quorum {
     /// Counts the response of process `nonce` of `node` to request `number` in all second rounds.
     fn record_reconfirmation(&mut self, node: &NodeId, nonce: u64, number: u64) {
         let confirmations = self.confirmations.values_mut();
-        for again in confirmations.filter_map(|confirmation| confirmation.again.as_mut()) {
+        for second_round in
+            confirmations.filter_map(|confirmation| confirmation.second_round.as_mut())
+        {
             // A response to an earlier request predates at least one of the acknowledgements.
-            let is_asked = again.number <= number || !holds!("confirmation-matches-its-request");
-            if is_asked && again.asked.get(node) == Some(&nonce) {
-                again.answered.insert(node.clone());
+            let is_asked =
+                second_round.number <= number || !holds!("confirmation-matches-its-request");
+            if is_asked && second_round.asked.get(node) == Some(&nonce) {
+                second_round.answered.insert(node.clone());
             }
         }
     }
@@ -262,25 +269,25 @@ impl Quorum {
     ) -> Vec<NodeId> {
         let is_held = disk.confirms(&confirmation.events);
         let own = || is_held.then(|| config.node.clone()).into_iter();
-        match &confirmation.again {
+        match &confirmation.second_round {
             None => {
                 let holders = confirmation.holders.keys().cloned();
                 // Stay one short of the quorum until the second round completes.
-                let most = match confirmation.is_asked_again() {
+                let max = match confirmation.needs_second_round() {
                     true => confirmation.needed - 1,
                     false => usize::MAX,
                 };
-                own().chain(holders).take(most).collect()
+                own().chain(holders).take(max).collect()
             }
-            Some(again) => {
-                let refresh = again.refresh.as_ref();
-                let statements = refresh.and_then(|refresh| self.refreshes.get(refresh));
+            Some(second_round) => {
+                let refresh = second_round.refresh.as_ref();
+                let responses = refresh.and_then(|refresh| self.refreshes.get(refresh));
                 let has_answered = |(node, asked): &(&NodeId, &u64)| {
-                    let statement = statements.and_then(|statements| statements.get(*node));
-                    again.answered.contains(*node)
-                        || statement.is_some_and(|statement| statement.nonce == **asked)
+                    let response = responses.and_then(|responses| responses.get(*node));
+                    second_round.answered.contains(*node)
+                        || response.is_some_and(|response| response.nonce == **asked)
                 };
-                let answered = again.asked.iter().filter(has_answered);
+                let answered = second_round.asked.iter().filter(has_answered);
                 let answered = answered.map(|(node, _)| node.clone());
                 own().chain(answered).collect()
             }
@@ -313,12 +320,12 @@ impl Peers {
                 continue;
             };
             let seen = here.get(process.replica).map_or(0, Seqs::prefix);
-            let awaited = &mut process.comparison.awaited;
-            let answered = awaited.take_if(|(_, newest)| *newest <= seen);
+            let pending = &mut process.comparison.pending;
+            let answered = pending.take_if(|(_, newest)| *newest <= seen);
             if let Some((number, _)) = answered {
-                process.due.add(Due::Has(number));
+                process.control.add(ControlFrame::Has(number));
             }
-            let waits = process.comparison.awaited.is_some();
+            let waits = process.comparison.pending.is_some();
             self.mark(Mark::Asks, &node, waits);
         }
     }
@@ -414,7 +421,7 @@ impl Replica {
             level,
             holders: self.peers.holders(&events, &self.disk),
             events,
-            again: None,
+            second_round: None,
         };
         self.quorum.confirmations.insert(confirm, confirmation);
         self.quorum.request_remote_confirmations(
@@ -422,29 +429,29 @@ impl Replica {
             self.keys.context(),
             &mut self.peers,
         );
-        self.peers.hurry_pushes();
+        self.peers.expedite_pushes();
         self.quorum
             .update_second_rounds(&self.config, &self.disk, &mut self.peers);
         Ok(confirm)
     }
 
     /// Handles a peer's response that it has the events of confirmation request `number`.
-    pub(super) fn has_answered(
+    pub(super) fn handle_confirm_response(
         &mut self,
         now: Time,
         node: &NodeId,
         number: u64,
     ) -> Result<(), FrameError> {
         if number > self.quorum.last {
-            return Err(FrameError::Untrue(NOT_ASKED));
+            return Err(FrameError::Untrue(UNSOLICITED));
         }
         let process = self.peers.process_mut(node)?;
         let nonce = process.nonce;
-        let question = &mut process.comparison.confirm;
-        if let Some(question) = question.take_if(|question| question.number <= number) {
+        let request = &mut process.comparison.confirm;
+        if let Some(request) = request.take_if(|request| request.number <= number) {
             let mut has = Context::new();
-            has.set(self.config.replica, Seqs::up_to(question.newest));
-            self.peers.process_mut(node)?.known.say(&has);
+            has.set(self.config.replica, Seqs::up_to(request.newest));
+            self.peers.process_mut(node)?.known.add_reported(&has);
             self.regions.record_lag(now, node, number, &self.peers);
         }
         self.quorum.record_reconfirmation(node, nonce, number);

@@ -27,7 +27,7 @@ impl Replica {
     }
 
     /// Starts tracking gaps, unless they are tracked already.
-    pub(crate) fn follow_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
+    pub(crate) fn track_gaps(&mut self, now: Time) -> Result<(), UpdateError> {
         if self.gaps().is_some() {
             return Ok(());
         }
@@ -37,7 +37,7 @@ impl Replica {
     /// Records a gap, because this process gained its vote although too few other nodes had kept
     /// their state. This must happen in the same step, so that no peer relies on the vote before
     /// the gap is recorded.
-    pub(crate) fn note_gap(&mut self, now: Time) {
+    pub(crate) fn record_gap(&mut self, now: Time) {
         let Some((count, _)) = self.gaps().filter(|_| holds!("memory-gap-closes-period")) else {
             return;
         };

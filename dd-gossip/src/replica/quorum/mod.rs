@@ -34,7 +34,7 @@ use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::replica::quorum::confirmation::Confirmation;
 use crate::replica::quorum::voters::Voters;
@@ -58,28 +58,28 @@ pub struct Confirm(u64);
 pub struct TooManyBarriers;
 
 /// Responses to a context query, by node.
-type Statements = BTreeMap<NodeId, Statement>;
+type Responses = BTreeMap<NodeId, Response>;
 
 #[derive(Clone, Debug)]
-struct Statement {
+struct Response {
     /// Nonce of the responding process.
     nonce: u64,
     votes: bool,
     context: Context,
-    lacking: Lacking,
+    missing: Missing,
 }
 
 /// The part of a reported context that we were missing at the last check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Lacking {
+enum Missing {
     Nothing,
     /// The first missing event. The rest need not be checked until it arrives.
     Event(Dot),
     Seals,
 }
 
-impl Lacking {
-    fn of(stated: &Context, here: &Context) -> Self {
+impl Missing {
+    fn between(stated: &Context, here: &Context) -> Self {
         let mut events = stated.without(here);
         match events.next() {
             Some((origin, first, _)) => Self::Event(Dot::new(origin, first)),
@@ -98,17 +98,17 @@ pub(crate) struct Quorum {
     voters: Voters,
     /// The responses received since each refresh began. A query covers the newest refresh at the
     /// time it is sent, and its response counts for all refreshes up to that one.
-    refreshes: BTreeMap<Refresh, Statements>,
+    refreshes: BTreeMap<Refresh, Responses>,
     confirmations: BTreeMap<Confirm, Confirmation>,
     last: u64,
     /// Responses that include events or seals we are still missing.
     incomplete: Vec<(Refresh, NodeId)>,
     /// Minimum number of responses that must arrive or become complete before this process could
     /// gain its vote. Avoids needless recounts.
-    awaited: usize,
+    pending: usize,
 }
 
-const NOT_ASKED: &str = "an answer to what was not asked";
+const UNSOLICITED: &str = "an answer to what was not asked";
 
 /// The refresh through which a new process gains its vote.
 const RECOVERY: Refresh = Refresh(0);
@@ -116,7 +116,7 @@ const RECOVERY: Refresh = Refresh(0);
 impl Quorum {
     /// Creates the initial state. Set `votes` if this node can't have lost acknowledged writes.
     pub(crate) fn new(votes: bool) -> Self {
-        let recovery = (!votes).then(|| (RECOVERY, Statements::new()));
+        let recovery = (!votes).then(|| (RECOVERY, Responses::new()));
         Self {
             votes,
             refreshes: recovery.into_iter().collect(),
@@ -144,22 +144,22 @@ impl Quorum {
     }
 
     /// Returns `true` if any confirmation is pending.
-    pub(crate) fn has_writers(&self) -> bool {
+    pub(crate) fn has_confirmations(&self) -> bool {
         !self.confirmations.is_empty()
     }
 
     /// Returns `true` if any refresh other than `RECOVERY` is pending.
-    pub(crate) fn has_readers(&self) -> bool {
-        self.readers() > 0
+    pub(crate) fn has_refreshes(&self) -> bool {
+        self.refresh_count() > 0
     }
 
-    fn readers(&self) -> usize {
+    fn refresh_count(&self) -> usize {
         self.refreshes.len() - usize::from(!self.votes)
     }
 
     /// Returns `true` if some refresh still lacks a response from `node` as a voter.
     pub(crate) fn waits_for(&self, node: &NodeId) -> bool {
-        let votes = |statements: &Statements| statements.get(node).is_some_and(|of| of.votes);
+        let votes = |responses: &Responses| responses.get(node).is_some_and(|of| of.votes);
         !self.refreshes.values().all(votes)
     }
 
@@ -173,14 +173,14 @@ impl Quorum {
     }
 
     /// Records the response of `node` for all refreshes up to number `covers`.
-    fn record_statement(&mut self, node: &NodeId, covers: u64, statement: &Statement) {
-        for (refresh, statements) in self.refreshes.range_mut(..=Refresh(covers)) {
-            if statements.get(node).is_some_and(|earlier| earlier.votes) {
+    fn record_response(&mut self, node: &NodeId, covers: u64, response: &Response) {
+        for (refresh, responses) in self.refreshes.range_mut(..=Refresh(covers)) {
+            if responses.get(node).is_some_and(|earlier| earlier.votes) {
                 continue;
             }
-            statements.insert(node.clone(), statement.clone());
-            self.awaited = self.awaited.saturating_sub(1);
-            if statement.lacking != Lacking::Nothing {
+            responses.insert(node.clone(), response.clone());
+            self.pending = self.pending.saturating_sub(1);
+            if response.missing != Missing::Nothing {
                 self.incomplete.push((*refresh, node.clone()));
             }
         }
@@ -190,18 +190,18 @@ impl Quorum {
     pub(crate) fn query_all(&mut self, peers: &mut Peers) -> Refresh {
         self.last += 1;
         let refresh = Refresh(self.last);
-        self.refreshes.insert(refresh, Statements::new());
+        self.refreshes.insert(refresh, Responses::new());
         let processes = peers.processes_mut();
         for process in processes.filter(|process| !process.is_reader()) {
-            process.due.add(Due::Query);
+            process.control.add(ControlFrame::Query);
         }
         refresh
     }
 
     /// Returns the context that `node` reported for `refresh`.
     pub(crate) fn reported_context(&self, refresh: Refresh, node: &NodeId) -> Option<&Context> {
-        let statements = self.refreshes.get(&refresh)?;
-        Some(&statements.get(node)?.context)
+        let responses = self.refreshes.get(&refresh)?;
+        Some(&responses.get(node)?.context)
     }
 
     /// Returns the nodes whose events reported for `refresh` have all arrived, and whether each one
@@ -211,13 +211,13 @@ impl Quorum {
         refresh: Refresh,
         peers: &'a Peers,
     ) -> impl Iterator<Item = (&'a NodeId, bool)> {
-        let statements = self.refreshes.get(&refresh);
-        let statement = move |node: &NodeId| statements.and_then(|all| all.get(node));
+        let responses = self.refreshes.get(&refresh);
+        let response = move |node: &NodeId| responses.and_then(|all| all.get(node));
         peers.other_members().filter_map(move |node| {
-            let of = statement(node)?;
+            let of = response(node)?;
             // Otherwise a read could miss a confirmed write that is still in flight.
             let is_here =
-                of.lacking == Lacking::Nothing || !holds!("quorum-read-waits-for-reported-events");
+                of.missing == Missing::Nothing || !holds!("quorum-read-waits-for-reported-events");
             is_here.then_some((node, of.votes))
         })
     }
@@ -227,13 +227,13 @@ impl Quorum {
     pub(crate) fn next_query_at(&self, peer: &Peer, config: &Config) -> Option<Time> {
         let timing = config.timing;
         let process = peer.process.as_ref()?;
-        let asked = process.comparison.question.as_ref()?;
-        let soon = !asked.answered || self.has_readers();
+        let asked = process.comparison.request.as_ref()?;
+        let soon = !asked.answered || self.has_refreshes();
         let wait = match soon {
             true => timing.hold,
             false => timing.exchange_idle,
         };
-        let due = process.due.contains(&Due::Query) || !self.waits_for(&peer.node);
+        let due = process.control.contains(&ControlFrame::Query) || !self.waits_for(&peer.node);
         (!due).then_some(asked.at + wait)
     }
 
@@ -243,27 +243,27 @@ impl Quorum {
         let Self {
             incomplete,
             refreshes,
-            awaited,
+            pending,
             ..
         } = self;
         incomplete.retain(|(refresh, node)| {
-            let statements = refreshes.get_mut(refresh);
-            let Some(of) = statements.and_then(|statements| statements.get_mut(node)) else {
+            let responses = refreshes.get_mut(refresh);
+            let Some(of) = responses.and_then(|responses| responses.get_mut(node)) else {
                 return false;
             };
-            let may_be_here = match of.lacking {
-                Lacking::Nothing => return false,
-                Lacking::Event(event) => here.contains(event),
-                Lacking::Seals => true,
+            let may_be_here = match of.missing {
+                Missing::Nothing => return false,
+                Missing::Event(event) => here.contains(event),
+                Missing::Seals => true,
             };
             if may_be_here {
-                of.lacking = Lacking::of(&of.context, here);
+                of.missing = Missing::between(&of.context, here);
             }
-            let is_here = of.lacking == Lacking::Nothing;
-            *awaited = awaited.saturating_sub(usize::from(is_here));
+            let is_here = of.missing == Missing::Nothing;
+            *pending = pending.saturating_sub(usize::from(is_here));
             !is_here
         });
-        *awaited == 0
+        *pending == 0
     }
 
     /// Grants this process its vote if it has the events that a majority of the other members had
@@ -296,7 +296,7 @@ impl Quorum {
             self.end_refresh(RECOVERY);
         }
         // Each response raises either count by at most one.
-        self.awaited = (others - all).min(enough + 1 - voters.min(enough));
+        self.pending = (others - all).min(enough + 1 - voters.min(enough));
         gains_vote && voters <= enough
     }
 }
@@ -327,7 +327,7 @@ impl Replica {
         let confirmations = self.quorum.confirmations.values();
         let fallbacks = confirmations.filter(|confirmation| confirmation.uses_refresh());
         let internal = fallbacks.count() + usize::from(self.quorum.voters.is_polling());
-        if self.quorum.readers() - internal >= MAX_BARRIERS {
+        if self.quorum.refresh_count() - internal >= MAX_BARRIERS {
             return Err(TooManyBarriers);
         }
         Ok(self.quorum.query_all(&mut self.peers))
@@ -351,7 +351,7 @@ impl Replica {
     }
 
     /// Handles a peer's response to request `number`.
-    pub(crate) fn answered(
+    pub(crate) fn handle_response(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -362,19 +362,19 @@ impl Replica {
         let hashes = self.keys.hashes();
         let process = self.peers.process_mut(node)?;
         let answer = match answer {
-            Answer::Has => return self.has_answered(now, node, number),
+            Answer::Has => return self.handle_confirm_response(now, node, number),
             Answer::Moved { since, moved, hash } => {
-                let Some(context) = process.replied(since, &moved, hash, &hashes) else {
+                let Some(context) = process.decode_delta(since, &moved, hash, &hashes) else {
                     return Ok(()); // The query is retried after a timeout.
                 };
                 Answer::Context(context)
             }
             answer => answer,
         };
-        if number > process.comparison.questions {
-            return Err(FrameError::Untrue(NOT_ASKED));
+        if number > process.comparison.request_count {
+            return Err(FrameError::Untrue(UNSOLICITED));
         }
-        let asked = process.comparison.question.as_mut();
+        let asked = process.comparison.request.as_mut();
         let Some(asked) = asked.filter(|asked| asked.number == number && !asked.answered) else {
             return Ok(()); // Duplicate or stale response.
         };
@@ -396,38 +396,41 @@ impl Replica {
                 context
             }
             _ => {
-                self.peers.process_mut(node)?.due.add(Due::Digest);
+                self.peers
+                    .process_mut(node)?
+                    .control
+                    .add(ControlFrame::Digest);
                 return Ok(());
             }
         };
         let newest = self.quorum.refreshes.keys().next_back();
         let uncovered = newest.is_some_and(|newest| *newest > Refresh(covers));
-        let lacking = Lacking::of(&context, self.keys.context());
+        let missing = Missing::between(&context, self.keys.context());
         let process = self.peers.process_mut(node)?;
         let nonce = process.nonce;
-        process.states(&context);
+        process.record_reported(&context);
         process.comparison.heard = Some(context.clone());
-        process.due.add_if(uncovered, Due::Query);
-        if lacking != Lacking::Nothing {
+        process.control.add_if(uncovered, ControlFrame::Query);
+        if missing != Missing::Nothing {
             // The missing events are usually in flight, so wait before requesting them.
-            let lacking = &mut process.catch_up.lacking;
-            lacking.get_or_insert((now, context.clone()));
+            let missing = &mut process.catch_up.missing;
+            missing.get_or_insert((now, context.clone()));
         }
-        let statement = Statement {
+        let response = Response {
             nonce,
             votes,
             context,
-            lacking,
+            missing,
         };
-        self.quorum.record_statement(node, covers, &statement);
+        self.quorum.record_response(node, covers, &response);
         self.tombstone_gc.schedule(now, &self.keys);
         Ok(())
     }
 
     /// Grants this process its vote if it qualifies, and records a gap if writes may have been lost.
-    pub(crate) fn recover(&mut self, now: Time) {
+    pub(crate) fn try_gain_vote(&mut self, now: Time) {
         if self.quorum.update_vote(&self.peers) {
-            self.note_gap(now);
+            self.record_gap(now);
         }
     }
 }

@@ -68,9 +68,9 @@ impl Quorum {
         config: &Config,
         peers: &Peers,
     ) -> bool {
-        let lacking = peers.member_count().saturating_sub(holders.clone().count());
+        let missing = peers.member_count().saturating_sub(holders.clone().count());
         let voters = holders.filter(|node| self.has_voted(node, config)).count();
-        voters >= lacking || !holds!("new-nodes-do-not-form-majority")
+        voters >= missing || !holds!("new-nodes-do-not-form-majority")
     }
 
     /// Records that `node` has reported having a vote.

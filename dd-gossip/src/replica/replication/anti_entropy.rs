@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::replica::Replica;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::rng::Rng;
 use crate::time::Time;
@@ -75,14 +75,16 @@ impl Replica {
         self.inheritance
             .update(&self.config, self.keys.context(), &mut self.peers);
         let has_turn = |process: &Process| all_in_turn || !process.has_pushed(now, timing.exchange);
-        if self.compare_with_one(now, |peer, process| !peer.is_far && has_turn(process)) {
+        if self.compare_with_random_peer(now, |peer, process| {
+            !peer.in_remote_region && has_turn(process)
+        }) {
             self.anti_entropy.compared_at = now;
         }
     }
 
     /// Starts a comparison with a random connected, idle peer that satisfies `is_one`. Returns
     /// `false` if there is no such peer.
-    pub(crate) fn compare_with_one(
+    pub(crate) fn compare_with_random_peer(
         &mut self,
         now: Time,
         is_one: impl Fn(&Peer, &Process) -> bool,
@@ -105,15 +107,15 @@ impl Replica {
         let chosen = idle[self.rng.below(idle.len())].node.clone();
         let keeps = self.disk.acknowledges();
         if let Ok(process) = self.peers.process_mut(&chosen) {
-            process.due.add(Due::Digest);
+            process.control.add(ControlFrame::Digest);
             // Repeat which events are on our disk, in case the last report was lost.
-            process.due.add_if(keeps, Due::Kept);
+            process.control.add_if(keeps, ControlFrame::Kept);
         }
         true
     }
 
     /// Resets the anti-entropy interval to its minimum, because there are events to exchange.
-    pub(crate) fn note_different(&mut self, now: Time) {
+    pub(crate) fn shorten_anti_entropy_interval(&mut self, now: Time) {
         let interval = self.config.timing.exchange;
         if let Some(due) = self.anti_entropy.shorten(now, interval, &mut self.rng) {
             self.regions.check_by(due);

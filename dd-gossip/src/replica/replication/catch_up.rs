@@ -3,7 +3,7 @@
 use crdt_core::{Context, holds};
 
 use crate::NodeId;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Peers;
 use crate::replica::{Event, Replica};
@@ -11,20 +11,20 @@ use crate::time::Time;
 
 /// Startup state of this process.
 #[derive(Clone, Debug)]
-pub(crate) struct Start {
+pub(crate) struct Startup {
     is_caught_up: bool,
     /// Deadline until which an empty replica waits for members that it has not heard from. `None`
     /// once it has passed.
-    patience: Option<Time>,
+    catch_up_deadline: Option<Time>,
     /// Whether the process started from state on disk.
     has_resumed: bool,
 }
 
-impl Start {
-    pub(crate) fn new(is_caught_up: bool, patience: Time) -> Self {
+impl Startup {
+    pub(crate) fn new(is_caught_up: bool, catch_up_deadline: Time) -> Self {
         Self {
             is_caught_up,
-            patience: Some(patience),
+            catch_up_deadline: Some(catch_up_deadline),
             has_resumed: false,
         }
     }
@@ -40,7 +40,9 @@ impl Start {
 
     /// Returns true once, when the wait for members that we have not heard from times out.
     pub(crate) fn handle_timeout(&mut self, now: Time) -> bool {
-        self.patience.take_if(|until| *until <= now).is_some()
+        self.catch_up_deadline
+            .take_if(|until| *until <= now)
+            .is_some()
     }
 
     /// Returns whether this replica is empty and still waiting to compare contexts with a live
@@ -54,7 +56,7 @@ impl Start {
         };
         // The wait is bounded, because a member may run without a store or be unreachable from this
         // node only.
-        let waits = self.patience.is_some() && here.is_empty();
+        let waits = self.catch_up_deadline.is_some() && here.is_empty();
         waits && peers.values().any(unheard)
     }
 }
@@ -62,37 +64,39 @@ impl Start {
 impl Replica {
     /// Returns whether the initial catch-up is complete.
     pub fn is_caught_up(&self) -> bool {
-        self.start.is_caught_up
+        self.startup.is_caught_up
     }
 
     /// Records that we have all the events that `node` had. If we have no vote yet, also requests
     /// the peer's context.
-    pub(crate) fn note_caught_up(&mut self, node: &NodeId) {
+    pub(crate) fn handle_caught_up_with(&mut self, node: &NodeId) {
         // A read replica only has what its source sent, so matching it proves nothing.
         if self.peers.get(node).is_some_and(Peer::is_reader) {
             return;
         }
         let unheard = !self.quorum.votes() && self.quorum.waits_for(node);
         if let Ok(process) = self.peers.process_mut(node) {
-            let is_new = process.comparison.question.is_none();
-            process.due.add_if(unheard && is_new, Due::Query);
+            let is_new = process.comparison.request.is_none();
+            process
+                .control
+                .add_if(unheard && is_new, ControlFrame::Query);
         }
-        if self.start.is_caught_up {
+        if self.startup.is_caught_up {
             return;
         }
         // Matching an equally empty peer proves nothing while we are fetching events from another
         // peer, or a live member has not responded.
         let waits = holds!("empty-replica-waits-for-live-members")
             && self
-                .start
+                .startup
                 .awaits_members(Some(node), self.keys.context(), &self.peers);
         if !self.peers.is_requesting_events() && !waits {
-            self.be_caught_up();
+            self.finish_catch_up();
         }
     }
 
-    fn be_caught_up(&mut self) {
-        self.start.is_caught_up = true;
+    fn finish_catch_up(&mut self) {
+        self.startup.is_caught_up = true;
         self.emit(Event::CaughtUp);
     }
 
@@ -100,23 +104,23 @@ impl Replica {
     /// wait for.
     pub(crate) fn give_up_waiting_for_peers(&mut self) {
         // A read replica is only caught up once its source says so.
-        if self.start.is_caught_up
+        if self.startup.is_caught_up
             || self.is_reader() && holds!("read-replica-needs-caught-up-source")
         {
             return;
         }
         let is_alone = !self.peers.values().any(|peer| peer.member && peer.alive);
-        if self.start.has_resumed && self.start.patience.is_none() && is_alone {
-            return self.be_caught_up();
+        if self.startup.has_resumed && self.startup.catch_up_deadline.is_none() && is_alone {
+            return self.finish_catch_up();
         }
         let compared = |of: &Process| !of.is_reader() && of.outgoing.base.is_some();
         let nothing = self.keys.context().is_empty() && self.peers.processes().any(compared);
         if nothing
             && !self
-                .start
+                .startup
                 .awaits_members(None, self.keys.context(), &self.peers)
         {
-            self.be_caught_up();
+            self.finish_catch_up();
         }
     }
 }

@@ -6,11 +6,11 @@ use crdt_core::{Context, ReplicaId, holds};
 use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::snapshot::Snapshot;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{Peer, Process};
 use crate::replica::peers::Mark;
 use crate::replica::replication::outbound::frame_sizes;
-use crate::replica::replication::validation::never_made;
+use crate::replica::replication::validation::unknown_local;
 use crate::replica::topology::read_replicas::Role;
 use crate::replica::{Event, Replica};
 use crate::time::Time;
@@ -55,17 +55,17 @@ impl Replica {
         let Some(peer) = self.peers.get_mut(node) else {
             return;
         };
-        self.scrub.forget_opinion(node);
+        self.scrub.remove_peer_fingerprint(node);
         // Otherwise a read replica could reset because it was ahead of its previous source.
         if peer.member && holds!("read-replica-resets-only-for-current-source") {
-            self.role.forget_source();
+            self.role.clear_ahead_timer();
         }
         let was_up = peer.process.is_some();
         let mut was_asked = false;
         if let Some(process) = &peer.process {
-            peer.left_with = process.known.whole();
+            peer.last_context = process.known.whole();
             let comes = process.catch_up.incoming.under_way();
-            let is_told = process.due.asks();
+            let is_told = process.control.asks();
             let is_asked = process.catch_up.asked.is_some() || is_told;
             was_asked = is_asked || comes.is_some_and(|kind| kind != SyncKind::Push);
         }
@@ -81,9 +81,10 @@ impl Replica {
                 .update_all_holders(&self.config, &self.disk, &mut self.peers);
             self.emit(Event::PeerDown(node.clone()));
         }
-        let teacher = self.scrub.resync_source();
-        let was_teacher = teacher.is_some_and(|(teacher, _)| teacher == node);
-        if (was_asked || was_teacher) && !self.is_caught_up() {
+        let resync_source = self.scrub.resync_source();
+        let was_resync_source =
+            resync_source.is_some_and(|(resync_source, _)| resync_source == node);
+        if (was_asked || was_resync_source) && !self.is_caught_up() {
             self.peers.resume_deferred_requests();
         }
     }
@@ -106,16 +107,16 @@ impl Replica {
         let mut received = self.counts.received;
         let result = Frame::decode(frame).and_then(|decoded| {
             received.of(&decoded).count(frame.len());
-            self.accept(now, node, decoded)
+            self.dispatch_frame(now, node, decoded)
         });
         self.syncing
             .publish(&self.config, self.keys.context(), &mut self.peers);
         match &result {
             Ok(()) => {
-                self.settle_owned(now);
+                self.handle_remote_changes(now);
                 self.counts.received = received;
                 if self.quorum.recheck_incomplete(self.keys.context()) {
-                    self.recover(now);
+                    self.try_gain_vote(now);
                 }
                 self.quorum
                     .update_holder(node, &self.config, &self.disk, &mut self.peers);
@@ -129,8 +130,11 @@ impl Replica {
                 // Don't trust a read replica's claims about which events a member created.
                 let is_reader = self.peers.get(node).is_some_and(Peer::is_reader);
                 // Otherwise new writes would reuse dots that peers already have, and be lost.
-                if holds!("rollback-is-reported") && never_made::ALL.contains(error) && !is_reader {
-                    self.note_set_back();
+                if holds!("rollback-is-reported")
+                    && unknown_local::ALL.contains(error)
+                    && !is_reader
+                {
+                    self.handle_rollback();
                 }
                 tracing::warn!(target: LOG_TARGET, peer = %node, %error, "frame refused");
             }
@@ -138,7 +142,7 @@ impl Replica {
         result
     }
 
-    fn accept(&mut self, now: Time, node: &NodeId, frame: Frame) -> Result<(), FrameError> {
+    fn dispatch_frame(&mut self, now: Time, node: &NodeId, frame: Frame) -> Result<(), FrameError> {
         let peer = self.peers.get_mut(node).filter(|peer| peer.connected);
         let peer = peer.ok_or(FrameError::NotConnected)?;
         peer.seen = now;
@@ -148,7 +152,7 @@ impl Replica {
             heard,
         } = frame
         {
-            return self.hello(now, node, nonce, replica, heard);
+            return self.handle_hello(now, node, nonce, replica, heard);
         }
         let Some(process) = &mut peer.process else {
             peer.hello_due = true;
@@ -160,7 +164,7 @@ impl Replica {
         // Don't attribute a delayed frame from the peer's previous process to the current one,
         // which may have fewer events.
         let is_bound = bind == process.bind_in || !holds!("peer-state-dies-with-process");
-        let (is_reader, reads_here) = (process.is_reader(), self.is_reader());
+        let (is_reader, is_local_reader) = (process.is_reader(), self.is_reader());
         if let Body::Features(features, state) = body {
             if is_bound {
                 self.peers.record_features(node, features, self.role);
@@ -178,7 +182,7 @@ impl Replica {
         let process = self.peers.process_mut(node)?;
         match body {
             // The sender used to be our source, but we have switched to another one.
-            Body::Data(_) if is_reader && reads_here => {}
+            Body::Data(_) if is_reader && is_local_reader => {}
             Body::Data(_) if is_reader => {
                 let why = "a reader sends events, and has none of its own";
                 return Err(FrameError::Untrue(why));
@@ -193,39 +197,39 @@ impl Replica {
                 fingerprint,
                 wall,
             } => {
-                self.note_wall(now, node, wall);
-                self.digest(now, node, hash, fingerprint)?;
+                self.handle_clock_reading(now, node, wall);
+                self.handle_digest(now, node, hash, fingerprint)?;
             }
-            Body::Clock(wall) => self.note_wall(now, node, wall),
+            Body::Clock(wall) => self.handle_clock_reading(now, node, wall),
             Body::Same(hash) => {
                 let digest = process.comparison.digest.take();
                 if let Some((_, context)) = digest.filter(|(of, _)| *of as u64 == hash) {
                     process.set_equal(&context);
                     process.catch_up.asked = None;
                     self.syncing.settle_reported(node, &context, &self.peers);
-                    self.note_caught_up(node);
+                    self.handle_caught_up_with(node);
                     self.tombstone_gc.schedule(now, &self.keys);
                 }
             }
-            Body::Want { ask, context } => self.want(now, node, ask, context)?,
-            Body::Data(data) => self.data(now, node, &data)?,
+            Body::Want { ask, context } => self.handle_context_report(now, node, ask, context)?,
+            Body::Data(data) => self.handle_data(now, node, &data)?,
             Body::Ack(sync) => {
                 if sync > process.outgoing.syncs {
                     return Err(FrameError::Untrue("it acknowledges what was not sent"));
                 }
                 process.acknowledge(sync);
                 // A waiting writer does not have to wait for the push interval as well.
-                if self.quorum.has_writers() {
-                    process.hurry_push();
+                if self.quorum.has_confirmations() {
+                    process.expedite_push();
                 }
                 self.tombstone_gc.schedule(now, &self.keys);
             }
             Body::Query { number, hash } => {
-                process.due.add(Due::Answer { number, hash });
-                process.comparison.is_asked(number);
+                process.control.add(ControlFrame::Answer { number, hash });
+                process.comparison.record_query(number);
             }
             Body::Confirm { number, newest } => {
-                process.comparison.awaited = Some((number, newest));
+                process.comparison.pending = Some((number, newest));
                 self.peers.mark(Mark::Asks, node, true);
             }
             Body::Answer {
@@ -233,15 +237,15 @@ impl Replica {
                 votes,
                 answer,
             } => {
-                self.answered(now, node, number, answer, votes)?;
+                self.handle_response(now, node, number, answer, votes)?;
                 if votes {
                     self.quorum.record_voter(node, &self.peers);
                 }
             }
-            Body::SealAsk { number, last } => self.seal_asked(node, number, &last)?,
+            Body::SealAsk { number, last } => self.handle_seal_request(node, number, &last)?,
             Body::SealAnswer { number, digests } => {
                 if self.sealing.handle_response(node, number, digests)? {
-                    self.weigh_seals(now);
+                    self.finish_seal_round(now);
                 }
             }
             Body::Differs { sync, number, bits } => {
@@ -262,7 +266,7 @@ impl Replica {
         Ok(())
     }
 
-    fn hello(
+    fn handle_hello(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -282,10 +286,10 @@ impl Replica {
         };
         // A reset replica keeps its connections, so its old hello may arrive after its new one.
         // Accepting the old one would make us ignore the new incarnation.
-        let is_former = |process: &Process| {
+        let is_previous = |process: &Process| {
             holds!("hello-survives-reset") && process.nonce != nonce && replica < process.replica
         };
-        if peer.process.as_ref().is_some_and(is_former) {
+        if peer.process.as_ref().is_some_and(is_previous) {
             return Ok(());
         }
         peer.hello_due |= !heard;
@@ -295,20 +299,27 @@ impl Replica {
             return Ok(());
         }
         let mut process = Process::new(now, (nonce, replica), own_nonce, &hashes);
-        process.is_far = peer.is_far;
+        process.in_remote_region = peer.in_remote_region;
         self.syncing.announce_to(&mut process);
         // Once we have caught up, fetching events from other regions is left to the gateway.
-        let compares =
-            !peer.is_far || !is_caught_up || !holds!("only-gateway-queries-remote-region");
-        let begins = compares && (initiates || peer.is_far);
-        process.due.add_if(begins, Due::Digest);
-        process.due.add_if(self.disk.acknowledges(), Due::Kept);
-        process.due.add_if(announces_clock, Due::Features);
+        let compares = !peer.in_remote_region
+            || !is_caught_up
+            || !holds!("only-gateway-queries-remote-region");
+        let begins = compares && (initiates || peer.in_remote_region);
+        process.control.add_if(begins, ControlFrame::Digest);
         process
-            .due
-            .add_if(holds!("expiry-needs-compared-clock"), Due::Clock);
-        process.due.add_if(self.quorum.has_readers(), Due::Query);
-        let (is_far, must_answer) = (peer.is_far, peer.must_answer());
+            .control
+            .add_if(self.disk.acknowledges(), ControlFrame::Kept);
+        process
+            .control
+            .add_if(announces_clock, ControlFrame::Features);
+        process
+            .control
+            .add_if(holds!("expiry-needs-compared-clock"), ControlFrame::Clock);
+        process
+            .control
+            .add_if(self.quorum.has_refreshes(), ControlFrame::Query);
+        let (in_remote_region, must_answer) = (peer.in_remote_region, peer.must_answer());
         if compares {
             process.push.relay_at = Some(now + self.config.timing.relay);
         }
@@ -319,7 +330,7 @@ impl Replica {
         self.peers.advance_membership_epoch(u64::from(must_answer));
         // Suspend counter inheritance until the new peer has advertised support for it.
         self.inheritance.suspend();
-        if is_far && self.quorum.has_writers() {
+        if in_remote_region && self.quorum.has_confirmations() {
             self.quorum.request_confirmation(
                 node,
                 &self.config,
@@ -333,7 +344,7 @@ impl Replica {
     }
 
     /// Handles a digest: the hash of the peer's context and the fingerprint of its live events.
-    fn digest(
+    fn handle_digest(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -342,10 +353,10 @@ impl Replica {
     ) -> Result<(), FrameError> {
         let equal = self.keys.context_hash() == hash;
         let context = self.keys.context().clone();
-        let may_ask = !equal && self.may_ask(now, node);
-        let takes = self.may_take_from(node);
+        let may_ask = !equal && self.may_request_events(now, node);
+        let takes = self.may_fetch_from(node);
         let then = now.before(self.config.timing.retry);
-        let (caught_up, reads_here) = (self.is_caught_up(), self.is_reader());
+        let (caught_up, is_local_reader) = (self.is_caught_up(), self.is_reader());
         let process = self.peers.process_mut(node)?;
         let is_reader = process.is_reader();
         if is_reader && !caught_up && holds!("read-replica-needs-caught-up-source") {
@@ -353,40 +364,42 @@ impl Replica {
         }
         // Our digest gives the read replica the cluster time and lets it verify its state.
         process
-            .due
-            .add_if(is_reader && process.is_fed(), Due::Digest);
+            .control
+            .add_if(is_reader && process.is_fed(), ControlFrame::Digest);
         let ask = may_ask && !process.catch_up.incoming.is_catching_up(then) && !is_reader;
         if equal {
-            process.due.add(Due::Same(hash as u64));
+            process.control.add(ControlFrame::Same(hash as u64));
             process.set_equal(&context);
             process.catch_up.asked = None;
             if is_reader {
                 return Ok(());
             }
             self.syncing.settle_reported(node, &context, &self.peers);
-            self.compare_sums(node, fingerprint);
+            self.compare_fingerprints(node, fingerprint);
             self.role
                 .compare_with_source(now, node, self.keys.context(), &self.peers);
-            if reads_here && holds!("read-replica-needs-caught-up-source") {
+            if is_local_reader && holds!("read-replica-needs-caught-up-source") {
                 // The source may match us only because it has just started and is empty too. Wait
                 // for its reply, which it sends only after catching up.
                 self.peers
                     .process_mut(node)?
-                    .due
-                    .add_if(!caught_up, Due::Digest);
+                    .control
+                    .add_if(!caught_up, ControlFrame::Digest);
             } else {
-                self.note_caught_up(node);
+                self.handle_caught_up_with(node);
             }
             self.tombstone_gc.schedule(now, &self.keys);
         } else {
-            process.due.add(Due::Context { asks: ask && takes });
+            process
+                .control
+                .add(ControlFrame::Context { asks: ask && takes });
             process.catch_up.deferred = !ask && !is_reader && takes;
         }
         Ok(())
     }
 
     /// Handles a peer's context report, which may also request the events the peer is missing.
-    fn want(
+    fn handle_context_report(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -398,17 +411,17 @@ impl Replica {
             return Ok(());
         }
         if self.peers.process_mut(node)?.is_reader() {
-            return self.reader_wants(now, node, ask, &context);
+            return self.handle_read_replica_report(now, node, ask, &context);
         }
         if self.is_sealed_by(node, &context) {
             return Ok(());
         }
         self.validator().check_context(&context)?;
         self.keys.adopt_seals(&context);
-        self.note_different(now);
+        self.shorten_anti_entropy_interval(now);
         let snapshot = self.keys.freeze();
         let process = self.peers.process_mut(node)?;
-        process.states(&context);
+        process.record_reported(&context);
         process.comparison.digest = None;
         // The peer reports each seal only once. Check them all again, because we may have seen more
         // events since.
@@ -422,9 +435,9 @@ impl Replica {
         process.handle_sync_request(ask, snapshot, &self.config, self.role);
         // Reports are incremental, so compare with everything the peer is known to have.
         let known = process.known.whole();
-        let lacking = !self.has_seen(&known);
-        if lacking
-            && !self.may_take_from(node)
+        let missing = !self.has_seen(&known);
+        if missing
+            && !self.may_fetch_from(node)
             && !self.regions.should_fetch(node, &known, self.keys.context())
         {
             let is_gateway = self.regions.is_gateway_for(node);
@@ -434,16 +447,16 @@ impl Replica {
             self.tombstone_gc.schedule(now, &self.keys);
             return Ok(());
         }
-        let asks = self.may_ask(now, node);
+        let asks = self.may_request_events(now, node);
         let then = now.before(self.config.timing.retry);
         let process = self.peers.process_mut(node)?;
-        if lacking && !process.catch_up.is_under_way(then) {
+        if missing && !process.catch_up.is_under_way(then) {
             // Otherwise two replicas that are both catching up from a third would exchange contexts
             // endlessly.
             let answers = asks || ask != Ask::Nothing;
-            let asks_now = asks || process.due.asks();
-            let due = Due::Context { asks: asks_now };
-            process.due.add_if(answers, due);
+            let asks_now = asks || process.control.asks();
+            let due = ControlFrame::Context { asks: asks_now };
+            process.control.add_if(answers, due);
             process.catch_up.deferred = !asks;
         }
         self.tombstone_gc.schedule(now, &self.keys);

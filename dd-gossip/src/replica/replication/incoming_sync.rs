@@ -5,7 +5,7 @@ use crdt_core::{Context, Dot, holds};
 use crate::NodeId;
 use crate::config::Config;
 use crate::replica::peer::Peer;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::{Counts, Damage, Replica};
 use crate::rng::Rng;
@@ -18,7 +18,7 @@ use crate::wire::frame::{Data, FrameError, SyncKind};
 const MAX_RELAYED: usize = 4;
 
 /// A peer that is missing more events than this has to request them instead of getting a push.
-pub(crate) const FEW_EVENTS: u64 = 256;
+pub(crate) const SMALL_BACKLOG: u64 = 256;
 
 /// Maximum number of consecutive attempts to receive a sync in one step. An interrupted attempt is
 /// discarded, so a link that keeps breaking would otherwise never deliver anything.
@@ -41,16 +41,16 @@ impl Peers {
                 return Vec::new();
             }
             let mut merged = here.clone();
-            for held in pushes.iter().filter_map(|(node, most)| {
+            for held in pushes.iter().filter_map(|(node, max)| {
                 let held = incoming(node)?.held();
-                Some(held.take(*most))
+                Some(held.take(*max))
             }) {
                 held.for_each(|held| merged.union(&held.brings()));
             }
             let is_due = |held: &&Held| held.needs_only(&merged) && !held.context.contradicts(here);
-            let due = pushes.iter().map(|(node, most)| {
+            let due = pushes.iter().map(|(node, max)| {
                 let held = incoming(node).into_iter().flat_map(IncomingSync::held);
-                (*node, held.take(*most).take_while(is_due).count())
+                (*node, held.take(*max).take_while(is_due).count())
             });
             let due: Vec<(&NodeId, usize)> = due.filter(|(_, held)| *held > 0).collect();
             if due == pushes {
@@ -98,7 +98,7 @@ impl Peers {
             let is_asked = |node: &NodeId| node == from || relayed.contains(node);
             let runs = |peer: &&Peer| peer.process.as_ref().is_some_and(|of| !of.is_reader());
             let others = self.values().filter(runs);
-            let others = others.filter(|peer| !peer.is_far && !is_asked(&peer.node));
+            let others = others.filter(|peer| !peer.in_remote_region && !is_asked(&peer.node));
             let mut others: Vec<NodeId> = others.map(|peer| peer.node.clone()).collect();
             for _ in 0..more.min(others.len()) {
                 let node = others.swap_remove(rng.below(others.len()));
@@ -126,7 +126,12 @@ impl Counts {
 }
 
 impl Replica {
-    pub(crate) fn data(&mut self, now: Time, node: &NodeId, data: &Data) -> Result<(), FrameError> {
+    pub(crate) fn handle_data(
+        &mut self,
+        now: Time,
+        node: &NodeId,
+        data: &Data,
+    ) -> Result<(), FrameError> {
         let (limits, hashes) = (self.accepted, self.keys.hashes());
         let bytes = self
             .peers
@@ -150,7 +155,7 @@ impl Replica {
             Step::Wait => {}
             Step::Ask => {
                 self.counts.sessions_broken += 1;
-                self.ask_anew(now, node)?;
+                self.restart_sync(now, node)?;
             }
             Step::Begin(floor) => {
                 self.validator().check_floor(&floor)?;
@@ -186,11 +191,13 @@ impl Replica {
                 let process = self.peers.process_mut(node)?;
                 let answer = process.catch_up.incoming.compare(|| view, context, &ranges);
                 if let Some((number, bits)) = answer {
-                    process.due.add(Due::Differs { sync, number, bits });
+                    process
+                        .control
+                        .add(ControlFrame::Differs { sync, number, bits });
                 }
                 self.counts.ranges_compared += ranges.len() as u64;
             }
-            Step::End(end) => self.take_over(now, node, end)?,
+            Step::End(end) => self.finish_sync(now, node, end)?,
             Step::Held => {
                 self.peers.mark(Mark::Held, node, true);
                 let process = self.peers.process_mut(node)?;
@@ -234,13 +241,13 @@ impl Replica {
             self.keys.apply(unit, events);
         }
         if units.iter().any(|(_, events)| !events.is_empty()) {
-            self.note_news(now, node);
+            self.propagate_events(now, node);
         }
         Ok(())
     }
 
     /// Finishes an incoming sync or reconciliation by adopting the peer's context.
-    fn take_over(&mut self, now: Time, node: &NodeId, end: End) -> Result<(), FrameError> {
+    fn finish_sync(&mut self, now: Time, node: &NodeId, end: End) -> Result<(), FrameError> {
         let (context, floor) = (&end.context, &end.floor);
         if self.is_sealed_by(node, context) {
             self.abandon_incoming(node);
@@ -257,7 +264,7 @@ impl Replica {
             // A peer that contradicts one of our seals will be reset, so we must not accept its
             // data. A read replica adopts its source's state regardless of its own.
             if context.contradicts(self.keys.context()) && !self.is_reader() {
-                return self.ask_anew(now, node);
+                return self.restart_sync(now, node);
             }
             // A read replica may have seen a removal that the cluster has lost. It then lacks the
             // removed values, which the source still has.
@@ -277,7 +284,7 @@ impl Replica {
             if !self.keys.may_take_over_seals(context) || context.contradicts(self.keys.context()) {
                 // The events we have seen from a dead incarnation may have changed since the sync
                 // started.
-                return self.ask_anew(now, node);
+                return self.restart_sync(now, node);
             }
             self.keys.take_over(context, floor);
             self.counts.exchanges_received += 1;
@@ -287,30 +294,30 @@ impl Replica {
             peer.sync_attempts = 0;
         }
         let process = self.peers.process_mut(node)?;
-        process.states(context);
-        process.due.add(Due::Ack(end.sync));
+        process.record_reported(context);
+        process.control.add(ControlFrame::Ack(end.sync));
         process.catch_up.asked = None;
         process.catch_up.deferred = false;
         self.role
             .compare_with_source(now, node, self.keys.context(), &self.peers);
-        self.note_caught_up(node);
+        self.handle_caught_up_with(node);
         self.peers.resume_deferred_requests();
-        self.begin_pushes(now, node, context);
-        self.note_news(now, node);
+        self.enable_pushes(now, node, context);
+        self.propagate_events(now, node);
         Ok(())
     }
 
     /// Enables pushes to a peer that has never requested a sync, if its `context` lacks only a few
     /// of our events. Waiting for equal contexts would not work, because they rarely match when
     /// many nodes write.
-    fn begin_pushes(&mut self, now: Time, node: &NodeId, context: &Context) {
+    fn enable_pushes(&mut self, now: Time, node: &NodeId, context: &Context) {
         let here = self.keys.context().clone();
         let Ok(process) = self.peers.process_mut(node) else {
             return;
         };
         let outgoing = &mut process.outgoing;
         let is_first = outgoing.base.is_none() && outgoing.syncs == 0;
-        if is_first && here.difference(context).len() <= FEW_EVENTS {
+        if is_first && here.difference(context).len() <= SMALL_BACKLOG {
             outgoing.base = Some(context.clone());
             self.schedule_pushes(now);
         }
@@ -324,7 +331,7 @@ impl Replica {
             for node in &nodes {
                 while let Some(held) = self.peers.take_ready_push(node, self.keys.context()) {
                     if held.context.contradicts(self.keys.context()) {
-                        self.ask_anew(now, node)?;
+                        self.restart_sync(now, node)?;
                         break;
                     }
                     self.apply_pushes(now, &[(node.clone(), held)])?;
@@ -373,10 +380,10 @@ impl Replica {
             self.syncing.settle(&held.context, &held.unsettled);
             self.counts.flushes_received += 1;
             let process = self.peers.process_mut(node)?;
-            process.states(&held.context);
-            process.due.add(Due::Ack(held.sync));
-            self.begin_pushes(now, node, &held.context);
-            self.note_news(now, node);
+            process.record_reported(&held.context);
+            process.control.add(ControlFrame::Ack(held.sync));
+            self.enable_pushes(now, node, &held.context);
+            self.propagate_events(now, node);
         }
         Ok(())
     }
@@ -392,25 +399,25 @@ impl Replica {
 
     /// Abandons the transfer in progress from `node` and requests all missing events again. The
     /// request is deferred if we may not send it yet.
-    pub(crate) fn ask_anew(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
+    pub(crate) fn restart_sync(&mut self, now: Time, node: &NodeId) -> Result<(), FrameError> {
         self.counts.count_aborted_sync(node, &self.peers);
-        let ask = self.may_ask(now, node);
+        let ask = self.may_request_events(now, node);
         let process = self.peers.process_mut(node)?;
         process.catch_up.incoming.give_up();
-        process.due.add(Due::Context { asks: ask });
+        process.control.add(ControlFrame::Context { asks: ask });
         process.catch_up.deferred = !ask;
         Ok(())
     }
 
     /// Propagates newly received events. This includes scheduling digests to a few random peers
     /// that may be missing them, which then do the same.
-    fn note_news(&mut self, now: Time, from: &NodeId) {
+    fn propagate_events(&mut self, now: Time, from: &NodeId) {
         self.feed(now);
         self.regions
             .schedule_forwarding(now, from, &self.config, &mut self.peers);
         self.peers
             .schedule_relays(now, from, &self.config, &mut self.rng);
-        self.note_different(now);
+        self.shorten_anti_entropy_interval(now);
         self.tombstone_gc.schedule(now, &self.keys);
     }
 }

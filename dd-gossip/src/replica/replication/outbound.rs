@@ -7,8 +7,8 @@ use crate::NodeId;
 use crate::config::{Config, MAX_CHUNK, MAX_PART, MIN_CHUNK};
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::peer::Process;
-use crate::replica::peer::comparison::{ConfirmQuestion, ContextQuestion};
-use crate::replica::peer::due::Due;
+use crate::replica::peer::comparison::{ConfirmRequest, ContextRequest};
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::quorum::Quorum;
 use crate::replica::{Counts, Replica};
 use crate::sync::sender::Sizes;
@@ -19,7 +19,7 @@ use crate::wire::node_state::{ClockState, NodeState};
 
 /// Number of origins or peers above which we advertise our features, which allow shorter pushes and
 /// responses.
-const FEW: usize = 8;
+const FEATURES_THRESHOLD: usize = 8;
 
 impl Process {
     /// Builds the response to context query `number`. `asked` is the hash of the requester's
@@ -34,7 +34,7 @@ impl Process {
         let (votes, hashes) = (quorum.votes(), keys.hashes());
         let (hash, context) = (keys.context_hash(), keys.context().clone());
 
-        let short = self.reply((number, asked), (&context, hash), &hashes);
+        let short = self.encode_delta((number, asked), (&context, hash), &hashes);
         let answer = short.unwrap_or_else(|| {
             if asked == hash {
                 Answer::Equal
@@ -56,13 +56,13 @@ impl Process {
         let covers = quorum.last();
         let (hash, context) = (keys.context_hash(), keys.context().clone());
         let comparison = &mut self.comparison;
-        let former = comparison.question.take();
-        let question = match former.filter(|asked| !asked.answered) {
-            Some(asked) => ContextQuestion { at: now, ..asked },
+        let previous = comparison.request.take();
+        let request = match previous.filter(|asked| !asked.answered) {
+            Some(asked) => ContextRequest { at: now, ..asked },
             None => {
-                comparison.questions += 1;
-                ContextQuestion {
-                    number: comparison.questions,
+                comparison.request_count += 1;
+                ContextRequest {
+                    number: comparison.request_count,
                     covers,
                     context,
                     hash,
@@ -71,8 +71,8 @@ impl Process {
                 }
             }
         };
-        let (number, hash) = (question.number, question.hash);
-        comparison.question = Some(question);
+        let (number, hash) = (request.number, request.hash);
+        comparison.request = Some(request);
         Body::Query { number, hash }
     }
 
@@ -81,20 +81,21 @@ impl Process {
     fn context_frame(&mut self, now: Time, asks: bool, config: &Config, context: &Context) -> Body {
         let own = config.replica;
         let comparison = &mut self.comparison;
-        if comparison.untold.is_empty() {
-            comparison.untold = context_chunks::parts(context, &comparison.told);
+        if comparison.unreported.is_empty() {
+            comparison.unreported = context_chunks::parts(context, &comparison.reported);
         }
-        let mut part = comparison.untold.pop_front().unwrap_or_default();
+        let mut part = comparison.unreported.pop_front().unwrap_or_default();
         // Always include our own entry: the peer relies on knowing every event we have created so
         // far.
         part.set(own, context.get(own).cloned().unwrap_or_default());
-        comparison.told.union(&part);
-        let is_last = comparison.untold.is_empty();
+        comparison.reported.union(&part);
+        let is_last = comparison.unreported.is_empty();
         if is_last && asks {
             self.catch_up.asked = Some(now);
             self.catch_up.deferred = false;
         }
-        self.due.add_if(!is_last, Due::Context { asks });
+        self.control
+            .add_if(!is_last, ControlFrame::Context { asks });
         Body::Want {
             ask: match is_last && asks {
                 true => Ask::Everything,
@@ -155,12 +156,12 @@ impl Replica {
         }
         let bind = peer.process.as_ref()?.bind_out;
         let body = self
-            .next_due_frame(now, node)
+            .next_control_frame(now, node)
             .or_else(|| self.next_data_frame(now, node).map(Body::Data))?;
         Some(Frame::Bound { bind, body })
     }
 
-    fn next_due_frame(&mut self, now: Time, node: &NodeId) -> Option<Body> {
+    fn next_control_frame(&mut self, now: Time, node: &NodeId) -> Option<Body> {
         if self.role.ignores(node, &self.peers) {
             return self
                 .role
@@ -168,42 +169,44 @@ impl Replica {
         }
         loop {
             self.syncing.announce_settled(node, &mut self.peers);
-            let due = self.take_due(node)?;
-            if let Some(frame) = self.due_frame(now, node, due) {
+            let due = self.take_control_frame(node)?;
+            if let Some(frame) = self.build_control_frame(now, node, due) {
                 return Some(frame);
             }
         }
     }
 
     /// Dequeues the first control frame that may be sent to `node` now.
-    fn take_due(&mut self, node: &NodeId) -> Option<Due> {
+    fn take_control_frame(&mut self, node: &NodeId) -> Option<ControlFrame> {
         let context = self.keys.context();
-        let many = context.origins().max(self.peers.len()) > FEW;
+        let many = context.origins().max(self.peers.len()) > FEATURES_THRESHOLD;
         let has_many = self.is_reader() || self.regions.has_region() || many;
         let process = self.peers.get_mut(node)?.process.as_mut()?;
-        let first = process.due.first();
+        let first = process.control.first();
         let tells = has_many || first.is_some() && !context.seals().is_empty();
-        let is_ack = matches!(first, Some(Due::Ack(_)));
-        if tells && !is_ack && !std::mem::replace(&mut process.knows_features, true) {
-            return Some(Due::Features);
+        let is_ack = matches!(first, Some(ControlFrame::Ack(_)));
+        if tells && !is_ack && !std::mem::replace(&mut process.features_sent, true) {
+            return Some(ControlFrame::Features);
         }
-        let (open, is_far) = (process.comparison.confirm, process.is_far);
-        process.due.take_first(|due| match due {
-            Due::Query => self.quorum.waits_for(node),
+        let (open, in_remote_region) = (process.comparison.confirm, process.in_remote_region);
+        process.control.take_first(|due| match due {
+            ControlFrame::Query => self.quorum.waits_for(node),
             // Keep only one request outstanding to a peer in another region. If writes outpace
             // responses, each request would otherwise supersede the previous one. A peer in our
             // region already has the events in question.
-            Due::Confirm { number, .. } => !is_far || open.is_none_or(|of| of.number == *number),
+            ControlFrame::Confirm { number, .. } => {
+                !in_remote_region || open.is_none_or(|of| of.number == *number)
+            }
             _ => true,
         })
     }
 
     /// Builds the control frame for `due`, or returns `None` if there is nothing to send.
-    fn due_frame(&mut self, now: Time, node: &NodeId, due: Due) -> Option<Body> {
+    fn build_control_frame(&mut self, now: Time, node: &NodeId, due: ControlFrame) -> Option<Body> {
         let votes = self.votes();
         Some(match due {
-            Due::Ack(sync) => Body::Ack(sync),
-            Due::Features => {
+            ControlFrame::Ack(sync) => Body::Ack(sync),
+            ControlFrame::Features => {
                 let process = self.peers.process_mut(node).ok()?;
                 let unsettled = process.outgoing.unsettled.clone();
                 let clock = ClockState {
@@ -215,55 +218,54 @@ impl Replica {
                     NodeState { unsettled, clock },
                 )
             }
-            Due::Clock => match self.cluster_clock.reading_for(now, node, &self.peers) {
+            ControlFrame::Clock => match self.cluster_clock.reading_for(now, node, &self.peers) {
                 0 => return None,
                 wall => Body::Clock(wall),
             },
-            Due::Kept => {
+            ControlFrame::Kept => {
                 // A peer only needs to know about its own events.
                 let replica = self.peers.process_mut(node).ok()?.replica;
                 let context = self.disk.events_of(replica)?;
                 Body::Kept(context)
             }
-            Due::Same(hash) => Body::Same(hash),
-            Due::Context { asks } => self.peers.process_mut(node).ok()?.context_frame(
+            ControlFrame::Same(hash) => Body::Same(hash),
+            ControlFrame::Context { asks } => self.peers.process_mut(node).ok()?.context_frame(
                 now,
                 asks,
                 &self.config,
                 self.keys.context(),
             ),
-            Due::Has(number) => Body::Answer {
+            ControlFrame::Has(number) => Body::Answer {
                 number,
                 votes,
                 answer: Answer::Has,
             },
-            Due::Answer { number, hash } => self.peers.process_mut(node).ok()?.answer_frame(
-                number,
-                hash,
-                &mut self.keys,
-                &self.quorum,
-            ),
-            Due::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
-            Due::SealAnswer { number, digests } => Body::SealAnswer { number, digests },
-            Due::SealAsk(number) => Body::SealAsk {
+            ControlFrame::Answer { number, hash } => self
+                .peers
+                .process_mut(node)
+                .ok()?
+                .answer_frame(number, hash, &mut self.keys, &self.quorum),
+            ControlFrame::Differs { sync, number, bits } => Body::Differs { sync, number, bits },
+            ControlFrame::SealAnswer { number, digests } => Body::SealAnswer { number, digests },
+            ControlFrame::SealAsk(number) => Body::SealAsk {
                 number,
                 last: self.sealing.requested_incarnations(number)?,
             },
-            Due::Confirm { number, newest } => {
-                self.peers.process_mut(node).ok()?.comparison.confirm = Some(ConfirmQuestion {
+            ControlFrame::Confirm { number, newest } => {
+                self.peers.process_mut(node).ok()?.comparison.confirm = Some(ConfirmRequest {
                     number,
                     newest,
                     at: now,
                 });
                 Body::Confirm { number, newest }
             }
-            Due::Query => {
+            ControlFrame::Query => {
                 self.peers
                     .process_mut(node)
                     .ok()?
                     .query_frame(now, &mut self.keys, &self.quorum)
             }
-            Due::Digest => {
+            ControlFrame::Digest => {
                 let (hash, context) = (self.keys.context_hash(), self.keys.context().clone());
                 self.peers.process_mut(node).ok()?.comparison.digest = Some((hash, context));
                 Body::Digest {

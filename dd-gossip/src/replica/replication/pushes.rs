@@ -6,7 +6,7 @@ use crate::NodeId;
 use crate::config::Config;
 use crate::keyspace::key_space::KeySpace;
 use crate::replica::Replica;
-use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, SUMS_SEALS, Takes};
+use crate::replica::peer::{COUNTS_FROM_LAST, Peer, Process, PushScope, SUMS_SEALS};
 use crate::replica::peers::Peers;
 use crate::replica::replication::outbound::frame_sizes;
 use crate::sync::sender::{Base, Brings, DuePush, LARGE_PUSH, MadePush, OutgoingSync, SharedPush};
@@ -24,9 +24,9 @@ pub(crate) struct PushCache {
 impl Peers {
     /// Skips the push interval while a caller is waiting for its writes to replicate. A push then
     /// waits only for the previous one to be acknowledged, and batches the writes made meanwhile.
-    pub(crate) fn hurry_pushes(&mut self) {
+    pub(crate) fn expedite_pushes(&mut self) {
         for process in self.processes_mut() {
-            process.hurry_push();
+            process.expedite_push();
         }
     }
 }
@@ -44,12 +44,12 @@ impl PushCache {
         shared.filter(|push| push.is_current(here) && push.fits(brings, base))
     }
 
-    /// Returns a push for a peer that is missing `lacking` events, or `None` if they can't be sent
+    /// Returns a push for a peer that is missing `missing` events, or `None` if they can't be sent
     /// as a push. Prefers `made`, then a push built for another peer, and otherwise builds one.
     fn get_or_build(
         &mut self,
         node: &NodeId,
-        (brings, lacking): (Brings, u64),
+        (brings, missing): (Brings, u64),
         made: Option<SharedPush>,
         config: &Config,
         keys: &KeySpace,
@@ -59,7 +59,7 @@ impl PushCache {
         let (base, slot) = (base_of(process)?, slot_of(process));
         let push = match made.filter(|made| made.fits(&brings, &base)) {
             Some(made) => made,
-            None if lacking > MAX_PUSH_EVENTS => return None,
+            None if missing > MAX_PUSH_EVENTS => return None,
             None => {
                 if let Some(shared) = self.get(process, &brings, &base, keys.context()) {
                     return Some(shared.clone());
@@ -82,12 +82,12 @@ impl Replica {
     /// and pass it to [`begin_push`](Self::begin_push).
     pub fn large_push(&self, now: Time, node: &NodeId) -> Option<DuePush> {
         let process = self.peers.process(node)?;
-        let is_due = process.outgoing.sync.is_none() && process.push.may_go(now);
+        let is_due = process.outgoing.sync.is_none() && process.push.is_ready(now);
         if !is_due || !self.sends_to(node) || process.is_fed() && !self.may_feed(now) {
             return None;
         }
-        let (brings, lacking) = self.news_for(now, node)?;
-        if !(LARGE_PUSH..=MAX_PUSH_EVENTS).contains(&lacking) {
+        let (brings, missing) = self.events_to_push(now, node)?;
+        if !(LARGE_PUSH..=MAX_PUSH_EVENTS).contains(&missing) {
             return None;
         }
         let base = base_of(process)?;
@@ -126,7 +126,7 @@ impl Replica {
         if process.push.due_at.take_if(|at| *at <= now).is_some() {
             process.push.is_due = true;
         }
-        if !process.push.may_go(now) {
+        if !process.push.is_ready(now) {
             return None;
         }
         if process.is_fed() && !self.may_feed(now) {
@@ -135,18 +135,18 @@ impl Replica {
             return None;
         }
         // Computed this late because, when we also forward events, it compares whole contexts.
-        let news = self.news_for(now, node);
+        let news = self.events_to_push(now, node);
         let process = self.peers.process_mut(node).ok()?;
         process.push.is_due = false;
-        let (brings, lacking) = news.filter(|(_, lacking)| *lacking > 0)?;
+        let (brings, missing) = news.filter(|(_, missing)| *missing > 0)?;
         process.push.last = Some(now);
         process.outgoing.syncs += 1;
         let id = process.outgoing.syncs;
-        let is_small = lacking <= MAX_PUSH_EVENTS || made.is_some();
+        let is_small = missing <= MAX_PUSH_EVENTS || made.is_some();
         let push = is_small.then(|| {
             self.push_cache.get_or_build(
                 node,
-                (brings, lacking),
+                (brings, missing),
                 made,
                 &self.config,
                 &self.keys,
@@ -186,7 +186,7 @@ impl Replica {
     /// member outside our region has the writes.
     pub fn has_sent_all(&self, node: &NodeId) -> bool {
         let newest = self.keys.context().max(self.config.replica);
-        self.holds_own(node, |process| {
+        self.has_local_writes(node, |process| {
             let base = process.outgoing.base.as_ref();
             let sent = base.map_or(0, |base| base.max(self.config.replica));
             let is_sent = process.is_pushed_to() && process.outgoing.sync.is_none();
@@ -198,22 +198,22 @@ impl Replica {
     pub fn has_received_all(&self, node: &NodeId) -> bool {
         let own = self.config.replica;
         let newest = self.keys.context().max(own);
-        self.holds_own(node, |process| process.known.max(own) >= newest)
+        self.has_local_writes(node, |process| process.known.max(own) >= newest)
     }
 
     /// Returns whether `has` holds for `node`, or for a peer that forwards our writes to it.
-    fn holds_own(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
+    fn has_local_writes(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
         let peer = self.peers.get(node);
         let Some((peer, process)) = peer.and_then(|peer| Some((peer, peer.process.as_ref()?)))
         else {
             return true;
         };
-        let mut far = self.peers.values().filter(|other| other.is_far);
+        let mut far = self.peers.values().filter(|other| other.in_remote_region);
         let far_has = |other: &Peer| other.process.as_ref().is_some_and(&has);
         self.scrub.has_stopped_replicating()
             || process.is_reader()
             || has(process)
-            || peer.is_far && far.any(far_has)
+            || peer.in_remote_region && far.any(far_has)
     }
 
     /// Schedules a push of our own events to every connected peer, and of all events to read
@@ -254,7 +254,7 @@ fn base_of(process: &Process) -> Option<Base> {
 
 /// Returns the cache slot for shared pushes: one for members, one for peers that we forward to.
 fn slot_of(process: &Process) -> usize {
-    usize::from(process.takes() != Takes::Own)
+    usize::from(process.push_scope() != PushScope::Own)
 }
 
 /// Captures everything that is needed to build a push.

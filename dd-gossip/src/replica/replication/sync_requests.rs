@@ -2,7 +2,7 @@
 
 use crate::NodeId;
 use crate::replica::Replica;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::time::Time;
 
@@ -10,7 +10,7 @@ impl Peers {
     /// Returns whether a request for missing events is queued or in flight.
     pub(crate) fn is_requesting_events(&self) -> bool {
         let mut processes = self.processes();
-        processes.any(|process| process.catch_up.asked.is_some() || process.due.asks())
+        processes.any(|process| process.catch_up.asked.is_some() || process.control.asks())
     }
 
     /// Restarts the comparisons that were deferred in favour of a peer that has since disconnected
@@ -18,7 +18,9 @@ impl Peers {
     pub(crate) fn resume_deferred_requests(&mut self) {
         for process in self.processes_mut() {
             let deferred = &mut process.catch_up.deferred;
-            process.due.add_if(std::mem::take(deferred), Due::Digest);
+            process
+                .control
+                .add_if(std::mem::take(deferred), ControlFrame::Digest);
         }
     }
 }
@@ -28,11 +30,14 @@ impl Replica {
     ///
     /// We ask one peer at a time, so that a replica that is far behind does not receive the same
     /// data from every peer.
-    pub(crate) fn may_ask(&self, now: Time, node: &NodeId) -> bool {
-        let teacher = self.scrub.resync_source();
-        let teacher = teacher.filter(|(_, until)| !self.is_caught_up() && now < *until);
-        let teacher = teacher.and_then(|(teacher, _)| self.peers.get(teacher));
-        if teacher.is_some_and(|teacher| teacher.node != *node && teacher.connected) {
+    pub(crate) fn may_request_events(&self, now: Time, node: &NodeId) -> bool {
+        let resync_source = self.scrub.resync_source();
+        let resync_source = resync_source.filter(|(_, until)| !self.is_caught_up() && now < *until);
+        let resync_source =
+            resync_source.and_then(|(resync_source, _)| self.peers.get(resync_source));
+        if resync_source
+            .is_some_and(|resync_source| resync_source.node != *node && resync_source.connected)
+        {
             return false;
         }
         let then = now.before(self.config.timing.retry);
@@ -41,7 +46,7 @@ impl Replica {
         !others.any(|(peer, process)| {
             // Queued requests count too, because several digests can arrive together. Ignore those
             // queued for an unresponsive peer.
-            let will_be = process.due.asks() && peer.seen >= then;
+            let will_be = process.control.asks() && peer.seen >= then;
             will_be || process.catch_up.is_under_way(then)
         })
     }

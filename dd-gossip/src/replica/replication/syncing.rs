@@ -6,7 +6,7 @@ use crate::NodeId;
 use crate::config::Config;
 use crate::replica::Replica;
 use crate::replica::peer::Process;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::wire::unsettled::Unsettled;
 
@@ -37,7 +37,7 @@ impl Syncing {
     /// Tells a process that has just connected which of our events are unsettled.
     pub(crate) fn announce_to(&self, process: &mut Process) {
         process.outgoing.unsettled = self.published.clone();
-        process.due.add_if(self.is_on(), Due::Features);
+        process.control.add_if(self.is_on(), ControlFrame::Features);
     }
 
     /// Records `events` of an unfinished sync, before they are applied to the context `here`.
@@ -75,7 +75,7 @@ impl Syncing {
             let before = process.outgoing.unsettled.clone();
             process.outgoing.unsettled.merge(&self.published);
             let has_grown = process.outgoing.unsettled != before;
-            process.due.add_if(has_grown, Due::Features);
+            process.control.add_if(has_grown, ControlFrame::Features);
         }
     }
 
@@ -91,10 +91,10 @@ impl Syncing {
         if let Some(process) = peer.and_then(|peer| peer.process.as_mut())
             && process.outgoing.unsettled != self.published
             && process.outgoing.sync.is_none()
-            && process.due.first().is_none()
+            && process.control.first().is_none()
         {
             process.outgoing.unsettled = self.published.clone();
-            process.due.add(Due::Features);
+            process.control.add(ControlFrame::Features);
         }
     }
 
@@ -104,7 +104,9 @@ impl Syncing {
             let known = &mut process.catch_up.incoming.unsettled;
             let has_settled = theirs.is_empty() && !known.is_empty();
             *known = theirs;
-            process.due.add_if(self.is_on() && has_settled, Due::Digest);
+            process
+                .control
+                .add_if(self.is_on() && has_settled, ControlFrame::Digest);
         }
     }
 }

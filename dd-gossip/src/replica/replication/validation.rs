@@ -10,7 +10,7 @@ use crate::sync::receiver::Held;
 use crate::wire::frame::FrameError;
 
 /// Errors for a peer that refers to events from this replica that this replica has no record of.
-pub(crate) mod never_made {
+pub(crate) mod unknown_local {
     use crate::wire::frame::FrameError;
 
     pub(crate) const EVENT: FrameError =
@@ -54,11 +54,11 @@ impl Validator<'_> {
                 || cuts.any(|(key, cut)| made_up(key.replica, cut.newest))
         });
         if is || saw {
-            return Err(never_made::EVENT);
+            return Err(unknown_local::EVENT);
         }
         let mut groups = unit.atomic_groups.iter();
         if groups.any(|group| made_up(group.replica, group.last)) {
-            return Err(never_made::TRANSACTION);
+            return Err(unknown_local::TRANSACTION);
         }
         self.check_atomic_groups(std::slice::from_ref(unit))?;
         let adds = unit.adds.iter().map(|(path, _)| (path, 2));
@@ -103,7 +103,7 @@ impl Validator<'_> {
     pub(crate) fn check_context(&self, context: &Context) -> Result<(), FrameError> {
         let own = self.replica;
         if context.max(own) > self.keys.context().max(own) {
-            return Err(never_made::EVENTS);
+            return Err(unknown_local::EVENTS);
         }
         Ok(())
     }
@@ -130,7 +130,7 @@ impl Validator<'_> {
     pub(crate) fn check_floor(&self, floor: &VersionVector) -> Result<(), FrameError> {
         let own = self.replica;
         if floor.get(own) > self.keys.context().max(own) {
-            return Err(never_made::REMOVALS);
+            return Err(unknown_local::REMOVALS);
         }
         Ok(())
     }

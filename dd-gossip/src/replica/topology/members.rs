@@ -10,13 +10,13 @@ use crate::config::Config;
 use crate::membership::Member;
 use crate::replica::Replica;
 use crate::replica::peer::Peer;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peers::Peers;
 use crate::time::Time;
 
 /// How long each live member waits for its predecessor to make a deletion that any member could
 /// make. Also sets the pace of checks for more data to delete.
-pub(crate) const TURN: Duration = Duration::from_secs(1);
+pub(crate) const DELETION_STAGGER: Duration = Duration::from_secs(1);
 
 impl Peers {
     /// Returns the members that count towards majorities, excluding this node.
@@ -43,14 +43,14 @@ impl Peers {
 
     /// Returns true if a peer is in another region.
     pub(crate) fn in_remote_region(&self, node: &NodeId) -> bool {
-        self.get(node).is_some_and(|peer| peer.is_far)
+        self.get(node).is_some_and(|peer| peer.in_remote_region)
     }
 
     /// Returns how long this node defers a deletion that any member could make, so that connected
     /// members with lower names go first.
     pub(crate) fn deletion_delay(&self, config: &Config) -> Duration {
         let before = self.other_members().filter(|node| **node < config.node);
-        TURN * before.filter(|node| self.is_up(node)).count() as u32
+        DELETION_STAGGER * before.filter(|node| self.is_up(node)).count() as u32
     }
 }
 
@@ -92,13 +92,13 @@ impl Replica {
             peer.member = is;
             // A read replica's new source may have events that the previous source was missing.
             if is_new && holds!("read-replica-resets-only-for-current-source") {
-                self.role.forget_source();
+                self.role.clear_ahead_timer();
             }
             if let Some(process) = peer.process.as_mut().filter(|_| is_reader && is_new) {
-                process.knows_features = false;
-                process.due.remove(&Due::Digest);
-                process.due.add_if(is, Due::Digest);
-                peer.note_role(true);
+                process.features_sent = false;
+                process.control.remove(&ControlFrame::Digest);
+                process.control.add_if(is, ControlFrame::Digest);
+                peer.update_features(true);
             }
             let was = (peer.alive, peer.must_answer());
             peer.alive = member.is_some_and(|member| member.state.is_alive());
@@ -112,7 +112,7 @@ impl Replica {
             .handle_members(now, members, &self.config, self.role, &mut self.peers);
         self.give_up_waiting_for_peers();
         self.quorum.remove_departed_voters(&mut self.peers);
-        self.recover(now);
+        self.try_gain_vote(now);
         self.quorum
             .update_all_holders(&self.config, &self.disk, &mut self.peers);
         self.tombstone_gc.schedule(now, &self.keys);

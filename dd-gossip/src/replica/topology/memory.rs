@@ -27,8 +27,8 @@ impl Replica {
     /// Returns [`UpdateError::Edit`] if the element size limit is below 16 bytes.
     pub fn tell_out_of_memory(&mut self, now: Time, is_out: bool) -> Result<(), UpdateError> {
         let own = self.config.replica.to_bytes();
-        let told = self.view::<Processes>(OUT_OF_MEMORY);
-        if self.is_reader() || told.contains(&own) == is_out {
+        let reported = self.view::<Processes>(OUT_OF_MEMORY);
+        if self.is_reader() || reported.contains(&own) == is_out {
             return Ok(());
         }
         let is_of_peer = |process: &[u8; ReplicaId::LEN]| {
@@ -37,13 +37,13 @@ impl Replica {
         };
         // Also remove processes that are gone. One that is only partitioned will announce itself
         // again.
-        let gone: Vec<_> = told.iter().filter(|one| !is_of_peer(one)).collect();
-        self.write_at::<Processes, _, _>(now, Timestamp::ZERO, OUT_OF_MEMORY, |told| {
+        let gone: Vec<_> = reported.iter().filter(|one| !is_of_peer(one)).collect();
+        self.write_at::<Processes, _, _>(now, Timestamp::ZERO, OUT_OF_MEMORY, |reported| {
             for process in &gone {
-                told.remove(process);
+                reported.remove(process);
             }
             if is_out {
-                told.insert(&own);
+                reported.insert(&own);
             }
             Ok(())
         })
@@ -51,13 +51,13 @@ impl Replica {
 
     /// Returns the members that report being out of memory, among this node and connected peers.
     pub fn out_of_memory(&self) -> impl Iterator<Item = &NodeId> {
-        let told = self.view::<Processes>(OUT_OF_MEMORY);
-        let is_any = !told.is_empty();
+        let reported = self.view::<Processes>(OUT_OF_MEMORY);
+        let is_any = !reported.is_empty();
         let peers = self.peers.values();
         let peers = peers.filter_map(|peer| Some((&peer.node, peer.process.as_ref()?.replica)));
         let all = once((&self.config.node, self.config.replica)).chain(peers);
         let out = all.take_while(move |_| is_any);
-        let out = out.filter(move |(_, process)| told.contains(&process.to_bytes()));
+        let out = out.filter(move |(_, process)| reported.contains(&process.to_bytes()));
         out.map(|(node, _)| node)
     }
 }

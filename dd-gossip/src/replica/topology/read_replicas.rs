@@ -22,7 +22,7 @@ use crate::NodeId;
 use crate::disk::reader::Restored;
 use crate::keyspace::fingerprint::Hashes;
 use crate::keyspace::key_space::KeySpace;
-use crate::replica::peer::due::Due;
+use crate::replica::peer::control_queue::ControlFrame;
 use crate::replica::peer::{FEATURES, FED, Peer, Process, READS};
 use crate::replica::peers::{Mark, Peers};
 use crate::replica::replication::outbound::frame_sizes;
@@ -34,7 +34,7 @@ use crate::wire::node_state::NodeState;
 
 /// How long a read replica may have events that its source lacks before it is reset. Usually the
 /// events are just in flight to the source.
-const AHEAD: Duration = Duration::from_secs(60);
+const AHEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A replica's role in the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +51,7 @@ impl Role {
 
     /// Clears the `ahead` timer when the source disconnects or changes. The next source may have
     /// the events that the previous one lacked.
-    pub(crate) fn forget_source(&mut self) {
+    pub(crate) fn clear_ahead_timer(&mut self) {
         if let Self::Reader { ahead } = self {
             *ahead = None;
         }
@@ -93,7 +93,7 @@ impl Role {
     ) -> Option<Body> {
         let features = self.features_for(node, peers, regions);
         let process = peers.process_mut(node).ok()?;
-        let is_told = std::mem::replace(&mut process.knows_features, true)
+        let is_told = std::mem::replace(&mut process.features_sent, true)
             || !holds!("read-replica-identifies-itself");
         (!is_told).then_some(Body::Features(features, NodeState::default()))
     }
@@ -102,7 +102,7 @@ impl Role {
     pub(crate) fn reset_at(self) -> Option<Time> {
         match self {
             Self::Member => None,
-            Self::Reader { ahead } => Some(ahead? + AHEAD),
+            Self::Reader { ahead } => Some(ahead? + AHEAD_TIMEOUT),
         }
     }
 
@@ -126,17 +126,17 @@ impl Role {
 impl Peers {
     /// Records the features that `node` advertised, including whether it is a read replica.
     pub(crate) fn record_features(&mut self, node: &NodeId, features: u64, role: Role) {
-        let reads_here = role.is_reader();
+        let is_local_reader = role.is_reader();
         let Some(peer) = self.get_mut(node) else {
             return;
         };
         if let Some(process) = &mut peer.process {
-            process.said = features;
+            process.advertised = features;
         }
-        peer.note_role(reads_here);
+        peer.update_features(is_local_reader);
         if let Some(process) = peer.process.as_mut().filter(|process| process.is_reader()) {
-            process.due.remove(&Due::Query);
-            process.due.remove(&Due::Kept);
+            process.control.remove(&ControlFrame::Query);
+            process.control.remove(&ControlFrame::Kept);
             process.push.relay_at = None;
         }
         let is_fed = peer.process.as_ref().is_some_and(Process::is_fed);
@@ -153,8 +153,8 @@ impl Replica {
         let has_resumed = restored.is_some();
         let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));
         let keys = restored.map_or_else(empty, |restored| restored.keys);
-        let mut replica = Self::over(config, keys, Role::READER, now);
-        replica.start.set_resumed(has_resumed);
+        let mut replica = Self::from_key_space(config, keys, Role::READER, now);
+        replica.startup.set_resumed(has_resumed);
         replica
     }
 
@@ -182,7 +182,7 @@ impl Replica {
     }
 
     /// Handles a read replica's context report, which may also request the events it is missing.
-    pub(crate) fn reader_wants(
+    pub(crate) fn handle_read_replica_report(
         &mut self,
         now: Time,
         node: &NodeId,
@@ -192,20 +192,20 @@ impl Replica {
         self.validator().check_context(context)?;
         let caught_up = self.is_caught_up();
         let process = self.peers.process_mut(node)?;
-        process.states(context);
+        process.record_reported(context);
         process.comparison.digest = None;
         process.wants_sync |= ask == Ask::Everything;
         // Our context lets the read replica detect that it is ahead. Don't send it while we are
         // catching up, when every read replica would appear to be ahead.
         if caught_up || !holds!("read-replica-needs-caught-up-source") {
-            process.due.add(Due::Context { asks: false });
+            process.control.add(ControlFrame::Context { asks: false });
         }
-        self.answer_readers(now);
+        self.start_read_replica_syncs(now);
         Ok(())
     }
 
     /// Starts the requested sync for each waiting read replica whose events we all have.
-    fn answer_readers(&mut self, now: Time) {
+    fn start_read_replica_syncs(&mut self, now: Time) {
         let waits = |node: &&NodeId| {
             let process = self.peers.process(node);
             process.is_some_and(|process| process.wants_sync)
@@ -247,16 +247,16 @@ impl Replica {
         if self.peers.marked(Mark::Fed).is_empty() {
             return;
         }
-        self.answer_readers(now);
+        self.start_read_replica_syncs(now);
         for node in self.peers.marked(Mark::Fed).clone() {
             self.schedule_push(now, &node);
         }
     }
 
     /// Stops replication and requests a reset if we have been ahead of the source for too long.
-    pub(crate) fn begin_anew(&mut self, now: Time) {
+    pub(crate) fn reset_if_ahead(&mut self, now: Time) {
         if self.role.reset_at().is_some_and(|at| at <= now) {
-            self.role.forget_source();
+            self.role.clear_ahead_timer();
             self.stop_replicating(Damage::Ahead);
         }
     }

@@ -24,12 +24,12 @@ use crdt_core::{Context, Dot, ReplicaId, holds};
 use crate::config::Config;
 use crate::membership::{Member, MemberState};
 use crate::replica::Replica;
-use crate::replica::peer::due::Due;
-use crate::replica::peer::{Peer, Takes};
+use crate::replica::peer::control_queue::ControlFrame;
+use crate::replica::peer::{Peer, PushScope};
 use crate::replica::peers::Peers;
 use crate::replica::quorum::Quorum;
-use crate::replica::replication::catch_up::Start;
-use crate::replica::replication::incoming_sync::FEW_EVENTS;
+use crate::replica::replication::catch_up::Startup;
+use crate::replica::replication::incoming_sync::SMALL_BACKLOG;
 use crate::replica::topology::read_replicas::Role;
 use crate::rng::{Rng, mix};
 use crate::sync::sender::Brings;
@@ -37,15 +37,15 @@ use crate::time::Time;
 use crate::{NodeId, Region};
 
 /// Delay before choosing sources, to batch peers that connect or disconnect together.
-const SOON: Duration = Duration::from_millis(50);
+const SOURCE_SELECTION_DELAY: Duration = Duration::from_millis(50);
 
 /// Age at which an event is assumed to have reached the members of a remote region, provided that
 /// they stayed connected and up to date. Remote members rarely report their contexts. A wrong
 /// assumption costs a reconciliation.
-pub(crate) const FAR: Duration = Duration::from_secs(60);
+pub(crate) const REMOTE_PROPAGATION_DELAY: Duration = Duration::from_secs(60);
 
 /// Number of cross-region comparison intervals after which a remote region's events are overdue.
-const LATE: u32 = 2;
+const OVERDUE_INTERVALS: u32 = 2;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Regions {
@@ -55,11 +55,11 @@ pub(crate) struct Regions {
     /// Includes nodes that left recently.
     of_nodes: BTreeMap<u64, Region>,
     /// Our view of the remote regions.
-    others: BTreeMap<Region, Other>,
+    others: BTreeMap<Region, RemoteRegion>,
     /// Whether this node is the gateway for the first remote region that has a responsive member.
     is_first: bool,
     /// When the region timer fires next.
-    look_at: Time,
+    next_check: Time,
     /// When we last compared contexts with a remote member.
     crossed_at: Time,
     /// Events that we expect a gateway to deliver.
@@ -72,13 +72,13 @@ struct Expected {
     node: NodeId,
     events: Context,
     /// How many events were missing at the last check. `since` is when that number last fell.
-    lacking: u64,
+    missing: u64,
     since: Time,
 }
 
 /// The state of a remote region.
 #[derive(Clone, Debug, Default)]
-struct Other {
+struct RemoteRegion {
     /// The local member that forwards the region's events. `before` is the number of members that
     /// rank ahead of this node for that role.
     gateway: Option<NodeId>,
@@ -86,18 +86,18 @@ struct Other {
     /// If we are the gateway: the remote member that pushes to us, and when we chose it.
     source: Option<(NodeId, Time)>,
     /// The pending request for a remote member to confirm that it has our writes.
-    question: Option<LagQuestion>,
+    request: Option<LagRequest>,
     /// How long the last confirmation took.
     took: Option<Duration>,
     /// Since when the region has confirmed our writes without a long delay.
     current_since: Option<Time>,
     /// Whether we act as a backup gateway because the gateway stopped delivering. This ends when it
     /// resumes or another member takes over.
-    stands_in: bool,
+    is_backup_gateway: bool,
 }
 
 #[derive(Clone, Debug)]
-struct LagQuestion {
+struct LagRequest {
     /// The peer that was asked and the request number, or `None` if no member is connected.
     asked: Option<(NodeId, u64)>,
     at: Time,
@@ -126,13 +126,13 @@ pub struct RegionStatus {
 }
 
 impl Regions {
-    /// Returns whether the remote `peer` can be assumed to have the events that we received [`FAR`]
+    /// Returns whether the remote `peer` can be assumed to have the events that we received [`REMOTE_PROPAGATION_DELAY`]
     /// ago, because it and its region have been up to date since then.
     pub(crate) fn is_current(&self, now: Time, peer: &Peer) -> bool {
         let region = peer.region.as_ref();
         let region = region.and_then(|region| self.others.get(region)?.current_since);
         let process = peer.process.as_ref().map(|process| process.since);
-        let is_long = |since: Time| now.since(since) >= FAR;
+        let is_long = |since: Time| now.since(since) >= REMOTE_PROPAGATION_DELAY;
         // Remote members rarely report their contexts, so tombstones would pile up otherwise.
         region.is_some_and(is_long)
             && process.is_some_and(is_long)
@@ -156,25 +156,25 @@ impl Regions {
     /// Every source has the events of all regions. When our region reconnects, only its first
     /// gateway fetches a large backlog, and the other members get it from that gateway.
     pub(crate) fn should_fetch(&self, node: &NodeId, theirs: &Context, here: &Context) -> bool {
-        let lacking = || theirs.difference(here).len();
+        let missing = || theirs.difference(here).len();
         // Otherwise every gateway would fetch the events of all regions.
         let is_first = self.is_first || !holds!("one-gateway-fetches-backlog");
-        self.is_gateway_for(node) && (is_first || lacking() <= FEW_EVENTS)
+        self.is_gateway_for(node) && (is_first || missing() <= SMALL_BACKLOG)
     }
 
     /// Makes the region timer fire no later than `at`.
     pub(crate) fn check_by(&mut self, at: Time) {
-        self.look_at = self.look_at.min(at);
+        self.next_check = self.next_check.min(at);
     }
 
     /// Schedules source selection after a short delay, because peers tend to connect and disconnect
     /// in groups.
     pub(crate) fn choose_sources_soon(&mut self, now: Time) {
-        self.check_by(now + SOON);
+        self.check_by(now + SOURCE_SELECTION_DELAY);
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Time> {
-        self.has_region().then_some(self.look_at)
+        self.has_region().then_some(self.next_check)
     }
 
     /// Updates each peer's region from the member list.
@@ -190,11 +190,16 @@ impl Regions {
         let region = |node: &NodeId| members.get(node).and_then(|member| member.region.clone());
         // A read replica follows its source regardless of region.
         let own = region(&config.node).filter(|_| !role.is_reader());
-        let is_far = |region: &Option<Region>| own.is_some() && region.is_some() && *region != own;
-        let mut former = std::mem::take(&mut self.others);
+        let in_remote_region =
+            |region: &Option<Region>| own.is_some() && region.is_some() && *region != own;
+        let mut previous = std::mem::take(&mut self.others);
         for member in members.values().filter(|member| member.state.is_member()) {
-            if let Some(region) = member.region.clone().filter(|of| is_far(&Some(of.clone()))) {
-                let other = former.remove(&region).unwrap_or_default();
+            if let Some(region) = member
+                .region
+                .clone()
+                .filter(|of| in_remote_region(&Some(of.clone())))
+            {
+                let other = previous.remove(&region).unwrap_or_default();
                 // Keep the first entry, since a region is visited once per member.
                 self.others.entry(region).or_insert(other);
             }
@@ -207,11 +212,11 @@ impl Regions {
         }
         for peer in peers.values_mut() {
             peer.region = region(&peer.node);
-            peer.is_far = is_far(&peer.region);
+            peer.in_remote_region = in_remote_region(&peer.region);
             let state = members.get(&peer.node).map(|member| member.state);
             peer.answers = state == Some(MemberState::Up);
             if let Some(process) = &mut peer.process {
-                process.is_far = peer.is_far;
+                process.in_remote_region = peer.in_remote_region;
             }
         }
         self.own = own;
@@ -230,21 +235,21 @@ impl Regions {
             return;
         };
         let next = source.clone().map(|node| (node, now));
-        let former = std::mem::replace(&mut other.source, next);
-        let former = former.map(|(node, _)| node);
-        for node in former.into_iter().chain(source.clone()) {
+        let previous = std::mem::replace(&mut other.source, next);
+        let previous = previous.map(|(node, _)| node);
+        for node in previous.into_iter().chain(source.clone()) {
             if let Ok(process) = peers.process_mut(&node) {
-                process.knows_features = false;
+                process.features_sent = false;
                 // Compare contexts, so that pushes resume from the last state that both sides had.
                 process
-                    .due
-                    .add_if(source.as_ref() == Some(&node), Due::Digest);
+                    .control
+                    .add_if(source.as_ref() == Some(&node), ControlFrame::Digest);
             }
         }
     }
 
     /// Determines the regions for which this node is the gateway, and picks a source in each.
-    fn choose_sources(&mut self, now: Time, config: &Config, start: &Start, peers: &mut Peers) {
+    fn choose_sources(&mut self, now: Time, config: &Config, startup: &Startup, peers: &mut Peers) {
         let Some(own) = self.own.clone() else {
             return;
         };
@@ -257,14 +262,14 @@ impl Regions {
             peer.region.as_ref() == Some(&own) && process.outgoing.base.is_some()
         });
         let near = near.map(|(peer, _)| &peer.node);
-        let here = near.chain(start.is_caught_up().then_some(&config.node));
+        let here = near.chain(startup.is_caught_up().then_some(&config.node));
         let here: Vec<&NodeId> = here.collect();
-        let patience = config.timing.retry;
+        let timeout = config.timing.retry;
         let (mut changes, mut first) = (Vec::new(), None);
         for (region, other) in &mut self.others {
             let rank = |node: &NodeId| mix(node.hashed() ^ region.hashed());
             let gateway = here.iter().copied().max_by_key(|node| rank(node)).cloned();
-            other.stands_in &= gateway == other.gateway;
+            other.is_backup_gateway &= gateway == other.gateway;
             other.gateway = gateway;
             let own = rank(&config.node);
             other.before = here.iter().filter(|node| rank(node) > own).count() as u32;
@@ -273,28 +278,28 @@ impl Regions {
             if there.clone().next().is_some() {
                 first = first.or(other.gateway.clone());
             }
-            let former = other.source.as_ref();
+            let previous = other.source.as_ref();
             let is_gateway = other.gateway.as_ref() == Some(&config.node);
-            if !is_gateway && !other.stands_in {
-                changes.extend(former.map(|_| (region.clone(), None)));
+            if !is_gateway && !other.is_backup_gateway {
+                changes.extend(previous.map(|_| (region.clone(), None)));
                 continue;
             }
             let feeds = |(node, since): &(NodeId, Time)| {
                 let process = there.clone().find(|(peer, _)| peer.node == *node);
                 let feeds = process.is_some_and(|(_, process)| {
                     let catch_up = &process.catch_up;
-                    catch_up.incoming.has_base() || catch_up.is_under_way(now.before(patience))
+                    catch_up.incoming.has_base() || catch_up.is_under_way(now.before(timeout))
                 });
-                feeds || process.is_some() && now < *since + patience
+                feeds || process.is_some() && now < *since + timeout
             };
-            if former.is_some_and(feeds) {
+            if previous.is_some_and(feeds) {
                 continue;
             }
             // Pick the previous source again only if there is no alternative.
             let rank = |node: &&NodeId| {
-                let is_former = former.is_some_and(|(former, _)| former == *node);
+                let is_previous = previous.is_some_and(|(previous, _)| previous == *node);
                 let hash = mix(node.hashed() ^ config.node.hashed());
-                (!is_former, hash)
+                (!is_previous, hash)
             };
             let next = there.map(|(peer, _)| &peer.node).max_by_key(rank);
             changes.push((region.clone(), next.cloned()));
@@ -341,14 +346,14 @@ impl Regions {
     /// Stops acting as backup gateway for a region once its gateway pushes that region's events.
     pub(crate) fn record_forwarded(&mut self, from: &NodeId, events: &[Dot]) {
         let mut others = self.others.values();
-        if !others.any(|other| other.stands_in) {
+        if !others.any(|other| other.is_backup_gateway) {
             return;
         }
         for event in events {
             let region = self.of_nodes.get(&event.replica.node());
             let other = region.and_then(|region| self.others.get_mut(region));
             if let Some(other) = other.filter(|other| other.gateway.as_ref() == Some(from)) {
-                other.stands_in = false;
+                other.is_backup_gateway = false;
             }
         }
     }
@@ -364,7 +369,7 @@ impl Regions {
         if self.expected.is_none() {
             self.expected = Some(Expected {
                 node: node.clone(),
-                lacking: events.difference(here).len(),
+                missing: events.difference(here).len(),
                 events,
                 since: now,
             });
@@ -377,12 +382,12 @@ impl Regions {
         let other = region.and_then(|region| self.others.get_mut(region));
         let Some(other) = other else { return };
         // A response to an earlier request does not measure the current one.
-        let is_asked = |question: &mut LagQuestion| {
-            let asked = question.asked.as_ref();
+        let is_asked = |request: &mut LagRequest| {
+            let asked = request.asked.as_ref();
             asked.is_some_and(|(asked, first)| asked == node && *first <= number)
         };
-        if let Some(question) = other.question.take_if(is_asked) {
-            other.took = Some(now.since(question.at));
+        if let Some(request) = other.request.take_if(is_asked) {
+            other.took = Some(now.since(request.at));
             other.current_since.get_or_insert(now);
         }
     }
@@ -397,7 +402,7 @@ impl Regions {
         quorum: &mut Quorum,
         rng: &mut Rng,
     ) {
-        let patience = config.timing.exchange_idle;
+        let timeout = config.timing.exchange_idle;
         let regions: Vec<Region> = self.others.keys().cloned().collect();
         for region in regions {
             let there = peers.values().filter(|peer| {
@@ -407,16 +412,16 @@ impl Regions {
             let Some(other) = self.others.get_mut(&region) else {
                 continue;
             };
-            let waits = |question: &LagQuestion| {
-                let asked = question.asked.as_ref();
-                asked.is_some_and(|(node, _)| there.contains(node)) && now < question.at + patience
+            let waits = |request: &LagRequest| {
+                let asked = request.asked.as_ref();
+                asked.is_some_and(|(node, _)| there.contains(node)) && now < request.at + timeout
             };
-            let former = other.question.as_ref();
-            if former.is_some_and(waits) {
+            let previous = other.request.as_ref();
+            if previous.is_some_and(waits) {
                 continue;
             }
-            let since = former.map_or(now, |former| former.since);
-            if now.since(since) >= FAR {
+            let since = previous.map_or(now, |previous| previous.since);
+            if now.since(since) >= REMOTE_PROPAGATION_DELAY {
                 other.current_since = None;
             }
             let node = there.get(rng.below(there.len())).cloned();
@@ -425,7 +430,7 @@ impl Regions {
                 (node, number)
             });
             if let Some(other) = self.others.get_mut(&region) {
-                other.question = Some(LagQuestion {
+                other.request = Some(LagRequest {
                     asked,
                     at: now,
                     since,
@@ -438,7 +443,7 @@ impl Regions {
 impl Replica {
     /// Returns whether we may request any amount of missing events from `node`. Fetching from a
     /// remote region is left to the gateway, except during our initial catch-up.
-    pub(crate) fn may_take_from(&self, node: &NodeId) -> bool {
+    pub(crate) fn may_fetch_from(&self, node: &NodeId) -> bool {
         // Otherwise every member would fetch the region's backlog over the long-distance link.
         !self.peers.in_remote_region(node)
             || !self.is_caught_up()
@@ -447,13 +452,13 @@ impl Replica {
 
     /// Handles the region timer: chooses sources, requests overdue events, measures lag, and
     /// compares contexts with a remote member.
-    pub(crate) fn look_after_regions(&mut self, now: Time) {
+    pub(crate) fn handle_region_timeout(&mut self, now: Time) {
         if self.regions.poll_timeout().is_none_or(|at| now < at) {
             return;
         }
         self.regions
-            .choose_sources(now, &self.config, &self.start, &mut self.peers);
-        self.ask_for_late(now);
+            .choose_sources(now, &self.config, &self.startup, &mut self.peers);
+        self.request_overdue_events(now);
         self.regions.measure_lags(
             now,
             &self.config,
@@ -466,34 +471,34 @@ impl Replica {
         if now >= self.regions.crossed_at + idle {
             self.regions.crossed_at = now;
             self.tombstone_gc.request_remote_contexts(&mut self.peers);
-            self.compare_with_one(now, |peer, _| peer.is_far);
+            self.compare_with_random_peer(now, |peer, _| peer.in_remote_region);
         }
         let next = now + self.anti_entropy.wait(&mut self.rng);
-        self.regions.look_at = next.min(self.regions.crossed_at + idle);
+        self.regions.next_check = next.min(self.regions.crossed_at + idle);
     }
 
     /// Returns which events the next push to `node` should carry, and how many. Returns `None` if
     /// there is no earlier sync to build on, or the peer takes no pushes.
-    pub(crate) fn news_for(&self, now: Time, node: &NodeId) -> Option<(Brings, u64)> {
+    pub(crate) fn events_to_push(&self, now: Time, node: &NodeId) -> Option<(Brings, u64)> {
         let (own, context) = (self.config.replica, self.keys.context());
         let process = self.peers.get(node)?.process.as_ref()?;
         let base = process.outgoing.base.as_ref()?;
-        let takes = process.takes();
-        let brings_on = takes == Takes::Own && self.brings_on(now, node);
-        match takes {
-            Takes::Nothing => None,
-            Takes::Own if !brings_on => {
+        let scope = process.push_scope();
+        let forwards_to = scope == PushScope::Own && self.forwards_to(now, node);
+        match scope {
+            PushScope::Nothing => None,
+            PushScope::Own if !forwards_to => {
                 let news = context.max(own).saturating_sub(base.max(own));
                 Some((Brings::Own(own), news))
             }
             _ if base == context => Some((Brings::All, 0)),
             // Count at least one, because the contexts may differ only in seals, which are not
             // events.
-            Takes::All => Some((Brings::All, context.difference(base).len().max(1))),
-            Takes::Own | Takes::Region => {
+            PushScope::All => Some((Brings::All, context.difference(base).len().max(1))),
+            PushScope::Own | PushScope::Region => {
                 let news = context.difference(base);
-                let is_brought = |origin: ReplicaId| match takes {
-                    Takes::Own => origin == own || self.regions.comes_from_source(origin),
+                let is_brought = |origin: ReplicaId| match scope {
+                    PushScope::Own => origin == own || self.regions.comes_from_source(origin),
                     _ => origin == own || self.regions.is_in_local_region(origin),
                 };
                 let brought = news.iter().filter(|(origin, _)| is_brought(*origin));
@@ -513,7 +518,7 @@ impl Replica {
     ///
     /// A gateway does not forward while it is catching up, because peers could then expose an
     /// effect before its cause. They only learn the ids of those events.
-    fn brings_on(&self, now: Time, node: &NodeId) -> bool {
+    fn forwards_to(&self, now: Time, node: &NodeId) -> bool {
         let mut others = self.regions.others.values();
         let is_gateway = others.any(|other| other.source.is_some());
         let region = self.peers.get(node).and_then(|peer| peer.region.as_ref());
@@ -521,44 +526,48 @@ impl Replica {
     }
 
     /// Requests overdue events directly, in case only the gateway is partitioned from their region.
-    fn ask_for_late(&mut self, now: Time) {
+    fn request_overdue_events(&mut self, now: Time) {
         let Some(mut expected) = self.regions.expected.take() else {
             return;
         };
-        let lacking = expected.events.difference(self.keys.context()).len();
-        if lacking == 0 || !self.peers.is_up(&expected.node) {
+        let missing = expected.events.difference(self.keys.context()).len();
+        if missing == 0 || !self.peers.is_up(&expected.node) {
             return;
         }
-        if lacking < expected.lacking {
-            (expected.lacking, expected.since) = (lacking, now);
+        if missing < expected.missing {
+            (expected.missing, expected.since) = (missing, now);
         }
         let region = self.peers.get(&expected.node);
         let region = region.and_then(|peer| peer.region.clone());
         let other = region.as_ref().and_then(|of| self.regions.others.get(of));
         // Stagger the members by rank, so that only one becomes the backup gateway.
         let turn = other.map_or(0, |other| other.before.saturating_sub(1));
-        let is_late = now >= expected.since + self.config.timing.exchange_idle * (LATE + turn);
-        if !is_late || !self.may_ask(now, &expected.node) || !holds!("late-events-bypass-gateway") {
+        let is_late =
+            now >= expected.since + self.config.timing.exchange_idle * (OVERDUE_INTERVALS + turn);
+        if !is_late
+            || !self.may_request_events(now, &expected.node)
+            || !holds!("late-events-bypass-gateway")
+        {
             self.regions.expected = Some(expected);
             return;
         }
         if let Some(other) = region.and_then(|of| self.regions.others.get_mut(&of)) {
-            other.stands_in = true;
+            other.is_backup_gateway = true;
         }
         if let Ok(process) = self.peers.process_mut(&expected.node) {
-            process.due.add(Due::Context { asks: true });
+            process.control.add(ControlFrame::Context { asks: true });
         }
     }
 
     /// Returns the status of each remote region. Empty if this node has no region.
     pub fn regions(&self, now: Time) -> Vec<RegionStatus> {
-        let status = |(region, other): (&Region, &Other)| {
+        let status = |(region, other): (&Region, &RemoteRegion)| {
             let is_there = |peer: &&Peer| peer.region.as_ref() == Some(region);
             let there = self.peers.values().filter(is_there);
             let is_up = |peer: &&Peer| peer.process.is_some() && peer.answers;
             let up = there.clone().filter(is_up).count();
-            let waits = other.question.as_ref();
-            let waits = waits.map(|question| now.since(question.since));
+            let waits = other.request.as_ref();
+            let waits = waits.map(|request| now.since(request.since));
             RegionStatus {
                 region: region.clone(),
                 members: there.filter(|peer| peer.member).count(),

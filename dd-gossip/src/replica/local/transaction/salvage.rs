@@ -17,7 +17,7 @@ impl Transaction<'_> {
     /// from each file and skips all up to it, so an interrupted merge can be repeated without
     /// counting an increment twice.
     pub fn salvage(&mut self, salvage: &Salvage, key: &[u8]) -> bool {
-        self.settle(None);
+        self.finish_edit(None);
         let path = [Name::new(SALVAGED), Shape::of::<Progress>().name().clone()];
         let last = Progress::view(self.inner.node(&path)).get(&salvage.id);
         let is_done = match last {
@@ -31,7 +31,7 @@ impl Transaction<'_> {
             return false;
         }
         let is_changed = self.merge_key(salvage, key);
-        self.settle(None);
+        self.finish_edit(None);
         Progress::edit(self.inner.at(&path)).insert(&salvage.id, &key.to_vec());
         is_changed
     }
@@ -39,11 +39,11 @@ impl Transaction<'_> {
     fn merge_key(&mut self, salvage: &Salvage, key: &[u8]) -> bool {
         let in_file = salvage.file.keys.store().root().children().get(key);
         let deadline = in_file.and_then(|place| deadline_of(place.children()));
-        let lives = self.notes.lives;
+        let expiry = self.bookkeeping.expiry;
         let has_expired = deadline
-            .zip(lives)
-            .is_some_and(|(at, lives)| at <= lives.wall);
-        let existed = self.look(key).shows();
+            .zip(expiry)
+            .is_some_and(|(at, expiry)| at <= expiry.wall);
+        let existed = self.state(key).is_visible();
         if has_expired && !existed {
             return false;
         }
@@ -55,7 +55,7 @@ impl Transaction<'_> {
         if steps.is_empty() {
             return false;
         }
-        if lives.is_some_and(|lives| lives.is_used) {
+        if expiry.is_some_and(|expiry| expiry.is_used) {
             self.open(key);
         }
         for (path, step) in steps {
@@ -70,7 +70,7 @@ impl Transaction<'_> {
             }
         }
         if !existed {
-            let clock = lives.map(|lives| lives.clock).unwrap_or_default();
+            let clock = expiry.map(|expiry| expiry.clock).unwrap_or_default();
             self.begin_life(key, deadline.map(|at| clock.to_own(at)));
         }
         true
@@ -79,8 +79,8 @@ impl Transaction<'_> {
     /// Prepares for a direct write to the deadline of `key`.
     fn before_deadline_change(&mut self, key: &[u8]) {
         self.touch(key);
-        if let Some(lives) = &mut self.notes.lives
-            && !std::mem::replace(&mut lives.is_used, true)
+        if let Some(expiry) = &mut self.bookkeeping.expiry
+            && !std::mem::replace(&mut expiry.is_used, true)
         {
             write_word(&mut self.inner, DEADLINES, NEVER);
         }

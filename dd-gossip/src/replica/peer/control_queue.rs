@@ -4,7 +4,7 @@ use std::mem::discriminant;
 
 /// A control frame queued for a peer. Variants are listed in sending order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Due {
+pub(crate) enum ControlFrame {
     /// Acknowledges all syncs up to this one.
     Ack(u64),
     /// The features that this process supports.
@@ -17,9 +17,9 @@ pub(crate) enum Due {
     Same(u64),
     /// Our context. If `asks` is set, its last part also requests the events we are missing.
     Context { asks: bool },
-    /// Responds to the peer's [`Due::Confirm`]: we have its events.
+    /// Responds to the peer's [`ControlFrame::Confirm`]: we have its events.
     Has(u64),
-    /// Responds to the peer's [`Due::Query`].
+    /// Responds to the peer's [`ControlFrame::Query`].
     Answer { number: u64, hash: u128 },
     /// Responds to a query within a sync, listing the ranges that differ.
     Differs {
@@ -27,7 +27,7 @@ pub(crate) enum Due {
         number: u64,
         bits: Vec<bool>,
     },
-    /// Responds to the peer's [`Due::SealAsk`].
+    /// Responds to the peer's [`ControlFrame::SealAsk`].
     SealAnswer {
         number: u64,
         digests: Vec<Option<u64>>,
@@ -44,57 +44,60 @@ pub(crate) enum Due {
 
 /// Queued control frames in sending order, at most one of each kind.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DueFrames(Vec<Due>);
+pub(crate) struct ControlQueue(Vec<ControlFrame>);
 
-impl DueFrames {
-    /// Queues `due`, replacing any queued frame of the same kind.
-    pub(crate) fn add(&mut self, due: Due) {
-        let kind = discriminant(&due);
+impl ControlQueue {
+    /// Queues `frame`, replacing any queued frame of the same kind.
+    pub(crate) fn add(&mut self, frame: ControlFrame) {
+        let kind = discriminant(&frame);
         self.0.retain(|other| discriminant(other) != kind);
-        let at = self.0.partition_point(|other| *other < due);
-        self.0.insert(at, due);
+        let at = self.0.partition_point(|other| *other < frame);
+        self.0.insert(at, frame);
     }
 
-    pub(crate) fn add_if(&mut self, is_due: bool, due: Due) {
-        if is_due {
-            self.add(due);
+    pub(crate) fn add_if(&mut self, condition: bool, frame: ControlFrame) {
+        if condition {
+            self.add(frame);
         }
     }
 
-    pub(crate) fn remove(&mut self, due: &Due) {
-        self.0.retain(|other| other != due);
+    pub(crate) fn remove(&mut self, frame: &ControlFrame) {
+        self.0.retain(|other| other != frame);
     }
 
-    pub(crate) fn contains(&self, due: &Due) -> bool {
-        self.0.contains(due)
+    pub(crate) fn contains(&self, frame: &ControlFrame) -> bool {
+        self.0.contains(frame)
     }
 
-    pub(crate) fn first(&self) -> Option<&Due> {
+    pub(crate) fn first(&self) -> Option<&ControlFrame> {
         self.0.first()
     }
 
-    /// Removes and returns the first frame that satisfies `may_go`.
-    pub(crate) fn take_first(&mut self, may_go: impl Fn(&Due) -> bool) -> Option<Due> {
-        let at = self.0.iter().position(may_go)?;
+    /// Removes and returns the first frame that satisfies `may_send`.
+    pub(crate) fn take_first(
+        &mut self,
+        may_send: impl Fn(&ControlFrame) -> bool,
+    ) -> Option<ControlFrame> {
+        let at = self.0.iter().position(may_send)?;
         Some(self.0.remove(at))
     }
 
     /// Returns whether a request for missing events is queued.
     pub(crate) fn asks(&self) -> bool {
-        self.contains(&Due::Context { asks: true })
+        self.contains(&ControlFrame::Context { asks: true })
     }
 
     /// Returns the newest event of the queued confirmation request, if any.
     pub(crate) fn confirms(&self) -> Option<u64> {
-        self.0.iter().find_map(|due| match due {
-            Due::Confirm { newest, .. } => Some(*newest),
+        self.0.iter().find_map(|frame| match frame {
+            ControlFrame::Confirm { newest, .. } => Some(*newest),
             _ => None,
         })
     }
 
     /// Queues a request to confirm our events up to `newest`, merging it with any unsent one.
-    pub(crate) fn ask_whether_it_has(&mut self, number: u64, newest: u64) {
+    pub(crate) fn add_confirm_request(&mut self, number: u64, newest: u64) {
         let newest = self.confirms().unwrap_or(0).max(newest);
-        self.add(Due::Confirm { number, newest });
+        self.add(ControlFrame::Confirm { number, newest });
     }
 }
