@@ -115,7 +115,10 @@ fn lines_write_several_keys_as_one() {
     // One rejected command aborts the whole transaction.
     let long = "k".repeat(1025);
     let answer = node.ask(&format!("together delete taken ; insert {long} job"));
-    assert_eq!(answer, "error a key of 1025 bytes; keys have 1 to 1024");
+    assert_eq!(
+        answer,
+        "error invalid key length 1025: must be 1 to 1024 bytes"
+    );
     assert_eq!(node.ask("get taken"), "ok or_set<str> {job}");
 }
 
@@ -176,7 +179,7 @@ fn a_key_of_a_node_goes_with_it() {
     assert_eq!(a.ask("get cart"), "ok or_set<str> {apple}");
     let answer = a.ask(&format!("own {} web", "p".repeat(256)));
     assert!(
-        answer.starts_with("error a family of keys with a prefix of 256 bytes"),
+        answer.starts_with("error invalid key prefix length 256"),
         "{answer}"
     );
 }
@@ -214,7 +217,10 @@ fn errors_say_how_a_line_should_look() {
     let long = "k".repeat(1025);
     for line in [format!("add {long} 1"), format!("get {long}")] {
         let answer = node.ask(&line);
-        assert_eq!(answer, "error a key of 1025 bytes; keys have 1 to 1024");
+        assert_eq!(
+            answer,
+            "error invalid key length 1025: must be 1 to 1024 bytes"
+        );
     }
     // The node keeps running after the errors, and nothing was written.
     assert_eq!(node.ask("keys"), "ok 0 keys: ");

@@ -243,13 +243,13 @@ fn a_reader_shows_what_others_write_and_says_readonly() {
     assert_eq!(reader.ask("get motd"), "ok lww_register hello");
     let refused = reader.ask("set motd other");
     assert!(
-        refused.starts_with("error this node is a reader"),
+        refused.starts_with("error this node is a read replica"),
         "{refused}"
     );
     let (_, mut client) = ping(&redis);
     let line = reply(&mut client, "SET key value");
     assert!(
-        line.starts_with("-READONLY this node is a reader"),
+        line.starts_with("-READONLY this node is a read replica"),
         "{line}"
     );
     // Load balancers check these fields to find a writable node.

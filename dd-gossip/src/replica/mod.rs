@@ -372,7 +372,7 @@ mod tests {
     use crate::keyspace::stale_view::LARGE;
 
     #[test]
-    fn readers_are_shown_what_there_is_while_a_large_message_is_made_and_taken_in() {
+    fn stale_view_is_published_while_large_message_is_encoded_and_applied() {
         for (bytes, shown) in [(LARGE / 2, 0), (LARGE + MAX_CHUNK, 1)] {
             let names: [NodeId; 2] = ["a", "b"].map(|name| name.parse().unwrap());
             let mut nodes = [0, 1].map(|at: usize| {

@@ -302,7 +302,7 @@ fn peer_with_the_local_identity_is_rejected() {
         let mut b = Replica::new(own.clone(), Time::ZERO);
         b.handle_connected(Time::ZERO, &node("a"));
         let result = b.handle_frame(Time::ZERO, &node("a"), &hello);
-        let expected = FrameError::Untrue("it uses this process's own identity");
+        let expected = FrameError::Untrue("hello with this process's own identity");
         assert_eq!(result, Err(expected));
         assert_eq!(b.poll_event(), None);
     }

@@ -94,8 +94,8 @@ fn assert_unit_rejected(unit: &Unit, error: &FrameError) {
 
 #[test]
 fn rejects_local_events_that_were_never_created() {
-    let error = FrameError::Untrue("an event of this replica that it never made");
-    let never = FrameError::Untrue("events of this replica that it never made");
+    let error = FrameError::Untrue("an event that this replica never created");
+    let never = FrameError::Untrue("a context with events that this replica never created");
     let refused = |frame: &dyn Fn(&mut ScriptedPeer) -> Vec<Bytes>| {
         let (mut b, mut scripted) = setup();
         let frames = frame(&mut scripted);
@@ -137,7 +137,7 @@ fn rejects_local_events_that_were_never_created() {
 #[test]
 fn rejects_a_removal_of_local_events_that_were_never_created() {
     // Such a removal would delete this replica's next write on all other replicas.
-    let error = FrameError::Untrue("an event of this replica that it never made");
+    let error = FrameError::Untrue("an event that this replica never created");
     let saw = craft::dots(&[own(1), own(2)]);
     assert_unit_rejected(&craft::removal(&element(), theirs(1), saw), &error);
     let counter = Shape::of::<GCounter>();
@@ -158,7 +158,7 @@ fn rejects_a_removal_of_local_events_that_were_never_created() {
 
 #[test]
 fn rejects_a_floor_beyond_the_context() {
-    let error = FrameError::Untrue("a floor beyond the context");
+    let error = FrameError::Untrue("a floor above the context");
     let mut floor = VersionVector::new();
     floor.raise(replica_id("a"), 2);
     let end = craft::end(&floor, &craft::dots(&[theirs(1)]));
@@ -172,7 +172,7 @@ fn rejects_a_floor_beyond_the_context() {
 #[test]
 fn rejects_a_floor_with_local_events_that_were_never_created() {
     let (mut b, mut scripted) = setup();
-    let error = FrameError::Untrue("forgotten removals of this replica that it never made");
+    let error = FrameError::Untrue("collected tombstones that this replica never created");
     let mut floor = VersionVector::new();
     floor.raise(b.replica_id(), 1 << 40);
     let end = craft::end(&VersionVector::new(), &craft::dots(&[theirs(1)]));
@@ -183,7 +183,7 @@ fn rejects_a_floor_with_local_events_that_were_never_created() {
 #[test]
 fn rejects_an_acknowledgement_of_an_unsent_sync() {
     let (mut b, scripted) = setup();
-    let error = FrameError::Untrue("it acknowledges what was not sent");
+    let error = FrameError::Untrue("acknowledgement of a sync that was not sent");
     let ack = scripted.ack(1);
     assert_rejected(&mut b, &scripted, &[ack], &error);
     let (mut b, scripted) = setup();
@@ -192,7 +192,7 @@ fn rejects_an_acknowledgement_of_an_unsent_sync() {
 
 #[test]
 fn rejects_paths_without_a_valid_key() {
-    let error = FrameError::Untrue("a path without a proper key");
+    let error = FrameError::Untrue("a path with an invalid key");
     let set = Shape::of::<OrSet<String>>();
     let shape = set.name().as_bytes();
     let long = vec![b'k'; MAX_KEY + 1];
@@ -207,7 +207,7 @@ fn rejects_paths_without_a_valid_key() {
 
 #[test]
 fn rejects_paths_without_a_valid_shape() {
-    let error = FrameError::Untrue("a path without a proper shape");
+    let error = FrameError::Untrue("a path with an invalid shape");
     for shape in [
         &b""[..],
         b"Or_Set",
@@ -225,7 +225,7 @@ fn rejects_paths_without_a_valid_shape() {
 
 #[test]
 fn rejects_one_event_at_two_paths() {
-    let error = FrameError::Untrue("one event at two places");
+    let error = FrameError::Untrue("the same event at two paths");
     let other = craft::path(&[b"another", b"or_set<str>", b"element"]);
     let mut unit = craft::add(&other, theirs(1));
     unit.extend(craft::add(&element(), theirs(1)));
@@ -247,7 +247,7 @@ fn rejects_one_event_at_two_paths() {
 
 #[test]
 fn rejects_reconciliation_events_beyond_the_sender_context() {
-    let error = FrameError::Untrue("an event beyond the context");
+    let error = FrameError::Untrue("an event outside of the context");
     for unit in [
         craft::add(&element(), theirs(2)),
         craft::removal(&element(), theirs(2), Context::new()),
@@ -539,7 +539,7 @@ fn rejects_a_response_to_an_unsent_query() {
     let (mut b, scripted) = setup();
     // Query 1 was issued when the two sides agreed on a context, so use number 2.
     let frames = [scripted.answer(2, true, &Context::new())];
-    let error = FrameError::Untrue("an answer to what was not asked");
+    let error = FrameError::Untrue("response to a request that was not sent");
     assert_rejected(&mut b, &scripted, &frames, &error);
 }
 
@@ -548,7 +548,7 @@ fn rejects_a_response_with_local_events_that_were_never_created() {
     let (mut b, scripted) = setup();
     scripted.receive(&mut b); // includes the query
     let frames = [scripted.answer(1, true, &craft::dots(&[own(2)]))];
-    let error = FrameError::Untrue("events of this replica that it never made");
+    let error = FrameError::Untrue("a context with events that this replica never created");
     assert_rejected(&mut b, &scripted, &frames, &error);
 }
 
@@ -574,7 +574,9 @@ fn rejects_seal_responses_that_match_no_request() {
     ask(&mut a, 2);
     let before = visible(&mut a);
     let two = scripted.seal_response(1, &[Some(1), Some(2)]);
-    let refused = Err(FrameError::Untrue("an answer to another question"));
+    let refused = Err(FrameError::Untrue(
+        "seal response with the wrong number of digests",
+    ));
     assert_eq!(scripted.send(&mut a, &two), refused);
     let many = vec![None; dd_gossip::MAX_SEALS + 1];
     let many = scripted.seal_response(1, &many);

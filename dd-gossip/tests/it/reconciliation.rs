@@ -289,7 +289,9 @@ fn asked() -> (Replica, ScriptedPeer) {
 
 #[test]
 fn invalid_range_response_is_rejected() {
-    let untrue = Err(FrameError::Untrue("an answer to what was not asked"));
+    let untrue = Err(FrameError::Untrue(
+        "response to a request that was not sent",
+    ));
     for (number, bits, expected) in [
         (1, 3, Ok(())),
         (1, 2, untrue.clone()),
@@ -331,7 +333,7 @@ fn invalid_range_request_is_rejected_and_changes_nothing() {
         ],
     );
     let untrue = Err(FrameError::Untrue(
-        "events of this replica that it never made",
+        "a context with events that this replica never created",
     ));
     assert_eq!(scripted.send(&mut a, &frames[0]), untrue);
     assert_eq!(visible(&mut a), before);

@@ -529,14 +529,14 @@ fn assert_rejected_in_every_sync(unit: &Unit, error: &FrameError) {
 
 #[test]
 fn invalid_atomic_groups_are_rejected() {
-    let own = FrameError::Untrue("a transaction of this replica that it never made");
+    let own = FrameError::Untrue("a transaction that this replica never created");
     assert_rejected_in_every_sync(&group("b", (1, 2), &[&[b"k"], &[b"l"]]), &own);
     assert_rejected_in_every_sync(&group("b", (8, 9), &[&[b"k"], &[b"l"]]), &own);
-    let key = FrameError::Untrue("a path without a proper key");
+    let key = FrameError::Untrue("a path with an invalid key");
     let long = [b'k'; MAX_KEY + 1];
     assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b""], &[b"l"]]), &key);
     assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b"j"], &[&long]]), &key);
-    let shape = FrameError::Untrue("a path without a proper shape");
+    let shape = FrameError::Untrue("a path with an invalid shape");
     assert_rejected_in_every_sync(&group("a", (1, 2), &[&[b"k", b"<"], &[b"l"]]), &shape);
 }
 

@@ -104,7 +104,7 @@ impl Replica {
             tracing::warn!(target: LOG_TARGET,
                 %node,
                 milliseconds = ahead.saturating_neg(),
-                "the clock of this machine is ahead of those of the other members by so much: set it right. Keys end by theirs"
+                "the local clock is ahead of the cluster clock (behind, if negative) and should be corrected; keys expire by the cluster clock"
             );
         }
         if clock.is_disputed() && !before.is_disputed() {

@@ -205,7 +205,7 @@ impl Replica {
         if let Some(path) = path
             && let Err(error) = self.remove_at(now, &path)
         {
-            tracing::warn!(target: LOG_TARGET, %error, "a key that is over stays");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired key");
         }
         // Reindex the key, so that any remaining data is checked again later.
         self.reindex_expiry(now, key);
@@ -250,7 +250,7 @@ impl Replica {
                 false => self.remove_at(now, std::slice::from_ref(key)),
             };
             if let Err(error) = removed {
-                tracing::warn!(target: LOG_TARGET, %error, "a value that has ended stays");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to delete expired value");
             }
         }
         let more = due.len() == DELETE_BATCH;
@@ -284,7 +284,7 @@ impl Replica {
                 continue;
             }
             if let Err(error) = self.remove_key(now, key) {
-                tracing::warn!(target: LOG_TARGET, %error, "a key that nobody writes stays");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to delete idle key");
             }
         }
         if let Some(last) = due.last() {

@@ -100,7 +100,7 @@ impl Replica {
             match written {
                 Ok(()) => rewritten.set(key.clone(), at),
                 Err(error) => {
-                    tracing::warn!(target: LOG_TARGET, %error, "a key ends by a wrong clock");
+                    tracing::warn!(target: LOG_TARGET, %error, "failed to rewrite deadline after a clock correction");
                 }
             }
         }

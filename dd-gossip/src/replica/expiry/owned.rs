@@ -224,7 +224,7 @@ impl Replica {
             // The key exists, and the only limit that a removal can exceed is the number of counter
             // shares, which a single key does not reach in practice. If it does, we retry later.
             if let Err(error) = self.remove_key(now, key) {
-                tracing::warn!(target: LOG_TARGET, %error, "a key of a node that is gone stays");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to delete a key owned by a dead node");
             }
         }
         let turn = self.peers.deletion_delay(&self.config);
@@ -306,7 +306,7 @@ impl Replica {
         }
         for prefix in &previous.prefixes {
             if let Err(error) = self.own(now, prefix) {
-                tracing::warn!(target: LOG_TARGET, %error, "a family of owned keys can't be taken over");
+                tracing::warn!(target: LOG_TARGET, %error, "failed to register an owned key prefix after a reset");
             }
         }
         self.owned.local_values.clone_from(&previous.local_values);
@@ -364,7 +364,7 @@ impl Replica {
             Ok::<_, UpdateError>(())
         });
         if let Err(error) = written {
-            tracing::warn!(target: LOG_TARGET, %error, "an own key can't be written anew");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to update owned keys");
         }
         self.record_local_writes(now);
         self.schedule_pushes(now);
@@ -404,5 +404,5 @@ impl Replica {
 
 const _: () = assert!(
     MAX_FAMILY + MAX_NAME + 1 < crate::MAX_KEY,
-    "a rest fits a key"
+    "an owned key must have room for a name after its prefix and node"
 );

@@ -17,33 +17,27 @@ pub const MIN_IDLE: Duration = Duration::from_secs(1);
 #[non_exhaustive]
 pub enum UpdateError {
     /// The key is empty or longer than 1024 bytes ([`MAX_KEY`]). Contains its length.
-    #[error("a key of {0} bytes; keys have 1 to {MAX_KEY}")]
+    #[error("invalid key length {0}: must be 1 to {MAX_KEY} bytes")]
     Key(usize),
     /// The key starts with a zero byte. Such keys are reserved for the store.
-    #[error("a key that begins with a zero byte: those are the store's own")]
+    #[error("keys that start with a zero byte are reserved for the store")]
     Reserved,
     /// The prefix for owned keys or an idle timeout is empty or longer than 255 bytes
     /// ([`MAX_FAMILY`]). Contains its length.
     #[error(
-        "a family of keys with a prefix of {0} bytes; prefixes of families that are owned or that end have 1 to {MAX_FAMILY}"
+        "invalid key prefix length {0}: a prefix for owned keys or an idle timeout must be 1 to {MAX_FAMILY} bytes"
     )]
     Family(usize),
     /// The limit on prefixes of this kind is reached: [`MAX_FAMILIES`](crate::MAX_FAMILIES) for
     /// owned keys, [`MAX_IDLE_FAMILIES`](crate::MAX_IDLE_FAMILIES) for idle timeouts. Contains the
     /// current count.
-    #[error(
-        "there are {0} families of keys of this kind already, and no more can be added: give the keys a prefix that one of them has"
-    )]
+    #[error("too many key prefixes: {0} of this kind already exist; reuse one of them")]
     TooManyFamilies(usize),
     /// The idle timeout is below one second ([`MIN_IDLE`]), so writes would expire immediately.
-    #[error(
-        "a family of keys that ends {0:?} after nobody wrote it; take {MIN_IDLE:?} or more, or `None` for no end"
-    )]
+    #[error("idle timeout {0:?} is too short: the minimum is {MIN_IDLE:?}")]
     Idle(Duration),
     /// This node is a read replica.
-    #[error(
-        "this node is a reader, which holds what others write: write to a member of the cluster"
-    )]
+    #[error("this node is a read replica; write to a member of the cluster instead")]
     ReadOnly,
     /// A value limit was exceeded.
     #[error(transparent)]

@@ -157,7 +157,7 @@ impl Replica {
 
     /// Publishes the current state to [`stale_views`](Self::stale_views) until the returned guard
     /// is dropped. Use this to keep serving reads during a long transaction.
-    #[must_use = "it ends when this is dropped"]
+    #[must_use = "the view is withdrawn when the guard is dropped"]
     pub fn show(&self) -> impl Sized + use<> {
         self.keys.show()
     }

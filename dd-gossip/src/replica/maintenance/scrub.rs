@@ -335,7 +335,7 @@ impl Replica {
         if !std::mem::replace(&mut self.scrub.damaged, true) {
             let node = &self.config.node;
             if damage == Damage::Sealed {
-                tracing::error!(target: LOG_TARGET, %node, "others took this node for gone: its replica has to begin anew");
+                tracing::error!(target: LOG_TARGET, %node, "the cluster presumed this node dead; its replica must be reset");
             } else {
                 tracing::error!(target: LOG_TARGET, %node, ?damage, "this replica is damaged");
             }
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_replica_is_scrubbed_in_steps_while_it_is_written() {
+    fn intact_replica_is_scrubbed_in_steps() {
         let mut replica = replica(3 * EVENTS_PER_STEP);
         let (steps, damage) = scrubbed(&mut replica);
         assert!((4..200).contains(&steps), "{steps}");
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_value_is_scrubbed_in_steps_too() {
+    fn large_value_is_scrubbed_in_steps() {
         let mut replica = replica(1);
         let insert = |replica: &mut Replica, element: u64| {
             let insert = |set: &mut OrSetEdit<'_, u64>| Ok(set.insert(&element));
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_sum_is_found() {
+    fn scrub_detects_wrong_fingerprint() {
         let mut replica = replica(10);
         replica.keys.plant_wrong_sum();
         assert_eq!(scrubbed(&mut replica).1, Some(Damage::Sum));
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn a_barrier_of_a_replica_that_was_made_anew_is_none_of_the_new_one() {
+    fn barrier_handles_are_not_reused_after_reset() {
         let mut replica = replica(1);
         let previous = replica.begin_confirm(2).unwrap();
         let mut after = replica.reset(ReplicaId::new(1, 2), 2, Time::ZERO);
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_live_event_that_is_not_in_the_context_is_found() {
+    fn scrub_detects_live_event_missing_from_context() {
         let mut replica = replica(2 * EVENTS_PER_STEP);
         let dot = crdt_core::Dot::new(ReplicaId::new(1, 1), EVENTS_PER_STEP as u64 + 5);
         replica.keys.plant_unseen(dot);

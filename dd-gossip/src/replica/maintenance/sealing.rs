@@ -135,7 +135,9 @@ impl Sealing {
             return Ok(false); // A late response to an earlier round.
         };
         if digests.len() != round.candidates.len() {
-            return Err(FrameError::Untrue("an answer to another question"));
+            return Err(FrameError::Untrue(
+                "seal response with the wrong number of digests",
+            ));
         }
         round.pending.remove(node);
         for ((_, digest), theirs) in round.candidates.iter_mut().zip(digests) {

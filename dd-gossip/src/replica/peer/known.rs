@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_peer_has_a_group_if_each_event_is_said_or_acknowledged() {
+    fn peer_has_group_if_each_event_is_reported_or_acknowledged() {
         let replica = ReplicaId::new(1, 1);
         let group = AtomicGroup {
             replica,

@@ -45,7 +45,7 @@ impl Replica {
             .members_wall(now)
             .or_else(|| self.cluster_clock.wall(now));
         if let Err(error) = self.raise_gaps(now, (count.saturating_add(1), at.unwrap_or(0))) {
-            tracing::warn!(target: LOG_TARGET, %error, "a gap in the memory of the cluster is not noted: count the stocks of budgets");
+            tracing::warn!(target: LOG_TARGET, %error, "failed to record a possible loss of confirmed writes; recount the stock of each budget");
         }
     }
 

@@ -54,7 +54,9 @@ pub struct Confirm(u64);
 
 /// Error returned when [`MAX_BARRIERS`] barriers are already pending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{MAX_BARRIERS} calls wait for other nodes already: wait for some of them first")]
+#[error(
+    "too many calls are waiting for other nodes (the maximum is {MAX_BARRIERS}); retry when some have finished"
+)]
 pub struct TooManyBarriers;
 
 /// Responses to a context query, by node.
@@ -108,7 +110,7 @@ pub(crate) struct Quorum {
     pending: usize,
 }
 
-const UNSOLICITED: &str = "an answer to what was not asked";
+const UNSOLICITED: &str = "response to a request that was not sent";
 
 /// The refresh through which a new process gains its vote.
 const RECOVERY: Refresh = Refresh(0);

@@ -184,7 +184,7 @@ impl Replica {
             // The sender used to be our source, but we have switched to another one.
             Body::Data(_) if is_reader && is_local_reader => {}
             Body::Data(_) if is_reader => {
-                let why = "a reader sends events, and has none of its own";
+                let why = "events sent by a read replica";
                 return Err(FrameError::Untrue(why));
             }
             // We queried the peer before it identified itself as a read replica.
@@ -215,7 +215,9 @@ impl Replica {
             Body::Data(data) => self.handle_data(now, node, &data)?,
             Body::Ack(sync) => {
                 if sync > process.outgoing.syncs {
-                    return Err(FrameError::Untrue("it acknowledges what was not sent"));
+                    return Err(FrameError::Untrue(
+                        "acknowledgement of a sync that was not sent",
+                    ));
                 }
                 process.acknowledge(sync);
                 // A waiting writer does not have to wait for the push interval as well.
@@ -251,7 +253,9 @@ impl Replica {
             Body::Differs { sync, number, bits } => {
                 let asked = process.outgoing.sync.as_mut().filter(|s| s.id() == sync);
                 if asked.is_some_and(|asked| !asked.answered(number, &bits)) {
-                    return Err(FrameError::Untrue("an answer to what was not asked"));
+                    return Err(FrameError::Untrue(
+                        "response to a request that was not sent",
+                    ));
                 }
             }
             Body::Kept(context) => {
@@ -275,7 +279,7 @@ impl Replica {
         heard: bool,
     ) -> Result<(), FrameError> {
         if nonce == self.config.nonce || replica == self.config.replica {
-            return Err(FrameError::Untrue("it uses this process's own identity"));
+            return Err(FrameError::Untrue("hello with this process's own identity"));
         }
         let initiates = self.config.node < *node;
         let (own_nonce, hashes) = (self.config.nonce, self.keys.hashes());
@@ -407,7 +411,7 @@ impl Replica {
         context: Context,
     ) -> Result<(), FrameError> {
         if ask == Ask::Rest {
-            tracing::warn!(target: LOG_TARGET, peer = %node, "a node of an older version asks for a part of what there is, which this version does not send. It goes on with a node of its own version, or when it is upgraded");
+            tracing::warn!(target: LOG_TARGET, peer = %node, "peer runs an older version and requested a partial sync, which is not supported; it must sync from a node of its own version or be upgraded");
             return Ok(());
         }
         if self.peers.process_mut(node)?.is_reader() {

@@ -14,13 +14,13 @@ pub(crate) mod unknown_local {
     use crate::wire::frame::FrameError;
 
     pub(crate) const EVENT: FrameError =
-        FrameError::Untrue("an event of this replica that it never made");
+        FrameError::Untrue("an event that this replica never created");
     pub(crate) const EVENTS: FrameError =
-        FrameError::Untrue("events of this replica that it never made");
+        FrameError::Untrue("a context with events that this replica never created");
     pub(crate) const TRANSACTION: FrameError =
-        FrameError::Untrue("a transaction of this replica that it never made");
+        FrameError::Untrue("a transaction that this replica never created");
     pub(crate) const REMOVALS: FrameError =
-        FrameError::Untrue("forgotten removals of this replica that it never made");
+        FrameError::Untrue("collected tombstones that this replica never created");
     pub(crate) const ALL: [FrameError; 4] = [EVENT, EVENTS, TRANSACTION, REMOVALS];
 }
 
@@ -95,7 +95,7 @@ impl Validator<'_> {
         self.check_atomic_groups(units)?;
         let events = events_of(units)?;
         if events.iter().any(|dot| !context.contains(*dot)) {
-            return Err(FrameError::Untrue("an event beyond the context"));
+            return Err(FrameError::Untrue("an event outside of the context"));
         }
         Ok(events)
     }
@@ -114,7 +114,7 @@ impl Validator<'_> {
         floor: &VersionVector,
     ) -> Result<(), FrameError> {
         if floor.iter().any(|(origin, seq)| context.max(origin) < seq) {
-            return Err(FrameError::Untrue("a floor beyond the context"));
+            return Err(FrameError::Untrue("a floor above the context"));
         }
         self.check_context(context)
     }
@@ -165,7 +165,7 @@ fn check_places(units: &[Unit]) -> Result<(), FrameError> {
         pair[0].0 == pair[1].0 && (pair[0].1 == pair[1].1 || pair[0].2 != pair[1].2)
     };
     if places.windows(2).any(twice) {
-        return Err(FrameError::Untrue("one event at two places"));
+        return Err(FrameError::Untrue("the same event at two paths"));
     }
     Ok(())
 }
@@ -179,12 +179,12 @@ fn check_path<'a>(
 ) -> Result<(), FrameError> {
     let key = path.first().map_or(0, |key| key.len());
     if path.len() < depth || !(1..=MAX_KEY).contains(&key) {
-        return Err(FrameError::Untrue("a path without a proper key"));
+        return Err(FrameError::Untrue("a path with an invalid key"));
     }
     let shape = path.get(1).filter(|shape| Some(*shape) != *proper);
     let Some(shape) = shape else { return Ok(()) };
     if Shape::parse(shape).is_none() {
-        return Err(FrameError::Untrue("a path without a proper shape"));
+        return Err(FrameError::Untrue("a path with an invalid shape"));
     }
     *proper = Some(shape);
     Ok(())
