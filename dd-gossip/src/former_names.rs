@@ -65,4 +65,19 @@ impl Replica {
     pub fn records_awaited(&self, now: Time) -> TombstonesAwaited {
         self.tombstones_awaited(now)
     }
+
+    #[deprecated(note = "renamed to `expiring_key_count`")]
+    pub fn ending_keys(&self) -> usize {
+        self.expiring_key_count()
+    }
+
+    #[deprecated(note = "renamed to `is_expired`")]
+    pub fn is_over(&self, key: &[u8], wall: u64) -> bool {
+        self.is_expired(key, wall)
+    }
+
+    #[deprecated(note = "renamed to `cluster_time`")]
+    pub fn members_wall(&self, now: Time) -> Option<u64> {
+        self.cluster_time(now)
+    }
 }

@@ -92,7 +92,7 @@ impl Budget {
         let Supply::Every { millis, .. } = self.supply else {
             return None;
         };
-        let current = replica.members_wall(now)?;
+        let current = replica.cluster_time(now)?;
         Some(Duration::from_millis(millis - current % millis.max(1)))
     }
 
@@ -128,7 +128,7 @@ impl Budget {
                 millis, forgives, ..
             } => {
                 let window = |at: u64| at / millis.max(1);
-                let current = window(replica.members_wall(now)?);
+                let current = window(replica.cluster_time(now)?);
                 // Clocks differ, so some nodes may already have been in the next window at the time
                 // of the gap.
                 let is_void = |at| current <= window(at).saturating_add(1);
@@ -186,7 +186,7 @@ impl Budget {
         // Expire the counter two windows after this one ends, when no member's clock is still in
         // it.
         let expires_at = millis.saturating_mul(number.saturating_add(3));
-        let current = replica.members_wall(now).unwrap_or(wall);
+        let current = replica.cluster_time(now).unwrap_or(wall);
         let expires_at = wall.saturating_add(expires_at.saturating_sub(current));
         replica.transaction(now, wall, |tx| {
             tx.edit::<PnCounter>(&key).add(units);

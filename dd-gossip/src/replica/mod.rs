@@ -182,6 +182,7 @@ pub struct Counts {
     /// Number of range fingerprints received for comparison in reconciliations.
     pub ranges_compared: u64,
     /// Number of tombstones garbage-collected.
+    #[doc(alias = "tombstones collected")]
     pub records_forgotten: u64,
     /// Number of transaction records garbage-collected.
     pub transactions_forgotten: u64,

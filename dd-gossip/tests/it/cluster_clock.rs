@@ -56,7 +56,7 @@ fn set_with_ttl(net: &mut Net, name: &str, offset: i64, key: &str, ttl: u64) {
 
 /// Returns how far a node's cluster clock is from the true time.
 fn error(net: &Net, name: &str) -> Option<i64> {
-    let clock = net[name].members_wall(net.now)?;
+    let clock = net[name].cluster_time(net.now)?;
     Some(clock as i64 - wall(net, 0) as i64)
 }
 
@@ -81,7 +81,7 @@ fn a_restarted_node_adopts_the_clock_that_was_already_compared() {
                 for name in ["a", "b"] {
                     let case = format!("{name} of {names:?}, off by {offset}");
                     assert_eq!(error(&net, name), Some(0), "{case}");
-                    assert_eq!(net[name].ending_keys(), live, "{case}");
+                    assert_eq!(net[name].expiring_key_count(), live, "{case}");
                 }
             }
         }
@@ -133,7 +133,7 @@ fn expired_keys_are_hidden_but_not_deleted_during_a_dispute() {
     net.connect_all();
     net.run_millis(5 * MINUTE);
     for name in names {
-        assert_eq!(net[name].ending_keys(), 0, "{name}");
+        assert_eq!(net[name].expiring_key_count(), 0, "{name}");
         assert!(stores(&net, name, "session"), "{name}");
     }
     set_clock(&mut net, "a", 0);
@@ -165,7 +165,7 @@ fn a_clock_that_was_not_compared_deletes_nothing_however_many_keys_wait() {
             assert_eq!(net["a"].context(), &written, "nothing is deleted");
         }
     }
-    assert_eq!(net["a"].ending_keys(), 0, "all keys are hidden");
+    assert_eq!(net["a"].expiring_key_count(), 0, "all keys are hidden");
 }
 
 #[test]
@@ -257,9 +257,9 @@ fn keys_are_live_again_when_a_clock_that_was_ahead_is_set_right() {
     set_with_ttl(&mut net, "a", 0, "session", DAY);
     restart(&mut net, "a", &names, 2 * DAY as i64);
     net.run_millis(MINUTE);
-    assert_eq!(net["a"].ending_keys(), 0);
+    assert_eq!(net["a"].expiring_key_count(), 0);
     set_clock(&mut net, "a", 0);
-    assert_eq!(net["a"].ending_keys(), 1);
+    assert_eq!(net["a"].expiring_key_count(), 1);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_clock_that_jumps_in_a_minority_is_no_longer_confirmed() {
         set_clock(&mut net, name, 2 * DAY as i64);
     }
     net.run_millis(MINUTE);
-    assert_eq!(net["a"].ending_keys(), 0, "the key is hidden");
+    assert_eq!(net["a"].expiring_key_count(), 0, "the key is hidden");
     assert!(stores(&net, "a", "session"));
 }
 

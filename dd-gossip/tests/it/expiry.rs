@@ -66,7 +66,7 @@ fn expired_key_is_hidden_and_then_deleted_everywhere() {
     net.run_millis(50 * SECOND);
     for name in NAMES {
         assert_eq!(net[name].deadline(b"hits"), Some(at));
-        assert!(!net[name].is_over(b"hits", at - 1) && net[name].is_over(b"hits", at));
+        assert!(!net[name].is_expired(b"hits", at - 1) && net[name].is_expired(b"hits", at));
         assert_eq!(
             net[name].shapes(b"hits").len(),
             1,
@@ -180,7 +180,7 @@ fn transaction_treats_expired_keys_as_empty() {
     net.disconnect("a", "c");
     net.run_millis(20 * SECOND);
     let (now, late) = (net.now, wall(&net));
-    assert!(net["a"].is_over(b"hits", late) && has(&net, "a", "hits"));
+    assert!(net["a"].is_expired(b"hits", late) && has(&net, "a", "hits"));
     let seen = net["a"].transaction::<_, UpdateError>(now, late, |tx| {
         let seen = tx.view::<PnCounter>(b"hits").value();
         assert!(!tx.delete(b"deleted"), "the key was already hidden");
@@ -192,7 +192,7 @@ fn transaction_treats_expired_keys_as_empty() {
     });
     assert_eq!(seen, Ok((0, 6, 0)));
     assert_eq!(net["a"].deadline(b"hits"), None);
-    assert!(!net["a"].is_over(b"hits", late));
+    assert!(!net["a"].is_expired(b"hits", late));
     // A failed transaction has no effect. It doesn't even delete the expired value.
     let failed = net["a"].transaction::<(), UpdateError>(now, late, |tx| {
         tx.edit::<PnCounter>(b"untouched").add(1);
@@ -551,7 +551,7 @@ fn expiry_waits_for_a_removed_node_that_may_have_extended_the_key() {
     expire(&mut net, "c", "hits", Some(later));
     remove_c(&mut net, true);
     net.run_millis(60 * MINUTE);
-    assert!(net["a"].is_over(b"hits", wall(&net)));
+    assert!(net["a"].is_expired(b"hits", wall(&net)));
     remove_c(&mut net, false);
     net.connect_all();
     net.converge();
@@ -601,7 +601,7 @@ fn key_that_expires_after_the_delete_barrier_waits_for_the_next() {
     let later = wall(&net) + 3_600 * SECOND;
     assert!(expire(&mut net, "c", "second", Some(later)));
     net.run_millis(2 * SECOND);
-    assert!(net["a"].is_over(b"second", wall(&net)));
+    assert!(net["a"].is_expired(b"second", wall(&net)));
     net.release("b", "a");
     net.run_millis(SECOND);
     assert!(!has(&net, "a", "first"), "all have answered");
@@ -832,9 +832,9 @@ fn setting_the_clock_while_isolated_moves_no_deadline() {
         net["a"].set_wall(now, wrong);
         begin_session(&mut net, "session", ahead);
         net.run_millis(29 * MINUTE);
-        assert_eq!(net["a"].ending_keys(), 1, "{ahead}");
+        assert_eq!(net["a"].expiring_key_count(), 1, "{ahead}");
         net.run_millis(2 * MINUTE);
-        assert_eq!(net["a"].ending_keys(), 0, "{ahead}");
+        assert_eq!(net["a"].expiring_key_count(), 0, "{ahead}");
     }
 }
 
@@ -964,10 +964,10 @@ fn key_written_without_a_majority_leaves_only_its_deadline() {
     net.run_millis(31 * MINUTE);
     begin_session(&mut net, "second", 0);
     net.run_millis(29 * MINUTE);
-    assert_eq!(net["a"].ending_keys(), 1);
+    assert_eq!(net["a"].expiring_key_count(), 1);
     let before = net["a"].context().len();
     net.run_millis(2 * MINUTE);
-    assert_eq!(net["a"].ending_keys(), 0);
+    assert_eq!(net["a"].expiring_key_count(), 0);
     assert_eq!(
         net["a"].context().len(),
         before + 1,

@@ -362,7 +362,7 @@ impl ByteStore {
 
     /// Returns the number of keys that have an expiry time.
     pub fn ending_keys(&self) -> usize {
-        self.0.inner.replica.read().ending_keys()
+        self.0.inner.replica.read().expiring_key_count()
     }
 
     /// Publishes `number` in the status and metrics until the caller drops it.

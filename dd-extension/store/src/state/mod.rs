@@ -244,7 +244,7 @@ impl Inner {
     /// Returns an O(1) snapshot of the value of `shape` at `key`.
     pub(crate) fn value(&self, key: &[u8], shape: &Shape) -> Option<Node> {
         let from_replica = |replica: &Replica| {
-            let is_expired = replica.is_over(key, wall());
+            let is_expired = replica.is_expired(key, wall());
             let value = replica.value(key, shape).filter(|_| !is_expired);
             value.map(NodeRef::to_node)
         };

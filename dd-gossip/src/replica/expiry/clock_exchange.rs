@@ -74,7 +74,7 @@ impl Replica {
     }
 
     /// Returns the cluster clock, in milliseconds since 1970, once it is known.
-    pub fn members_wall(&self, now: Time) -> Option<u64> {
+    pub fn cluster_time(&self, now: Time) -> Option<u64> {
         self.cluster_clock.cluster_time(now, &self.peers)
     }
 

@@ -108,6 +108,7 @@ impl Replica {
     /// * [`UpdateError::Family`] if `prefix` is empty or too long.
     /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store's internal keys.
     /// * [`UpdateError::TooManyFamilies`] if too many prefixes already have an idle timeout.
+    #[doc(alias = "idle timeout")]
     pub fn expire_idle(
         &mut self,
         now: Time,

@@ -55,7 +55,7 @@ const HIDE_BATCH: usize = 64;
 
 impl Replica {
     /// Returns the number of visible keys that have a deadline.
-    pub fn ending_keys(&self) -> usize {
+    pub fn expiring_key_count(&self) -> usize {
         self.deadlines.expiring_count()
     }
 
@@ -116,6 +116,7 @@ impl Replica {
     ///
     /// Returns an [`UpdateError`] if `key` is invalid or the write fails. Nothing is written on
     /// error.
+    #[doc(alias = "TTL")]
     pub fn expire_at(
         &mut self,
         now: Time,
@@ -136,7 +137,7 @@ impl Replica {
 
     /// Returns whether the deadline of `key` has passed at the local time `wall`, in which case the
     /// key must be hidden.
-    pub fn is_over(&self, key: &[u8], wall: u64) -> bool {
+    pub fn is_expired(&self, key: &[u8], wall: u64) -> bool {
         let expires_at = self.deadlines.expires_at(key);
         expires_at.is_some_and(|at| at <= self.cluster_clock.offset().to_members(wall))
     }

@@ -140,6 +140,7 @@ impl Replica {
     /// * [`UpdateError::Family`] if `prefix` is empty or too long.
     /// * [`UpdateError::Reserved`] if `prefix` is reserved for the store.
     /// * [`UpdateError::TooManyFamilies`] if the maximum number of prefixes is reached.
+    #[doc(alias = "ephemeral keys", alias = "presence")]
     pub fn own(&mut self, now: Time, prefix: &[u8]) -> Result<(), UpdateError> {
         if self.owned.prefixes.contains(prefix) {
             return Ok(());

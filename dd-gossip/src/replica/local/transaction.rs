@@ -204,6 +204,7 @@ impl Transaction<'_> {
     ///
     /// Returns `true` if the key has a value, including one written by this transaction. Otherwise
     /// does nothing and creates no event.
+    #[doc(alias = "TTL")]
     pub fn expire_at(&mut self, key: &[u8], deadline: Option<u64>) -> bool {
         self.finish_edit(deadline.and(Some(key)));
         let state = self.state(key);

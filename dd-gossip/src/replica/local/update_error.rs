@@ -8,6 +8,7 @@ use crate::config::MAX_KEY;
 use crate::keyspace::key_names::is_reserved;
 
 /// Maximum length in bytes of a prefix for owned keys or idle timeouts. The minimum is one byte.
+#[doc(alias = "key prefix")]
 pub const MAX_FAMILY: usize = 255;
 /// Minimum idle timeout: one second, which is how often expiry is checked.
 pub const MIN_IDLE: Duration = Duration::from_secs(1);

@@ -116,9 +116,9 @@ impl Replica {
     pub fn delete(&mut self, now: Time, key: &[u8]) -> Result<bool, UpdateError> {
         check_key(key)?;
         let wall = self.cluster_clock.wall(now);
-        let is_over = wall.is_some_and(|wall| self.is_over(key, wall));
+        let is_expired = wall.is_some_and(|wall| self.is_expired(key, wall));
         // An expired key is cleaned up later, once its deadline can no longer be extended.
-        Ok(!is_over && self.remove_key(now, key)?)
+        Ok(!is_expired && self.remove_key(now, key)?)
     }
 
     /// Removes the values at `key` without validating it.

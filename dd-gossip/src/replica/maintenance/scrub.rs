@@ -45,6 +45,7 @@ const SCRUB_STEP_INTERVAL: Duration = Duration::from_millis(5);
 #[non_exhaustive]
 pub enum Damage {
     /// The stored fingerprint does not match the live events.
+    #[doc(alias = "fingerprint mismatch")]
     Sum,
     /// A live event is missing from the context.
     Index,

@@ -358,6 +358,7 @@ impl Replica {
     /// # Errors
     ///
     /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] confirmations are already pending.
+    #[doc(alias = "write quorum")]
     pub fn begin_confirm(&mut self, needed: usize) -> Result<Confirm, TooManyBarriers> {
         self.begin_confirmation(needed, None)
     }

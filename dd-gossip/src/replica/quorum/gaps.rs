@@ -42,7 +42,7 @@ impl Replica {
             return;
         };
         let at = self
-            .members_wall(now)
+            .cluster_time(now)
             .or_else(|| self.cluster_clock.wall(now));
         if let Err(error) = self.raise_gaps(now, (count.saturating_add(1), at.unwrap_or(0))) {
             tracing::warn!(target: LOG_TARGET, %error, "failed to record a possible loss of confirmed writes; recount the stock of each budget");

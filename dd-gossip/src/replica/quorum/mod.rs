@@ -325,6 +325,7 @@ impl Replica {
     /// # Errors
     ///
     /// Returns [`TooManyBarriers`] if [`MAX_BARRIERS`] refreshes are already pending.
+    #[doc(alias = "read quorum")]
     pub fn begin_refresh(&mut self) -> Result<Refresh, TooManyBarriers> {
         let confirmations = self.quorum.confirmations.values();
         let fallbacks = confirmations.filter(|confirmation| confirmation.uses_refresh());

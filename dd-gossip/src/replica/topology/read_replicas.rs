@@ -149,6 +149,7 @@ impl Replica {
     ///
     /// Its only member is its source; see [`set_members`](Self::set_members). Writes fail with
     /// [`UpdateError::ReadOnly`](crate::UpdateError::ReadOnly).
+    #[doc(alias = "read replica")]
     pub fn reader(config: Config, restored: Option<Restored>, now: Time) -> Self {
         let has_resumed = restored.is_some();
         let empty = || KeySpace::restore(DotStore::new(), Hashes::new(&config.cluster));

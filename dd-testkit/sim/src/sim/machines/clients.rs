@@ -200,7 +200,7 @@ impl World {
         let dot = Dot::new(id, context.max(id));
         // A node that has just started knows only its own clock. It adds to a value that it hides,
         // and that value may have expired.
-        let is_hidden = store.replica.is_over(key, wall) && now.since(store.began) < SLACK * 3;
+        let is_hidden = store.replica.is_expired(key, wall) && now.since(store.began) < SLACK * 3;
 
         let removes = matches!(command, Replace(..) | Delete(_));
         let writes = matches!(command, Add(_) | Replace(..) | Count(_));

@@ -101,7 +101,7 @@ fn window(replica: &Replica, time: Time, supply: Supply) -> Option<u64> {
         return Some(0);
     };
     strict(supply).left(replica, time)?;
-    Some(replica.members_wall(time)? / millis)
+    Some(replica.cluster_time(time)? / millis)
 }
 
 impl World {
