@@ -186,3 +186,37 @@ fn a_stopping_node_leaves_a_restored_directory_alone() {
     let mut node = Program::start(&arguments);
     assert_eq!(node.ask("get hits"), "ok pn_counter 3");
 }
+
+#[cfg(unix)]
+#[test]
+fn a_stopping_node_does_not_remove_its_successors_control_socket() {
+    use std::os::unix::fs::MetadataExt;
+
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
+    let (data, backup) = (path("a"), path("backup"));
+    let arguments = dev("a", &["--bootstrap", "--data", &data]);
+    let mut old = Program::start(&arguments);
+    assert!(old.ask(&format!("backup {backup}")).starts_with("ok "));
+    old.signal("STOP");
+    old.signal("TERM");
+    std::fs::remove_dir_all(&data).unwrap();
+    let (success, errors) = run(&["restore", &backup, &data, "--node", "a"]);
+    assert!(success, "{errors}");
+    let mut successor = Program::start(&arguments);
+    assert_eq!(successor.ask("ready"), "ok ready");
+
+    // The successor would recreate a deleted socket, so check that the file is still the same.
+    let socket = path("a/dd-node.sock");
+    let inode = || std::fs::metadata(&socket).map(|file| file.ino()).ok();
+    let before = inode().expect("the successor has a socket");
+    old.signal("CONT");
+    old.end();
+    assert_eq!(inode(), Some(before));
+    let (success, errors) = run(&["members", "--data", &data]);
+    assert!(success, "{errors}");
+
+    successor.close();
+    assert!(successor.end().success());
+    assert_eq!(inode(), None);
+}

@@ -1,12 +1,14 @@
 //! The node's side of the control socket: accepts connections and executes their requests.
 
 use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use dd_store::by_bytes::{key_of_text, key_text};
 use dd_store::{Member, MemberState, NodeId, RestoreKeysError};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -39,8 +41,22 @@ const LOOK: Duration = Duration::from_secs(1);
 /// The control socket server. Serves requests until dropped.
 pub(crate) struct Control {
     path: PathBuf,
+    /// The socket file that this server created most recently.
+    file: Arc<Mutex<FileId>>,
     task: AbortHandle,
     node: Asked,
+}
+
+/// The device and inode number of a file. An open listener keeps the inode of its socket in use, so
+/// no other file can get the same ID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FileId(u64, u64);
+
+impl FileId {
+    fn at(path: &Path) -> io::Result<Self> {
+        let metadata = std::fs::symlink_metadata(path)?;
+        Ok(Self(metadata.dev(), metadata.ino()))
+    }
 }
 
 /// The running node, set once it has started.
@@ -50,9 +66,13 @@ impl Control {
     /// Starts listening at `path`. Until the node is [attached](Self::attend), requests fail with
     /// the reason in `waits`.
     pub(crate) fn open(path: &Path, waits: watch::Receiver<String>) -> Result<Self, Failure> {
-        let listener = listen(path).map_err(|error| format!("{}: {error}", path.display()))?;
+        let (mut listener, file) =
+            listen(path).map_err(|error| format!("{}: {error}", path.display()))?;
         let node = Asked::default();
-        let (socket, asked, mut listener) = (path.to_owned(), Arc::clone(&node), listener);
+        let file = Arc::new(Mutex::new(file));
+        let socket = path.to_owned();
+        let asked = Arc::clone(&node);
+        let current_file = Arc::clone(&file);
         let serve = async move {
             let mut requests = JoinSet::new();
             loop {
@@ -65,7 +85,12 @@ impl Control {
                     }
                     Err(_) if socket.exists() => {}
                     // If binding fails, retry later: the directory may be recreated shortly.
-                    Err(_) => listener = listen(&socket).unwrap_or(listener),
+                    Err(_) => {
+                        if let Ok((rebound, file)) = listen(&socket) {
+                            listener = rebound;
+                            *current_file.lock() = file;
+                        }
+                    }
                     Ok(Err(error)) => {
                         tracing::warn!(target: LOG_TARGET, %error, "a command could not be taken");
                         sleep(PAUSE).await;
@@ -76,6 +101,7 @@ impl Control {
         };
         Ok(Self {
             path: path.to_owned(),
+            file,
             task: tokio::spawn(serve).abort_handle(),
             node,
         })
@@ -90,18 +116,19 @@ impl Control {
 
 impl Drop for Control {
     fn drop(&mut self) {
+        // If the data directory was replaced, the path may be the socket of another node by now.
+        if FileId::at(&self.path).is_ok_and(|file| file == *self.file.lock()) {
+            // A stale socket is harmless: clients report that no node responds, and the next node
+            // replaces it.
+            let _ = std::fs::remove_file(&self.path);
+        }
         self.task.abort();
-        // A stale socket is harmless: clients report that no node responds, and the next node
-        // replaces it.
-        let _ = std::fs::remove_file(&self.path);
     }
 }
 
 /// Binds `path` unless another node is listening there. Replaces a stale socket left by a killed
 /// process.
-fn listen(path: &Path) -> io::Result<UnixListener> {
-    use std::os::unix::fs::{FileTypeExt, PermissionsExt};
-
+fn listen(path: &Path) -> io::Result<(UnixListener, FileId)> {
     if let Ok(there) = std::fs::symlink_metadata(path) {
         if !there.file_type().is_socket() {
             return Err(io::Error::other("there is a file that is no socket"));
@@ -113,7 +140,7 @@ fn listen(path: &Path) -> io::Result<UnixListener> {
     }
     let listener = UnixListener::bind(path)?;
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?;
-    Ok(listener)
+    Ok((listener, FileId::at(path)?))
 }
 
 async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<String>) {
@@ -309,4 +336,25 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             page.iter().map(|key| key_text(key)).collect()
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_recreated_socket_is_removed_on_drop() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("a.sock");
+        let control = Control::open(&path, watch::channel(String::new()).1).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        let recreated = async {
+            while !path.exists() {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(60), recreated).await.unwrap();
+        drop(control);
+        assert!(!path.exists());
+    }
 }
