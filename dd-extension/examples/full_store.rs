@@ -49,7 +49,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     // Reads and writes work without this. It only waits until the node has caught up with a peer.
     b.ready().await?;
     c.ready().await?;
-    println!("a, b and c are started and have met");
+    println!("nodes a, b and c have started and caught up");
 
     // An update applies locally and immediately, regardless of the network. It returns the
     // closure's result.
@@ -57,19 +57,19 @@ async fn run() -> Result<(), Box<dyn Error>> {
         hits.add(3);
         hits.value()
     })?;
-    println!("a counts to {hits}");
+    println!("a increments the counter to {hits}");
     let cart = CARTS.key("ann");
     let fresh = a.update(&cart, |cart| cart.insert("apple"))?;
-    println!("a puts an apple into {cart}, it was new: {fresh}");
+    println!("a inserts an apple into {cart} (new element: {fresh})");
     // Reads are local too, and decode only the parts of the value that they access.
     assert!(a.read(&cart, |cart| cart.contains("apple"))?);
 
     // A subscription yields the current state first, then every change from any node. The cart may
     // have replicated already, or may arrive later.
     let mut carts = b.subscribe_all(&CARTS)?;
-    let (key, change) = carts.next().await.ok_or("b runs")?;
+    let (key, change) = carts.next().await.ok_or("b stopped unexpectedly")?;
     let added: Vec<String> = change.added().collect();
-    println!("b is told of {key}: added {added:?}");
+    println!("b sees a change to {key}: added {added:?}");
     assert_eq!((key, added), (cart.clone(), vec!["apple".to_owned()]));
 
     // Two nodes write concurrently. Neither waits, and both increments count.
@@ -78,47 +78,50 @@ async fn run() -> Result<(), Box<dyn Error>> {
     for (name, store) in [("a", &a), ("b", &b), ("c", &c)] {
         // Writes from other nodes replicate asynchronously, so wait for them.
         let hits = store.wait_for(&HITS, |hits| hits.value() == 113).await?;
-        println!("{name} counts {}", hits.view().value());
+        println!("{name} reads the counter as {}", hits.view().value());
     }
 
     // If the closure returns an error, its earlier writes are rolled back.
     let spent = c.try_update(&HITS, |hits| {
         hits.add(-1000);
         if hits.value() < 0 {
-            Err("not so many")
+            Err("the counter would go negative")
         } else {
             Ok(())
         }
     });
-    assert_eq!(spent, Err(TryUpdateError::Closure("not so many")));
-    println!("c tries to take 1000 and gives up");
+    assert_eq!(
+        spent,
+        Err(TryUpdateError::Closure("the counter would go negative"))
+    );
+    println!("c tries to subtract 1000, and the update is rolled back");
     assert_eq!(c.read(&HITS, |hits| hits.value())?, 113);
 
     // Subscribers see deletes too. A deleted key can be reused.
     c.delete(&cart)?;
-    let (key, change) = carts.next().await.ok_or("b runs")?;
+    let (key, change) = carts.next().await.ok_or("b stopped unexpectedly")?;
     let removed: Vec<String> = change.removed().collect();
-    println!("b is told of {key}: removed {removed:?}");
+    println!("b sees a change to {key}: removed {removed:?}");
     assert!(change.is_gone());
     assert_eq!(b.keys("", None, 10)?, ["hits"]);
 
     // Stopping a store first hands its latest writes to its peers.
     c.update(&cart, |cart| cart.insert("pear"))?;
     C.stop().await?;
-    println!("c puts in a pear and stops");
-    let (_, change) = carts.next().await.ok_or("b runs")?;
+    println!("c inserts a pear and stops");
+    let (_, change) = carts.next().await.ok_or("b stopped unexpectedly")?;
     assert!(change.after().contains("pear"));
-    println!("b is told of the pear");
+    println!("b sees the pear");
     // Calls to a stopped store return an error that explains how to proceed.
     if let Err(error) = c.update(&HITS, |hits| hits.add(1)) {
-        println!("c says: {error}");
+        println!("writing to c now fails: {error}");
         assert_eq!(error, StoreError::Stopped);
     }
 
     B.stop().await?;
     A.stop().await?;
     assert!(carts.next().await.is_none()); // Stopping the store ends its subscriptions.
-    println!("all stopped");
+    println!("all nodes have stopped");
     Ok(())
 }
 

@@ -100,22 +100,22 @@ async fn run() -> Result<(), Box<dyn Error>> {
     }
     let mut lobby = BTreeSet::new();
     follow(&a, "lobby", &mut lobby, 5).await?;
-    println!("mail is served at: {:?}", served(&a, "mail")?);
+    println!("mail service addresses: {:?}", served(&a, "mail")?);
 
-    println!("ann closes one of two tabs, and abe the only one");
+    println!("ann closes one of two tabs, and abe closes the only tab");
     visits.drain(..2);
     follow(&a, "lobby", &mut lobby, 4).await?;
     assert!(lobby.contains("ann"));
 
-    println!("c ends without a word");
+    println!("node c crashes");
     drop((c, short_lived, third));
     follow(&a, "lobby", &mut lobby, 2).await?;
     let mail = served(&a, "mail")?;
-    println!("mail is served at: {mail:?}");
+    println!("mail service addresses: {mail:?}");
     assert_eq!(mail, ["a.example.org:25", "b.example.org:25"]);
 
     // A clean shutdown needs no failure detection, because `b` deletes its owned keys itself.
-    println!("b stops");
+    println!("node b shuts down");
     B.stop().await?;
     follow(&a, "lobby", &mut lobby, 0).await?;
     A.stop().await?;
@@ -142,7 +142,7 @@ async fn follow(
     loop {
         let now = in_room(store, room)?;
         for user in now.difference(users) {
-            println!("{user} comes");
+            println!("{user} joins");
         }
         for user in users.difference(&now) {
             println!("{user} leaves");

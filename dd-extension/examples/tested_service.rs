@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         shop.0.ready().await?;
     }
     let [(_, at_a), (_, at_b)] = &nodes[..] else {
-        return Err("two nodes".into());
+        return Err("expected two nodes".into());
     };
     network.cut(&a, &b);
     at_a.order("ann", "apple")?;
@@ -63,7 +63,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         store.wait_for(&ann, |cart| cart.len() == 2).await?;
     }
     println!(
-        "after the cut ann has {:?} in both carts",
+        "after the partition heals, ann's cart is {:?} on both nodes",
         at_a.cart("ann")?
     );
     Ok(())

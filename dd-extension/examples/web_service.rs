@@ -238,12 +238,12 @@ mod tests {
         let request = Request::get("/carts/ann/changes").body(Body::empty())?;
         let events = router(there.clone()).oneshot(request).await?;
         let mut events = events.into_body().into_data_stream();
-        let first = events.next().await.ok_or("an event")??;
+        let first = events.next().await.ok_or("expected an event")??;
         assert_eq!(first, "data: {\"added\":[],\"removed\":[]}\n\n");
 
         assert_eq!(ask(&here, "PUT", "/carts/ann/apple").await?.0, 201);
         assert_eq!(ask(&here, "PUT", "/carts/ann/apple").await?.0, 200);
-        let second = events.next().await.ok_or("an event")??;
+        let second = events.next().await.ok_or("expected an event")??;
         assert_eq!(second, "data: {\"added\":[\"apple\"],\"removed\":[]}\n\n");
         assert_eq!(
             ask(&there, "GET", "/carts/ann").await?,
@@ -274,7 +274,8 @@ mod tests {
         while !String::from_utf8_lossy(&said[..len]).contains("added") {
             len += client.read(&mut said[len..]).await?;
         }
-        stop.send(()).map_err(|()| "the server ended before")?;
+        stop.send(())
+            .map_err(|()| "the server has already stopped")?;
         // This reaches EOF because the shutdown closes the event stream.
         client.read_to_end(&mut said).await?;
         server.await??;

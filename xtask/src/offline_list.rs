@@ -20,7 +20,7 @@ const MARKUP: &str = "<img src=x onerror=document.title='taken'>";
 /// URL pattern of the endpoint through which the page syncs the list.
 const SERVER: &str = "*/tasks";
 /// The status text of a page that is in sync with the server.
-const IN_STEP: &str = "The server has everything.";
+const IN_STEP: &str = "Synced with the server.";
 /// A script that returns the displayed tasks, with completed ones prefixed by `x`.
 const SHOWN: &str = "[...document.querySelectorAll('li')].map((item) => \
     (item.querySelector('input').checked ? 'x ' : '') + item.querySelector('label').innerText.trim())";

@@ -21,7 +21,7 @@ const MAX_PICTURE: usize = 200 * 1024;
 /// Screenshot width and height in pixels, for a desktop and for a phone.
 const SIZES: [(u32, u32); 2] = [(1280, 1100), (400, 1700)];
 /// The page's headline when there are no problems.
-const WELL: &str = "All is well";
+const WELL: &str = "Healthy";
 /// A key and set element that would run a script if the page rendered it as HTML.
 const MARKUP: &str = "<img/src=x/onerror=document.title='taken'>";
 /// A script that returns the page's headline and problem lines. The first line continues the
@@ -187,9 +187,9 @@ fn is_same(page: &[String], report: &str) -> bool {
     };
     let problems = report.lines().take_while(|line| !line.starts_with("node "));
     let problems = problems.filter_map(|line| {
-        let (mark, problem) = line.split_at_checked(7)?;
+        let (mark, problem) = line.split_at_checked(9)?;
         // The page shows lagging nodes in its node table, not in the problem list.
-        let is_listed = mark != "OK     " && !problem.contains(" lacks ");
+        let is_listed = mark.trim_end() != "OK" && !problem.contains(" lacks ");
         let text = problem.split(". ").next()?.split(", since ").next()?;
         is_listed.then(|| text.to_lowercase())
     });
@@ -298,7 +298,7 @@ fn write_apart(cluster: &mut Cluster) -> Result<()> {
 /// Checks that the page shows the certificate's expiry and escapes markup.
 fn check(html: &str) -> Result<()> {
     ensure!(
-        html.contains("certificate until"),
+        html.contains("certificate expires"),
         "it does not say until when the certificate is valid"
     );
     ensure!(
@@ -318,13 +318,13 @@ mod tests {
 
     #[test]
     fn markup_in_a_page_is_found() {
-        let page = |keys: &str| format!("certificate until {keys}");
+        let page = |keys: &str| format!("certificate expires {keys}");
         let text = "&lt;img/src=x/onerror";
         assert!(check(&page(text)).is_ok());
         assert!(check(&page("<img/src=x/onerror")).is_err());
         assert!(check(&page(&format!("{text} <img>"))).is_err());
         assert!(check("").is_err());
-        assert!(check(&page(text).replace("certificate until", "")).is_err());
+        assert!(check(&page(text).replace("certificate expires", "")).is_err());
     }
 
     #[test]
@@ -333,11 +333,11 @@ mod tests {
             let page: Vec<String> = page.iter().map(ToString::to_string).collect();
             is_same(&page, report)
         };
-        let well = "OK     all is well\n       b lacks 3 events. Wait\nnode     a\n";
-        assert!(is_same(&[WELL, "Every node has everything."], well));
+        let well = "OK       no problems\nNOTE     b lacks 3 events. Wait\nnode     a\n";
+        assert!(is_same(&[WELL, "All nodes are up to date."], well));
         assert!(!is_same(&["c is down", "Start it."], well));
-        let wrong = "WRONG  a can't write: full, since 14:03 UTC, just now. Make room\n\
-            WRONG  c is down. Start it: dd-node remove c\nnode     a\n";
+        let wrong = "CRITICAL a can't write: full, since 14:03 UTC, just now. Make room\n\
+            CRITICAL c is down. Start it: dd-node remove c\nnode     a\n";
         let lines = [
             "a can't write",
             "Full. Since 14:03. Make room.",
@@ -346,6 +346,6 @@ mod tests {
         assert!(is_same(&lines, wrong));
         assert!(!is_same(&lines[..2], wrong));
         assert!(!is_same(&[lines[0], lines[2], lines[1]], wrong));
-        assert!(!is_same(&[WELL, "Every node has everything."], wrong));
+        assert!(!is_same(&[WELL, "All nodes are up to date."], wrong));
     }
 }

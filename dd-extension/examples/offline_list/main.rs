@@ -121,7 +121,7 @@ fn compile() -> Result<(String, Vec<u8>), Box<dyn Error>> {
         .arg(folder.path())
         .status()?;
     if !made.success() {
-        return Err("the module for browsers does not build: see above".into());
+        return Err("failed to build the WebAssembly module: see the errors above".into());
     }
     let path = |name| folder.path().join(name);
     Ok((

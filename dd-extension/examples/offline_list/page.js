@@ -70,9 +70,9 @@ async function sync() {
     const answer = await fetch("tasks", { method: "POST", body: list.encode() });
     if (!answer.ok) throw new Error(await answer.text());
     merge(new Uint8Array(await answer.arrayBuffer()));
-    element("state").textContent = "The server has everything.";
+    element("state").textContent = "Synced with the server.";
   } catch (error) {
-    element("state").textContent = `Saved in this browser alone. ${error}`;
+    element("state").textContent = `Saved in this browser only. ${error}`;
   }
 }
 

@@ -133,7 +133,7 @@ pub fn repeated(line: &str, i: u64) -> Result<Command, Unclear> {
     match parse(&line)? {
         Some(command) if !matches!(command, Command::Repeat(..)) => Ok(command),
         _ => Err(Unclear {
-            problem: "repeat takes one line that does something".to_owned(),
+            problem: "repeat: expected one command, other than repeat".to_owned(),
             usage: usage_of("repeat"),
         }),
     }
@@ -157,7 +157,7 @@ impl std::error::Error for Unclear {}
 
 impl fmt::Display for Unclear {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}; a line looks like: {}", self.problem, self.usage)
+        write!(f, "{}; example: {}", self.problem, self.usage)
     }
 }
 
@@ -180,21 +180,21 @@ pub fn parse(line: &str) -> Result<Option<Command>, Unclear> {
     let command = match name {
         "add" => Command::Add(words.key()?, words.number()?),
         "reset" => Command::Reset(words.key()?),
-        "insert" => Command::Insert(words.key()?, words.text("an element")?),
-        "remove" => Command::Remove(words.key()?, words.text("an element")?),
+        "insert" => Command::Insert(words.key()?, words.text("element")?),
+        "remove" => Command::Remove(words.key()?, words.text("element")?),
         "clear" => Command::Clear(words.key()?),
-        "set" => Command::Set(words.key()?, words.text("a value")?),
-        "assign" => Command::Assign(words.key()?, words.text("a value")?),
-        "put" => Command::Put(words.key()?, words.word("a field")?, words.text("a value")?),
-        "unput" => Command::Unput(words.key()?, words.word("a field")?),
-        "count" => Command::Count(words.key()?, words.word("a field")?, words.number()?),
-        "uncount" => Command::Uncount(words.key()?, words.word("a field")?),
+        "set" => Command::Set(words.key()?, words.text("value")?),
+        "assign" => Command::Assign(words.key()?, words.text("value")?),
+        "put" => Command::Put(words.key()?, words.word("field")?, words.text("value")?),
+        "unput" => Command::Unput(words.key()?, words.word("field")?),
+        "count" => Command::Count(words.key()?, words.word("field")?, words.number()?),
+        "uncount" => Command::Uncount(words.key()?, words.word("field")?),
         "delete" => Command::Delete(words.key()?),
         "together" => Command::Together(words.lines()?),
         "expire" => Command::Expire(words.key()?, words.seconds()?),
         "deadline" => Command::Deadline(words.key()?),
         "expire-idle" => Command::ExpireIdle(words.prefix()?, words.seconds()?),
-        "own" => Command::Own(words.prefix()?, words.word("a name")?),
+        "own" => Command::Own(words.prefix()?, words.word("name")?),
         "get" => Command::Get(words.key()?),
         "watch" => Command::Watch(words.key()?),
         "unwatch" => Command::Unwatch(words.key()?),
@@ -207,23 +207,23 @@ pub fn parse(line: &str) -> Result<Option<Command>, Unclear> {
         "members" => Command::Members,
         "leave" => Command::Leave,
         "renew" => Command::Renew,
-        "remove-member" => Command::RemoveMember(words.word("a node")?),
+        "remove-member" => Command::RemoveMember(words.word("node name")?),
         "ready" => Command::Ready,
         "confirm" => Command::Confirm,
         "refresh" => Command::Refresh,
         "persist" => Command::Persist,
-        "backup" => Command::Backup(words.word("a folder")?),
+        "backup" => Command::Backup(words.word("directory")?),
         "help" => Command::Help,
         "quit" => Command::Quit,
         "repeat" => {
-            let times = words.word("a number")?;
+            let times = words.word("repeat count")?;
             let times = times
                 .parse()
-                .map_err(|_| words.problem(&format!("{times:?} is no number")))?;
-            Command::Repeat(times, words.all("a line")?.to_owned())
+                .map_err(|_| words.problem(&format!("{times:?} is not a valid repeat count")))?;
+            Command::Repeat(times, words.all("command")?.to_owned())
         }
         _ => {
-            let problem = format!("{name:?} is no command (try help)");
+            let problem = format!("unknown command {name:?} (type `help` to list the commands)");
             return Err(Unclear {
                 problem,
                 usage: "insert cart-42 apple",
@@ -254,7 +254,7 @@ impl<'l> Words<'l> {
 
     fn next(&mut self, what: &str) -> Result<Word, Unclear> {
         let first = first_word(self.rest).map_err(|error| self.quotes(&error))?;
-        let (word, rest) = first.ok_or_else(|| self.problem(&format!("{what} is missing")))?;
+        let (word, rest) = first.ok_or_else(|| self.problem(&format!("missing {what}")))?;
         self.rest = rest;
         Ok(word)
     }
@@ -266,37 +266,37 @@ impl<'l> Words<'l> {
     /// Parses a key prefix. A trailing `*` is optional, and is stripped unless the prefix is
     /// quoted.
     fn prefix(&mut self) -> Result<String, Unclear> {
-        let Word { text, is_quoted } = self.next("a prefix")?;
+        let Word { text, is_quoted } = self.next("prefix")?;
         let prefix = text.strip_suffix('*').unwrap_or(&text);
         if is_quoted {
             return Ok(text);
         }
         if prefix.contains('*') {
             return Err(self.problem(&format!(
-                "a * stands for the rest of a key, so nothing follows it; a star itself is written in quotes: \"{text}\""
+                "* is only allowed at the end of a prefix; to match a literal *, use quotes: \"{text}\""
             )));
         }
         Ok(prefix.to_owned())
     }
 
     fn key(&mut self) -> Result<String, Unclear> {
-        self.word("a key")
+        self.word("key")
     }
 
     fn number(&mut self) -> Result<i64, Unclear> {
-        let word = self.word("a number")?;
+        let word = self.word("number")?;
         word.parse()
-            .map_err(|_| self.problem(&format!("{word:?} is no whole number of 64 bits")))
+            .map_err(|_| self.problem(&format!("{word:?} is not a 64-bit integer")))
     }
 
     fn seconds(&mut self) -> Result<Option<u32>, Unclear> {
-        let word = self.word("a number of seconds")?;
+        let word = self.word("number of seconds")?;
         if word == NEVER {
             return Ok(None);
         }
         word.parse().map(Some).map_err(|_| {
             self.problem(&format!(
-                "{word:?} is neither a number of seconds, up to {}, nor {NEVER:?}",
+                "expected a number of seconds (at most {}) or {NEVER:?}, found {word:?}",
                 u32::MAX
             ))
         })
@@ -304,22 +304,22 @@ impl<'l> Words<'l> {
 
     /// Parses the rest of the line as two or more write commands.
     fn lines(&mut self) -> Result<Vec<Command>, Unclear> {
-        let text = self.all("a line that writes")?;
+        let text = self.all("write commands")?;
         let mut commands = Vec::new();
         for line in split(text, BESIDE) {
             if line.split_whitespace().next() == Some(self.name) {
-                return Err(self.problem("it does not stand in itself"));
+                return Err(self.problem("cannot be nested"));
             }
             let Some(command) = parse(line)? else {
-                return Err(self.problem(&format!("between two {BESIDE:?} stands no line")));
+                return Err(self.problem(&format!("missing command next to {BESIDE:?}")));
             };
             if command.writes().is_none() {
-                return Err(self.problem(&format!("{:?} writes no key", line.trim())));
+                return Err(self.problem(&format!("{:?} is not a write command", line.trim())));
             }
             commands.push(command);
         }
         if commands.len() < 2 {
-            let what = format!("takes two lines and more, with {BESIDE:?} between them");
+            let what = format!("expected at least two commands, separated by {BESIDE:?}");
             return Err(self.problem(&what));
         }
         Ok(commands)
@@ -328,7 +328,7 @@ impl<'l> Words<'l> {
     /// Takes the rest of the line verbatim.
     fn all(&mut self, what: &str) -> Result<&'l str, Unclear> {
         if self.rest.is_empty() {
-            return Err(self.problem(&format!("{what} is missing")));
+            return Err(self.problem(&format!("missing {what}")));
         }
         Ok(std::mem::take(&mut self.rest))
     }
@@ -344,7 +344,7 @@ impl<'l> Words<'l> {
         if self.rest.is_empty() {
             return Ok(());
         }
-        Err(self.problem(&format!("{:?} is too much", self.rest)))
+        Err(self.problem(&format!("unexpected argument {:?}", self.rest)))
     }
 }
 
@@ -363,35 +363,36 @@ mod tests {
     #[test]
     fn errors_say_how_the_line_should_look() {
         let said = |line: &str| parse(line).unwrap_err().to_string();
-        assert_eq!(
-            said("add hits"),
-            "add: a number is missing; a line looks like: add hits 3"
-        );
+        assert_eq!(said("add hits"), "add: missing number; example: add hits 3");
         assert_eq!(
             said("add hits three"),
-            "add: \"three\" is no whole number of 64 bits; a line looks like: add hits 3"
+            "add: \"three\" is not a 64-bit integer; example: add hits 3"
         );
         assert_eq!(
             said("reset hits now"),
-            "reset: \"now\" is too much; a line looks like: reset hits"
+            "reset: unexpected argument \"now\"; example: reset hits"
         );
-        assert!(said("insret cart x").contains("is no command (try help)"));
-        assert!(said("expire cart soon").contains("up to 4294967295, nor \"never\""));
+        assert!(said("insret cart x").contains("unknown command \"insret\""));
+        assert!(said("expire cart soon").contains("(at most 4294967295) or \"never\""));
         assert!(said("expire cart -1").contains("expire cart-42 60"));
-        assert!(said("expire-idle cart-").contains("a number of seconds is missing"));
-        assert!(said("own session/").contains("a name is missing"));
-        assert!(said("together").contains("a line that writes is missing"));
-        assert!(said("together add hits 1").contains("two lines and more, with \" ; \""));
-        assert!(said("together add hits 1 ; get hits").contains("\"get hits\" writes no key"));
-        assert!(said("together add hits 1 ; ; add hits 2").contains("is no command"));
-        assert!(said(&"together ".repeat(100_000)).contains("does not stand in itself"));
-        assert!(said("together add hits 1 ; # none").contains("stands no line"));
+        assert!(said("expire-idle cart-").contains("missing number of seconds"));
+        assert!(said("own session/").contains("missing name"));
+        assert!(said("together").contains("missing write commands"));
+        assert!(
+            said("together add hits 1").contains("at least two commands, separated by \" ; \"")
+        );
+        assert!(
+            said("together add hits 1 ; get hits").contains("\"get hits\" is not a write command")
+        );
+        assert!(said("together add hits 1 ; ; add hits 2").contains("unknown command"));
+        assert!(said(&"together ".repeat(100_000)).contains("cannot be nested"));
+        assert!(said("together add hits 1 ; # none").contains("missing command"));
         assert_eq!(
             said("together add hits 1; add hits 2"),
-            "add: \"1;\" is no whole number of 64 bits; a line looks like: add hits 3"
+            "add: \"1;\" is not a 64-bit integer; example: add hits 3"
         );
-        assert!(said("set \"my motd hello").contains("no quote ends"));
-        assert!(said("keys ca*t").contains("nothing follows it"));
+        assert!(said("set \"my motd hello").contains("missing closing quote"));
+        assert!(said("keys ca*t").contains("only allowed at the end"));
         assert_eq!(parse("  # a comment"), Ok(None));
         let words = Command::Set("motd".into(), "hello  world".into());
         assert_eq!(parse("set motd hello  world"), Ok(Some(words)));

@@ -20,7 +20,7 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 pub enum LineError {
     /// The line is not valid UTF-8.
     #[error(
-        "line {line} is not UTF-8: the byte 0x{byte:02x} stands behind {before:?}; save or send the text as UTF-8"
+        "line {line} is not valid UTF-8: found byte 0x{byte:02x} after {before:?}; save or send the text as UTF-8"
     )]
     NotUtf8 {
         /// The line number, starting at 1.
@@ -31,21 +31,23 @@ pub enum LineError {
         byte: u8,
     },
     /// The line is UTF-16 that is truncated, corrupt or missing a byte-order mark.
-    #[error("line {line} is UTF-16 that can't be read; save or send the text as UTF-8")]
+    #[error(
+        "line {line} is invalid UTF-16 or has no byte-order mark; save or send the text as UTF-8"
+    )]
     Utf16 {
         /// The line number, starting at 1.
         line: usize,
     },
     /// The line contains a carriage return, for example because the file has CR line endings.
     #[error(
-        "line {line} has a carriage return in it: end lines with a line feed, and write \\r in double quotes for one that is meant"
+        "line {line} contains a carriage return: use LF or CRLF line endings, and write a literal carriage return as \\r in double quotes"
     )]
     Return {
         /// The line number, starting at 1.
         line: usize,
     },
     /// The line exceeds the length limit.
-    #[error("line {line} has more than {limit} bytes")]
+    #[error("line {line} is longer than {limit} bytes")]
     TooLong {
         /// The line number, starting at 1.
         line: usize,
@@ -53,7 +55,7 @@ pub enum LineError {
         limit: usize,
     },
     /// The underlying reader failed. This ends the iteration.
-    #[error("reading line {line}: {source}")]
+    #[error("failed to read line {line}: {source}")]
     Io {
         /// The line number, starting at 1.
         line: usize,
@@ -298,34 +300,34 @@ mod tests {
         let said = lines(b"add hits 1\nset motd caf\xe9\nadd hits 2\n");
         assert_eq!(
             said[1],
-            "! line 2 is not UTF-8: the byte 0xe9 stands behind \"set motd caf\"; save or send the text as UTF-8"
+            "! line 2 is not valid UTF-8: found byte 0xe9 after \"set motd caf\"; save or send the text as UTF-8"
         );
         assert_eq!(said[2], "add hits 2");
         let said = lines(b"add hits 1\radd hits 2\r\r\nadd hits 3\r");
         assert!(
-            said[0].starts_with("! line 1 has a carriage return in it"),
+            said[0].starts_with("! line 1 contains a carriage return"),
             "{said:?}"
         );
         assert_eq!(said[1..], ["add hits 3"]);
         let long = format!("{}\nnext\n{}", "x".repeat(200), "y".repeat(41));
         let said = lines(long.as_bytes());
-        assert_eq!(said[0], "! line 1 has more than 40 bytes");
+        assert_eq!(said[0], "! line 1 is longer than 40 bytes");
         assert_eq!(said[1], "next");
-        assert_eq!(said[2], "! line 3 has more than 40 bytes");
+        assert_eq!(said[2], "! line 3 is longer than 40 bytes");
         assert_eq!(lines("z".repeat(40).as_bytes()), ["z".repeat(40)]);
 
         let unmarked = utf16("add hits 1\n", u16::to_le_bytes);
-        assert!(lines(&unmarked)[0].contains("UTF-16 that can't be read"));
+        assert!(lines(&unmarked)[0].contains("invalid UTF-16"));
         let mut long = utf16(
             &format!("\u{feff}{}\nnext", "x".repeat(99)),
             u16::to_le_bytes,
         );
-        assert_eq!(lines(&long), ["! line 1 has more than 40 bytes", "next"]);
+        assert_eq!(lines(&long), ["! line 1 is longer than 40 bytes", "next"]);
         long.pop();
-        assert!(lines(&long)[1].contains("UTF-16 that can't be read"));
+        assert!(lines(&long)[1].contains("invalid UTF-16"));
         for text in [&b"\xff\nadd hits 1"[..], b"\xfe\xfe \nadd hits 1"] {
             let said = lines(text);
-            assert!(said[0].starts_with("! line 1 is not UTF-8: the byte 0xf"));
+            assert!(said[0].starts_with("! line 1 is not valid UTF-8: found byte 0xf"));
             assert_eq!(said[1..], ["add hits 1"]);
         }
     }
@@ -340,7 +342,7 @@ mod tests {
         }
         let mut lines = TextLines::new(io::BufReader::new(Broken));
         let error = lines.next().unwrap().unwrap_err();
-        assert_eq!(error.to_string(), "reading line 1: unplugged");
+        assert_eq!(error.to_string(), "failed to read line 1: unplugged");
         assert!(lines.next().is_none());
     }
 }

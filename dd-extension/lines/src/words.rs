@@ -13,14 +13,14 @@ use crdt_core::printable;
 #[non_exhaustive]
 pub enum QuoteError {
     /// A word has an opening double quote but no closing quote.
-    #[error("no quote ends {0}; a word that begins with one is written so: \"\\\"word\"")]
+    #[error("missing closing quote in {0}; to start a word with a quote, escape it: \"\\\"word\"")]
     Open(String),
     /// A closing quote is followed by something other than whitespace.
-    #[error("{0:?} stands right behind a quote that ends a word: put a blank between them")]
+    #[error("unexpected {0:?} after a closing quote: separate words with a space")]
     Behind(String),
     /// Double-quoted text is not a valid JSON string.
     #[error(
-        "{0} can't be read: in double quotes \\ is written as \\\\, and a tab as \\t; or take single quotes"
+        "invalid quoted string {0}: in double quotes, write \\ as \\\\ and a tab as \\t, or use single quotes"
     )]
     Escape(String),
 }
@@ -197,9 +197,9 @@ mod tests {
         }
         assert_eq!(first_word("  ").unwrap(), None);
         let said = |text| first_word(text).unwrap_err().to_string();
-        assert!(said(r#""my motd"#).contains(r#"no quote ends "my motd;"#));
-        assert!(said(r#""a"b"#).contains(r#""b" stands right behind"#));
-        assert!(said(r#""C:\dir""#).contains("take single quotes"));
+        assert!(said(r#""my motd"#).contains(r#"missing closing quote in "my motd;"#));
+        assert!(said(r#""a"b"#).contains(r#"unexpected "b" after"#));
+        assert!(said(r#""C:\dir""#).contains("use single quotes"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ const OPTIONS: [(&str, &str); 8] = [
     ("`Cluster::bootstrap`", "--bootstrap"),
     ("`advertise(...)`", "--advertise HOST:PORT"),
     ("`seed(...)`", "--seed HOST:PORT"),
-    ("`ClusterConfig::data`", "--data FOLDER"),
+    ("`ClusterConfig::data`", "--data DIR"),
     ("`StoreConfig::max_memory`", "--max-memory SIZE"),
     ("`identity(...)`", "--ca, --cert and --key"),
     ("`Identity::dev(...)`", "--dev SECRET"),

@@ -86,7 +86,7 @@ pub(super) enum Problem {
          or `ulimit -n` in a shell"
     )]
     FewFiles,
-    #[error("not found: this address serves only /changes")]
+    #[error("not found: this address serves only /changes, /healthz and /readyz")]
     OnlyChanges,
     #[error("not found; try /")]
     Path,

@@ -146,7 +146,10 @@ fn a_node_that_left_waits_when_it_is_started_again() {
     assert!(a.ask("members").contains("; b left "));
     signal(waiting.child.id(), "TERM").unwrap();
     assert!(waiting.end().unwrap().success());
-    assert!(waiting.line().is_err(), "it said nothing");
+    assert!(
+        waiting.line().is_err(),
+        "a waiting node should print nothing"
+    );
 
     for more in [&["--rejoin"][..], &[]] {
         let mut b = fast("b", &[&options[..], more].concat());
@@ -188,7 +191,7 @@ fn a_node_with_a_history_goes_back_to_a_time() {
 
     for (words, why) in [
         (&["restore-keys", "", "--at", "1h"][..], "begins at 20"),
-        (&["revert", "b", "--since", "0s"], "b is no member"),
+        (&["revert", "b", "--since", "0s"], "b is not a member"),
         (&["restore-keys", ""], "--at"),
         (
             &["revert", "a", "--since", "noon"],
@@ -264,10 +267,7 @@ fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
     for (line, is_done) in [("", false), ("n", false), ("y", true)] {
         let output = ask_at_terminal(&data, &restore, line);
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(
-            errors.starts_with("Change 1 keys on all nodes?"),
-            "{errors}"
-        );
+        assert!(errors.starts_with("Change 1 key on all nodes?"), "{errors}");
         assert_eq!(output.status.success(), is_done, "{errors}");
         let motd = text(&data, &["get", "motd"]);
         assert_eq!(motd.contains("hello"), is_done, "{motd}");
@@ -278,7 +278,7 @@ fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
     let output = ask_at_terminal(&data, &revert, "n");
     let errors = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        errors.starts_with("the state at ") && errors.contains(" GMT, local time "),
+        errors.starts_with("using the state at ") && errors.contains(" GMT, local time "),
         "{errors}"
     );
 }
@@ -329,13 +329,17 @@ fn status_says_what_is_wrong_and_what_to_type() {
     };
     let status = asked(&["status"]);
     let first = status.lines().next().unwrap();
-    assert!(first.starts_with("WRONG  b is down"), "{status}");
-    assert_eq!(asked(&["remove", "a"]), "", "it is up");
+    assert!(first.starts_with("CRITICAL b is down"), "{status}");
+    assert_eq!(
+        asked(&["remove", "a"]),
+        "",
+        "a live member cannot be removed"
+    );
     let (_, command) = first.rsplit_once(": ").unwrap();
     let typed = Command::new("sh").args(["-c", command]).output().unwrap();
     assert_eq!(said(&typed), "removed: b\n", "{command}: {typed:?}");
     let status = asked(&["status"]);
-    let well = "OK     all is well\nnode     a of ";
+    let well = "OK       no problems\nnode     a in cluster ";
     assert!(
         status.starts_with(well) && status.contains("members  1 of 1 up"),
         "{status}"
@@ -361,7 +365,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     });
     let listed = text(&own, &["members"]);
     let (address, last) = (r.address(), listed.lines().last().unwrap());
-    assert_eq!(last, format!("r  reader  {address}  fed by a"));
+    assert_eq!(last, format!("r  reader  {address}  replicating from a"));
     let reader = json!({ "node": "r", "state": "reader", "address": address, "source": "a" });
     assert_eq!(as_json(&own, &["members"])[2], reader);
     assert_eq!(as_json(&own, &["status"])["all_readers"][0]["source"], "a");
@@ -372,7 +376,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     };
     let status = asked(&["status"]);
     assert!(
-        said(&status).contains("\nrole     reader, fed by a\n"),
+        said(&status).contains("\nrole     read replica, replicating from a\n"),
         "{status:?}"
     );
     assert!(said(&asked(&["who", "motd"])).starts_with("lww_register: a, at "));
@@ -383,7 +387,7 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     r.ask_until("members", |members| !members.contains(" a up "));
     let status = asked(&["status"]);
     assert!(
-        said(&status).starts_with("WRONG  this read replica has no source"),
+        said(&status).starts_with("CRITICAL this read replica has no source"),
         "{status:?}"
     );
 }
@@ -397,7 +401,10 @@ fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
     // Once the node responds on standard input, its control socket is ready too.
     a.ask("members");
     a.kill();
-    assert!(data.join("dd-node.sock").exists(), "nobody removed it");
+    assert!(
+        data.join("dd-node.sock").exists(),
+        "a killed node leaves its socket"
+    );
     let mut a = fast("a", &options);
     a.ask("members");
     assert_eq!(text(&data, &["members"]).lines().count(), 1);
@@ -406,7 +413,7 @@ fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
     let mut refused = command(&[&["--dev", "secret", "--node", "b"][..], &other].concat());
     let refused = refused.output().unwrap();
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(why.contains("another node answers here"), "{why}");
+    assert!(why.contains("another node is already listening"), "{why}");
     drop(a);
 }
 
@@ -430,7 +437,7 @@ fn commands_of_the_page_for_trouble_work_as_they_stand() {
     assert_eq!(a.ask("persist"), "ok persisted");
     for words in commands {
         let verifies = words.starts_with("verify");
-        let words = words.replace("FOLDER", if verifies { data } else { "copy" });
+        let words = words.replace("DIR", if verifies { data } else { "copy" });
         let words = words
             .replace("PREFIX", "cart/")
             .replace("BACKUP", data)
@@ -478,7 +485,7 @@ fn keys_of_another_cluster_are_not_brought_without_a_word() {
     let restore = ["restore-keys", "", "--from", theirs, "--dry-run"];
     let output = ask(Path::new(ours), &restore);
     assert_eq!(said(&output), "motd\n");
-    let doubt = "careful: the backup is of cluster test, and this node of dev\n";
+    let doubt = "warning: the backup is from cluster test, but this node is in cluster dev\n";
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(errors.starts_with(doubt), "{errors}");
 }
@@ -568,7 +575,10 @@ fn a_node_that_has_not_caught_up_does_not_answer_for_the_cluster() {
         assert_eq!((refused.status.code(), said(&refused)), (Some(1), ""));
     }
     assert!(!Path::new(copy).exists());
-    assert!(text(&b, &["members"]).starts_with("a  "), "it knows these");
+    assert!(
+        text(&b, &["members"]).starts_with("a  "),
+        "members should work before catch-up"
+    );
     first.signal("CONT");
     assert_eq!(second.ask("ready"), "ok ready");
     assert_eq!(text(&b, &["get", "motd"]), "lww_register hello\n");

@@ -124,8 +124,8 @@ fn a_folder_is_verified_while_its_node_runs_and_restored_for_another() {
     let (code, [said, _]) = look();
     assert_eq!(code, Some(0));
     for line in [
-        "node: a of cluster dev",
-        "whole: yes",
+        "node: a in cluster dev",
+        "intact: yes",
         "keys: 1",
         "members: a up",
     ] {

@@ -18,7 +18,7 @@ fn a_line_that_is_no_text_is_answered_and_costs_nothing_else() {
     node.say("");
     let answer = node.line();
     assert!(
-        answer.starts_with("error line 3 has more than "),
+        answer.starts_with("error line 3 is longer than "),
         "{answer}"
     );
     assert_eq!(node.ask("add hits 1"), "ok 2");
@@ -84,7 +84,7 @@ fn a_key_that_gets_a_second_type_is_said_once() {
     // No type warning for a TTL, or for a type that the same command deletes.
     for (line, answer) in [
         ("add cart 3", "ok 3"),
-        ("expire cart 600", "ok ends in 600 s"),
+        ("expire cart 600", "ok expires in 600 s"),
         ("together delete cart ; insert cart fig", "ok done; new"),
     ] {
         assert_eq!(node.ask(line), answer, "{line}");

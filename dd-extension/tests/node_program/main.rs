@@ -68,7 +68,7 @@ fn every_kind_of_line_is_answered() {
         ("refresh", "ok refreshed"),
         (
             "persist",
-            "error this node has no data directory: set one with --data FOLDER",
+            "error this node has no data directory: set one with --data DIR",
         ),
     ];
     node.answers(&cases);
@@ -128,7 +128,7 @@ fn lines_say_when_keys_end() {
     let cases = [
         ("insert cart apple", "ok new"),
         ("deadline cart", "ok none"),
-        ("expire cart 600", "ok ends in 600 s"),
+        ("expire cart 600", "ok expires in 600 s"),
     ];
     node.answers(&cases);
     let said = node.ask("deadline cart");
@@ -138,12 +138,12 @@ fn lines_say_when_keys_end() {
     let left: f64 = left.expect(&said).parse().unwrap();
     assert!((0.0..=600.0).contains(&left), "{said}");
     let cases = [
-        ("expire cart never", "ok does not end"),
+        ("expire cart never", "ok does not expire"),
         ("deadline cart", "ok none"),
         ("expire nothing 5", "ok there was nothing"),
         (
             "together set token secret ; expire token 0",
-            "ok written; ends in 0 s",
+            "ok written; expires in 0 s",
         ),
         ("expire-idle session/ 60", "ok done"),
         ("expire-idle session/ never", "ok done"),
@@ -211,7 +211,7 @@ fn errors_say_how_a_line_should_look() {
     for (line, usage) in cases {
         let answer = node.ask(line);
         assert!(answer.starts_with("error "), "{line}: {answer}");
-        let end = format!("; a line looks like: {usage}");
+        let end = format!("; example: {usage}");
         assert!(answer.ends_with(&end), "{line}: {answer}");
     }
     let long = "k".repeat(1025);
@@ -274,7 +274,7 @@ fn a_watched_key_prints_what_another_node_does() {
     let mut b = Program::start(&["--dev", "secret", "--node", "b", "--seed", &seed]);
     assert_eq!(b.ask("ready"), "ok ready");
     assert_eq!(b.ask("watch cart"), "ok watching cart");
-    assert_eq!(b.ask("watch cart"), "ok watched already");
+    assert_eq!(b.ask("watch cart"), "ok already watching");
     assert_eq!(a.ask("insert cart apple"), "ok new");
     assert_eq!(b.line(), "change cart or_set<str> {apple}");
     assert_eq!(a.ask("delete cart"), "ok done");
@@ -401,7 +401,10 @@ fn get_until(address: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> serde
         if is_so(&status) {
             return status;
         }
-        assert!(begin.elapsed().as_secs() < 60, "still {status}");
+        assert!(
+            begin.elapsed().as_secs() < 60,
+            "timed out; last status: {status}"
+        );
     }
 }
 

@@ -77,7 +77,10 @@ impl Program {
 
     pub(crate) fn say_bytes(&mut self, bytes: &[u8]) {
         let input = self.process.child.stdin.as_mut();
-        input.expect("not closed yet").write_all(bytes).unwrap();
+        input
+            .expect("standard input is open")
+            .write_all(bytes)
+            .unwrap();
     }
 
     /// Sends `signal` to the process.
@@ -122,7 +125,10 @@ impl Program {
             if is_so(&answer) {
                 return;
             }
-            assert!(begin.elapsed() < LIMIT, "still {answer}");
+            assert!(
+                begin.elapsed() < LIMIT,
+                "timed out; last response: {answer}"
+            );
         }
     }
 

@@ -58,9 +58,9 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
         ["eu-west", "eu-west", "us-east", "us-east"]
     );
     let status = asked(at_a, &["status"]);
-    let facts = "members  4 of 4 up\nregion   eu-west\nother    us-east, 2 of 2 up, lag ";
+    let facts = "members  4 of 4 up\nregion   eu-west\nremote   us-east, 2 of 2 up, lag ";
     assert!(
-        status.contains(facts) && !status.contains("WRONG"),
+        status.contains(facts) && status.starts_with("OK "),
         "{status}"
     );
     let sources = [at_a, at_b].map(|socket| {
@@ -83,7 +83,7 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
     a.ask_until("members", is_down);
     let status = asked(at_a, &["status"]);
     assert!(
-        status.starts_with("WRONG  no member of us-east responds: that region may be partitioned")
+        status.starts_with("CRITICAL no member of us-east responds: that region may be partitioned")
             && !status.contains("dd-node remove"),
         "{status}"
     );

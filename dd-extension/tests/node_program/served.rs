@@ -25,7 +25,7 @@ fn limited(limit: &str, more: &[&str]) -> Program {
 /// Connects a Redis client and sends `PING`. Returns the reply and the client.
 fn ping(address: &str) -> (String, Client) {
     let mut client = Client::connect(address).unwrap();
-    (client.ask("PING").expect("it is not answered"), client)
+    (client.ask("PING").expect("no response"), client)
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn clients_of_changes_leave_files_for_the_disk_and_for_probes() {
         let request = b"GET /changes?token=0123456789abcdef HTTP/1.1\r\n\r\n";
         stream.write_all(request).unwrap();
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
-        stream.read_line(&mut line).expect("it is not answered");
+        stream.read_line(&mut line).expect("no response");
         (line, stream)
     };
     let (told, refused): (Vec<_>, Vec<_>) = (0..300)
@@ -185,7 +185,11 @@ fn a_password_is_replaced_without_a_break() {
     write("new\n");
     assert!(node.ask("renew").starts_with("ok valid for "));
     assert!(reply(&mut connect(), "AUTH old").starts_with("-WRONGPASS"));
-    assert_eq!(reply(&mut former, "PING"), "", "it gave the old one");
+    assert_eq!(
+        reply(&mut former, "PING"),
+        "",
+        "a client with the old password is disconnected"
+    );
     assert_eq!(reply(&mut client, "PING"), "+PONG");
     // An empty password file does not disable authentication.
     write("");
@@ -212,7 +216,10 @@ fn a_reader_waits_for_members_that_start_later() {
         let line = line.as_ref().unwrap();
         line.contains("no node agreed to serve this read replica") && line.contains(&seed)
     };
-    assert!(log.any(|line| waits(&line)), "it has ended");
+    assert!(
+        log.any(|line| waits(&line)),
+        "the node exited instead of waiting"
+    );
     let mut node = Program::start(&dev("a", &["--bootstrap", "--listen", &seed]));
     let mut said = BufReader::new(reader.stdout.take().unwrap()).lines();
     let first = said.next().unwrap().unwrap();

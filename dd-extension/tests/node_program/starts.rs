@@ -110,7 +110,11 @@ fn a_node_that_waits_for_others_keeps_nobody_waiting() {
     };
     let patience = Some(Duration::from_secs(20));
     client.set_read_timeout(patience).unwrap();
-    assert_eq!(client.read(&mut [0]).unwrap(), 0, "it is disconnected");
+    assert_eq!(
+        client.read(&mut [0]).unwrap(),
+        0,
+        "the client should be disconnected"
+    );
     let asked = command(&["members", "--control", socket]).output().unwrap();
     let why = String::from_utf8_lossy(&asked.stderr).into_owned();
     assert!(
@@ -157,7 +161,7 @@ fn a_node_that_waits_names_the_cause() {
         .output()
         .unwrap();
     assert!(
-        asked.stdout.starts_with(b"UNKNOWN: no node answers"),
+        asked.stdout.starts_with(b"UNKNOWN: cannot reach a node"),
         "{asked:?}"
     );
     assert_eq!(asked.status.code(), Some(3));

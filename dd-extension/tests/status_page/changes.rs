@@ -46,7 +46,7 @@ impl Client {
         let mut is_reset = false;
         loop {
             let line = timeout(LIMIT, self.lines.next_line()).await.unwrap();
-            let line = line.unwrap().expect("it does not end");
+            let line = line.unwrap().expect("the feed ended unexpectedly");
             if let Some(id) = line.strip_prefix("id: ") {
                 self.id = id.to_owned();
                 return;
@@ -285,7 +285,7 @@ async fn a_page_from_elsewhere_may_ask_with_a_token_and_no_proxy_holds_events_ba
     assert_eq!(refused.status, 403);
     assert!(
         refused.headers.contains("access-control-allow-origin: *"),
-        "a page reads why"
+        "a cross-origin page must be able to read the error"
     );
     let mut stream = TcpStream::connect(served.address()).await.unwrap();
     let request = format!("GET /changes?token={token} HTTP/1.1\r\n\r\n");

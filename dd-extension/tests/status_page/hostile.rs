@@ -49,7 +49,11 @@ async fn what_is_too_large_is_refused() {
         answer.is_empty() || Answer::parse(&answer).status == 404,
         "{answer}"
     );
-    assert_eq!(served.get("/status.json").await.status, 200, "it goes on");
+    assert_eq!(
+        served.get("/status.json").await.status,
+        200,
+        "the server should keep running"
+    );
 }
 
 #[tokio::test]
@@ -70,7 +74,11 @@ async fn what_is_no_request_is_refused() {
         let refused = answer.is_empty() || Answer::parse(&answer).status >= 400;
         assert!(refused, "{answer}");
     }
-    assert_eq!(served.get("/status.json").await.status, 200, "it goes on");
+    assert_eq!(
+        served.get("/status.json").await.status,
+        200,
+        "the server should keep running"
+    );
 }
 
 #[tokio::test]
@@ -139,7 +147,7 @@ async fn who_says_nothing_holds_up_nobody_for_long() {
     assert_eq!(
         served.get("/status.json").await.status,
         200,
-        "there is room"
+        "idle connections should not delay a request"
     );
     // Browsers open connections speculatively, so only a request counts towards the limit.
     for _ in 0..3 * MAX_CONNECTIONS {

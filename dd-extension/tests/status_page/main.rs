@@ -80,7 +80,9 @@ impl Served {
             let _ = stream.read_to_end(&mut answer).await;
             String::from_utf8(answer).unwrap()
         };
-        timeout(LIMIT, talk).await.expect("it does not answer")
+        timeout(LIMIT, talk)
+            .await
+            .expect("timed out waiting for a response")
     }
 
     /// Requests `path` and returns the parsed response.

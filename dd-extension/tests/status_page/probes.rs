@@ -22,7 +22,11 @@ async fn a_store_is_ready_when_it_has_caught_up() {
         answer.body,
         "the store is waiting for a member to respond\n"
     );
-    assert_eq!(a.get("/healthz").await.status, 200, "it runs all the same");
+    assert_eq!(
+        a.get("/healthz").await.status,
+        200,
+        "healthy even before it is ready"
+    );
     assert_eq!(a.metric("dd_ready").await, "0");
 
     let _b = Served::of_two(&network, "b", "a").await;

@@ -36,7 +36,7 @@ async fn the_page_needs_nothing_from_elsewhere_and_takes_nothing_for_html() {
     assert!(page.headers.contains("x-content-type-options: nosniff"));
     assert!(
         !page.body.contains(MARKUP),
-        "it is the same for every store"
+        "the page must not embed stored data"
     );
     let sinks = [
         "innerHTML",
@@ -119,7 +119,9 @@ async fn a_certificate_that_has_run_out_is_seen() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(LIMIT, over).await.expect("it does not run out");
+    timeout(LIMIT, over)
+        .await
+        .expect("the certificate did not expire");
     // The page handles each certificate state that needs a warning.
     let page = served.get("/").await.body;
     for state in [CertificateState::EndsSoon, CertificateState::Over] {
@@ -206,7 +208,11 @@ async fn a_store_that_was_stopped_has_no_status() {
     served.dd.stop().await.unwrap();
     let answer = served.get("/status.json").await;
     assert_eq!(answer.status, 503, "{}", answer.body);
-    assert_eq!(served.get("/").await.status, 200, "the page says so");
+    assert_eq!(
+        served.get("/").await.status,
+        200,
+        "the page itself is still served"
+    );
 }
 
 #[tokio::test]

@@ -59,7 +59,7 @@ const SAID: [&str; 20] = [
     "b: mv_register {",
     "b: done; new",
     "b: session/b/web",
-    "b: ends in 600 s",
+    "b: expires in 600 s",
     "a b c are equal",
     "a: or_set<str> {apple}",
     "a: or_set<str> {ann}",

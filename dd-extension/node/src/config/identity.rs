@@ -152,7 +152,7 @@ fn with_advice(error: IdentityError) -> Failure {
         IdentityError::File { source, .. } if source.kind() == ErrorKind::NotFound => format!(
             "{error}. If the file is lost, copy ca.pem from another node, and reissue the \
              certificate and key on the machine that has ca.key: dd-node certs --cluster \
-             CLUSTER --out FOLDER --replace NAME"
+             CLUSTER --out DIR --replace NAME"
         )
         .into(),
         _ => error.into(),

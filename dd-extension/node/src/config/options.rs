@@ -56,11 +56,11 @@ pub(crate) struct Args {
     pub(crate) advertise: Option<String>,
     /// Data directory, one per node. A restarted node then has its data immediately, even if all
     /// nodes were stopped. Without this option, data is kept only in memory
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) data: Option<PathBuf>,
     /// How long to retain history, such as 7d or 12h. `dd-node restore-keys --at` and `dd-node
     /// revert` can go back to any time in that period
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "data")]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, requires = "data")]
     pub(crate) history: Option<Duration>,
     /// Memory limit, such as 4GB or 512MiB. Defaults to 80% of the cgroup limit or of the machine's
     /// memory. Every node holds all data, so when one reaches its limit, all nodes reject writes
@@ -74,7 +74,7 @@ pub(crate) struct Args {
     pub(crate) control: Option<PathBuf>,
     /// When to acknowledge a write. With `disk`, `confirm` waits until other nodes have the write
     /// on disk, not just in memory. Use the same value on all nodes
-    #[arg(long, value_name = "BY", value_enum, default_value_t = Acknowledge::Memory, requires = "data")]
+    #[arg(long, value_name = "STORAGE", value_enum, default_value_t = Acknowledge::Memory, requires = "data")]
     pub(crate) acknowledge: Acknowledge,
     /// Another node of a cluster with a static member list, instead of --seed. Repeat for each node
     #[arg(long = "peer", value_name = "NAME=HOST:PORT", value_parser = parse_peer)]

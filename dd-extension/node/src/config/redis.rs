@@ -29,7 +29,7 @@ pub(crate) struct RedisArgs {
     redis_key: Option<PathBuf>,
     /// Enable keyspace notifications, like CONFIG SET notify-keyspace-events. Use KEA for all
     /// events
-    #[arg(long, value_name = "LETTERS", requires = "redis")]
+    #[arg(long, value_name = "FLAGS", requires = "redis")]
     redis_notifications: Option<String>,
     /// Accepted but ignored: SET with NX and an expiry, which Redis clients use for locks, is
     /// always allowed. A lock is only exclusive on one node

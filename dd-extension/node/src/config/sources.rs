@@ -333,7 +333,7 @@ mod tests {
 
     fn said(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> String {
         let error = parse(arguments, environment, file).err();
-        error.expect("it should be refused").to_string()
+        error.expect("parsing should fail").to_string()
     }
 
     #[test]

@@ -224,14 +224,14 @@ impl Node {
         };
         Ok(match at.duration_since(SystemTime::now()) {
             Ok(left) => format!("in {:.1} s", left.as_secs_f64()),
-            Err(_) => "it is over".to_owned(),
+            Err(_) => "expired".to_owned(),
         })
     }
 
     /// Subscribes to `key` for every type that commands can write.
     fn watch(&mut self, key: String) -> Result<String, Failure> {
         if self.watched.contains_key(&key) {
-            return Ok("watched already".to_owned());
+            return Ok("already watching".to_owned());
         }
         let tasks = vec![
             self.watch_as::<PnCounter>(&key)?,
@@ -259,7 +259,7 @@ impl Node {
                 };
                 let missed = match change.missed() {
                     0 => String::new(),
-                    n => format!(" ({n} changes in between)"),
+                    n => format!(" ({n} intermediate changes skipped)"),
                 };
                 let gone = values.is_empty();
                 let now = if gone {

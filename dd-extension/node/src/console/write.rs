@@ -109,10 +109,10 @@ fn write_to(to: &mut impl Writes, command: &Command) -> Result<String, StoreErro
             let was = to.expire(key, seconds.map(after))?;
             Ok(match seconds {
                 _ if !was => there(was),
-                Some(seconds) => format!("ends in {seconds} s"),
-                None => "does not end".to_owned(),
+                Some(seconds) => format!("expires in {seconds} s"),
+                None => "does not expire".to_owned(),
             })
         }
-        other => Ok(format!("{other:?} changes nothing")),
+        other => Ok(format!("{other:?} is not a write command")),
     }
 }

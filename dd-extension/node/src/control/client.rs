@@ -20,11 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoAnswer {
     #[error(
-        "only root and the user of the node may ask it ({path}: permission denied): type `sudo` before the command"
+        "permission denied for {path}: run this command as the node's user or as root, for \
+         example with `sudo`"
     )]
     NotAllowed { path: String },
     #[error(
-        "no node answers at {path}: {error}. A node answers there while it runs with this --data or --control"
+        "cannot reach a node at {path}: {error}. Check that the node is running, and that it was \
+         started with the same --data or --control"
     )]
     Silent { path: String, error: io::Error },
 }
@@ -60,7 +62,11 @@ pub(super) fn converse(
     let (mut stream, mut said) = (BufReader::new(stream), String::new());
     stream.read_line(&mut said).map_err(lost)?;
     if said.is_empty() {
-        return Err("the node did not answer: only its user and root may ask it".into());
+        return Err(
+            "the node closed the connection without replying; it accepts commands only from its \
+             own user and root"
+                .into(),
+        );
     }
     Ok((serde_json::from_str::<Reply>(&said)??, stream))
 }
@@ -72,7 +78,7 @@ mod tests {
     #[test]
     fn a_missing_sudo_is_named() {
         let said = |kind: io::ErrorKind| NoAnswer::at(Path::new("a.sock"), kind.into()).to_string();
-        assert!(said(io::ErrorKind::PermissionDenied).contains("type `sudo`"));
-        assert!(said(io::ErrorKind::NotFound).starts_with("no node answers at a.sock"));
+        assert!(said(io::ErrorKind::PermissionDenied).contains("with `sudo`"));
+        assert!(said(io::ErrorKind::NotFound).starts_with("cannot reach a node at a.sock"));
     }
 }

@@ -92,7 +92,7 @@ impl Control {
                         }
                     }
                     Ok(Err(error)) => {
-                        tracing::warn!(target: LOG_TARGET, %error, "a command could not be taken");
+                        tracing::warn!(target: LOG_TARGET, %error, "failed to accept a control socket connection");
                         sleep(PAUSE).await;
                     }
                 }
@@ -131,10 +131,12 @@ impl Drop for Control {
 fn listen(path: &Path) -> io::Result<(UnixListener, FileId)> {
     if let Ok(there) = std::fs::symlink_metadata(path) {
         if !there.file_type().is_socket() {
-            return Err(io::Error::other("there is a file that is no socket"));
+            return Err(io::Error::other("the path exists and is not a socket"));
         }
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
-            return Err(io::Error::other("another node answers here"));
+            return Err(io::Error::other(
+                "another node is already listening on this socket",
+            ));
         }
         std::fs::remove_file(path)?;
     }
@@ -168,7 +170,7 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
             done.map_err(|error| in_options(&error.to_string()))
         }
         (Err(error), _) => Err(format!(
-            "a node of version {} can't read this: {error}",
+            "the node, which runs version {}, does not understand this request: {error}",
             env!("CARGO_PKG_VERSION")
         )),
     };
@@ -177,7 +179,7 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
         match backup::send(&node.store, &mut write).await {
             Ok(end) => say(&mut write, &end).await,
             Err(error) => {
-                tracing::debug!(target: LOG_TARGET, %error, "a backup was not taken to its end")
+                tracing::debug!(target: LOG_TARGET, %error, "failed to send a backup to the client")
             }
         }
     }
@@ -205,7 +207,7 @@ fn with_begin(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {
             let begins = humantime::format_rfc3339_seconds(begins);
-            format!("the history of this node begins at {begins}").into()
+            format!("that time is too early: this node's history begins at {begins}").into()
         }
         RestoreKeysError::NotCovered { earlier, later } => {
             let mut message = error.to_string();
@@ -220,7 +222,8 @@ fn with_begin(error: RestoreKeysError) -> Failure {
     }
 }
 
-const LOADING: &str = "this node is catching up with the others, and does not have everything yet: try again, or ask another node";
+const LOADING: &str = "this node is catching up and does not have all data yet: try again \
+     later, or run the command on another node";
 
 async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
     if request.needs_everything() && !node.store.is_ready() {
@@ -257,8 +260,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
             let name: NodeId = name.parse()?;
             let is_up = |member: &Member| member.node == name && member.state == MemberState::Up;
             if !node.cluster.is_reader() && node.cluster.members().iter().any(is_up) {
-                let why =
-                    "is up, and would be back at once: to take it out, type `dd-node leave` there";
+                let why = "is up and would rejoin immediately: run `dd-node leave` on it instead";
                 return Err(format!("{name} {why}").into());
             }
             node.remove_member(&name).await?;
@@ -309,7 +311,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 .members()
                 .iter()
                 .any(|member| member.node == name);
-            let unknown = format!("{name} is no member, and wrote nothing since then");
+            let unknown = format!("{name} is not a member, and has no writes since that time");
             let revert = move || match only_look {
                 true => store.keys_to_revert(&name, since),
                 false => store.revert(&name, since),

@@ -13,7 +13,7 @@ use dd_lines::words::as_word;
 use dd_store::by_bytes::key_of_text;
 use serde_json::{Value, json};
 
-use super::report::{check, report, text};
+use super::report::{check, counted, report, text};
 use crate::config::sources::read_file;
 use crate::control::backup;
 use crate::control::client::{NO_ANSWER, NoAnswer, ask};
@@ -45,6 +45,8 @@ pub(crate) enum Ask {
     /// write a single file for `restore` and `verify` to standard output: dd-node backup - | ssh
     /// host 'cat > monday.dd'
     Backup {
+        /// An empty directory, or `-` for standard output
+        #[arg(value_name = "DIR")]
         folder: PathBuf,
         #[command(flatten)]
         node: Node,
@@ -52,6 +54,7 @@ pub(crate) enum Ask {
     /// Removes a member permanently. Don't remove a member that is only temporarily down: the
     /// cluster waits for it
     Remove {
+        /// The name of the member to remove
         name: String,
         #[command(flatten)]
         node: Node,
@@ -69,18 +72,21 @@ pub(crate) enum Ask {
     Renew(Node),
     /// Prints the values stored at a key
     Get {
+        /// The key to look up
         key: String,
         #[command(flatten)]
         node: Node,
     },
     /// Shows which nodes wrote a key's current values, and when, if known
     Who {
+        /// The key to look up
         key: String,
         #[command(flatten)]
         node: Node,
     },
     /// Lists all keys, or the keys that start with a prefix
     Keys {
+        /// The key prefix
         #[arg(default_value = "", hide_default_value = true, value_parser = prefix)]
         prefix: String,
         #[command(flatten)]
@@ -134,7 +140,7 @@ pub(crate) enum Ask {
 #[group(required = true, multiple = false)]
 pub(crate) struct Former {
     /// Restore from a backup: any node's data directory or .dd file
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
     /// Restore the state at this time (needs --history): 14:03 (UTC), 14:03+02:00, "2026-12-22
     /// 14:03" or 10m (ten minutes ago)
@@ -146,7 +152,7 @@ pub(crate) struct Former {
 #[derive(Args)]
 pub(crate) struct Node {
     /// The node's data directory (its --data option)
-    #[arg(long, value_name = "FOLDER", env = "DD_NODE_DATA")]
+    #[arg(long, value_name = "DIR", env = "DD_NODE_DATA")]
     data: Option<PathBuf>,
     /// The node's control socket (its --control option)
     #[arg(long, value_name = "PATH", env = "DD_NODE_CONTROL")]
@@ -187,7 +193,7 @@ impl Ask {
                     former: match (&former.from, former.at) {
                         (Some(from), _) => protocol::Former::Backup(std::path::absolute(from)?),
                         (None, Some(at)) => protocol::Former::At(at),
-                        (None, None) => return Err("give --from or --at".into()),
+                        (None, None) => return Err("specify --from or --at".into()),
                     },
                     prefix: prefix.clone(),
                     is_exact: *exact,
@@ -218,7 +224,7 @@ impl Ask {
         };
         let socket = node.socket()?;
         if let Some(time) = request.former_time() {
-            eprintln!("the state at {}", in_both_zones(time));
+            eprintln!("using the state at {}", in_both_zones(time));
         }
         if let Some(look) = request.dry_run()
             && stdin().is_terminal()
@@ -246,14 +252,14 @@ impl Ask {
             }
             Request::Get(key) => {
                 if said["values"].as_array().is_some_and(Vec::is_empty) {
-                    eprintln!("nothing stands under {}", as_word(key));
+                    eprintln!("key {} not found", as_word(key));
                 }
                 values(&said)
             }
             Request::Who(key) => {
                 let lines = serde_json::from_value::<Writes>(said)?.lines();
                 if lines.is_empty() {
-                    eprintln!("nothing stands under {}, or not any more", as_word(key));
+                    eprintln!("key {} not found; it may have been deleted", as_word(key));
                 }
                 lines
             }
@@ -272,16 +278,14 @@ impl Ask {
                     let first: Vec<_> = first.map(key_as_word).collect();
                     let more = if shared.len() > FEW { " …" } else { "" };
                     let (count, first) = (shared.len(), first.join(" "));
-                    eprintln!(
-                        "as they are, because others wrote them as well: {count}: {first}{more}"
-                    );
+                    eprintln!("skipped keys that other nodes also wrote ({count}): {first}{more}");
                 }
                 restored(&said["keys"], *only_look)
             }
             Request::MergeAside { only_look } => {
                 let incomplete = said["incomplete"].as_array().into_iter().flatten();
                 for key in incomplete.filter_map(Value::as_str).map(key_as_word) {
-                    eprintln!("increments left out, because the counter was reset: {key}");
+                    eprintln!("skipped increments because the counter was reset: {key}");
                 }
                 restored(&said["keys"], *only_look)
             }
@@ -328,13 +332,16 @@ impl Node {
             (control, data) = (named("control"), named("data"));
         }
         let socket = control.or(data.map(|folder| folder.join(SOCKET)));
-        socket.ok_or_else(|| "which node? Give --data FOLDER, as the node has it".into())
+        socket
+            .ok_or_else(|| "no node specified: pass the node's --data DIR or --control PATH".into())
     }
 
     /// Rewrites the suggested commands in `status` so that they can be pasted into the caller's
     /// shell.
     fn complete(&self, status: &mut Value) -> Result<(), Failure> {
-        let own = std::env::args().next().ok_or("this program has no name")?;
+        let own = std::env::args()
+            .next()
+            .ok_or("cannot determine the name of this executable")?;
         let sudo = std::env::var_os("SUDO_USER").map_or("", |_| "sudo ");
         let which = match (&self.control, &self.data) {
             (Some(control), _) => Some(("control", control)),
@@ -370,7 +377,9 @@ fn doubt(socket: &Path, backup: &Path) -> Result<(), Failure> {
     let (theirs, status) = (backup.cluster, ask(socket, &Request::Status)?);
     match status["cluster"].as_str() {
         Some(own) if own != theirs.as_str() => {
-            eprintln!("careful: the backup is of cluster {theirs}, and this node of {own}");
+            eprintln!(
+                "warning: the backup is from cluster {theirs}, but this node is in cluster {own}"
+            );
         }
         _ => {}
     }
@@ -385,12 +394,13 @@ fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
     if count == 0 {
         return Ok(());
     }
-    eprint!("Change {count} keys on all nodes? --dry-run lists them. [y/N] ");
+    let keys = counted(count as u64, "key");
+    eprint!("Change {keys} on all nodes? Use --dry-run to list the keys first. [y/N] ");
     let mut answer = String::new();
     stdin().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err("nothing was changed".into()),
+        _ => Err("cancelled: no keys were changed".into()),
     }
 }
 
@@ -449,7 +459,9 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
 /// Formats a table with one row per member or read replica. The last column holds a member's
 /// region, if any, or a read replica's source.
 fn members(said: &Value) -> Result<String, Failure> {
-    let members = said.as_array().ok_or("the node names no members")?;
+    let members = said
+        .as_array()
+        .ok_or("invalid reply from the node: expected a list of members")?;
     let column = |name: &str| {
         let texts = members.iter().map(|member| text(&member[name]));
         let texts: Vec<String> = texts.collect();
@@ -460,7 +472,7 @@ fn members(said: &Value) -> Result<String, Failure> {
     let (addresses, address) = column("address");
     let more = members.iter().map(|member| {
         let source = member["source"].as_str();
-        let source = source.map(|source| format!("fed by {source}"));
+        let source = source.map(|source| format!("replicating from {source}"));
         source.or(member["region"].as_str().map(str::to_owned))
     });
     let mut out = String::new();
@@ -484,7 +496,11 @@ fn values(said: &Value) -> String {
 /// the list.
 fn restored(said: &Value, only_look: bool) -> String {
     let keys = said.as_array().map_or(&[][..], Vec::as_slice);
-    let done = if only_look { "would change" } else { "changed" };
+    let done = if only_look {
+        "keys that would change"
+    } else {
+        "keys changed"
+    };
     eprintln!("{done}: {}", keys.len());
     let keys = keys.iter().filter_map(Value::as_str);
     keys.map(|key| key_as_word(key).into_owned() + "\n")

@@ -19,7 +19,7 @@ pub(crate) struct Certs {
     #[arg(long)]
     cluster: ClusterId,
     /// Output directory; its contents are ignored by git
-    #[arg(long, default_value = "certs")]
+    #[arg(long, value_name = "DIR", default_value = "certs")]
     out: PathBuf,
     /// Names of the nodes to issue certificates for
     #[arg(value_name = "NODE")]

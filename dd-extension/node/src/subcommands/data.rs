@@ -37,7 +37,7 @@ impl Verify {
 /// Formats `report` as `name: value` lines.
 fn describe(report: &DataReport) -> Result<String, Failure> {
     let (mut text, tail) = (String::new(), report.bytes - report.whole_to);
-    writeln!(text, "node: {} of cluster {}", report.node, report.cluster)?;
+    writeln!(text, "node: {} in cluster {}", report.node, report.cluster)?;
     let file = report.file.display();
     writeln!(text, "file: {file}, format {}", report.format)?;
     let written = report.written.and_then(dates::date);
@@ -53,7 +53,7 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
             report.whole_to
         ),
     };
-    writeln!(text, "whole: {end}")?;
+    writeln!(text, "intact: {end}")?;
     writeln!(text, "bytes: {}", report.bytes)?;
     writeln!(text, "keys: {}", report.keys)?;
     writeln!(text, "tombstones: {}", report.tombstones)?;
@@ -71,6 +71,7 @@ pub(crate) struct Restore {
     /// The backup: a directory or a .dd file
     backup: PathBuf,
     /// The data directory to restore into (the node's --data)
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
     /// Name of the node that will use the directory
     #[arg(long)]

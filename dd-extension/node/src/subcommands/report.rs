@@ -21,23 +21,23 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
     let (up, all) = (count(&["up"]), count(&["up", "suspect", "down"]));
     let is_reader = said["role"] == "reader";
     match said["cluster"].as_str() {
-        Some(cluster) => writeln!(out, "node     {} of {cluster}", text(&said["node"]))?,
+        Some(cluster) => writeln!(out, "node     {} in cluster {cluster}", text(&said["node"]))?,
         None => writeln!(out, "node     {}", text(&said["node"]))?,
     }
     match said["source"].as_str() {
-        Some(source) => writeln!(out, "role     reader, fed by {source}")?,
-        None if is_reader => writeln!(out, "role     reader, fed by no node")?,
+        Some(source) => writeln!(out, "role     read replica, replicating from {source}")?,
+        None if is_reader => writeln!(out, "role     read replica, not connected to a source")?,
         None => writeln!(out, "members  {up} of {all} up")?,
     }
     if let Some(region) = own_region(said) {
         writeln!(out, "region   {region}")?;
     }
     for other in list(&said["regions"]) {
-        writeln!(out, "other    {}", other_region(other))?;
+        writeln!(out, "remote   {}", other_region(other))?;
     }
     let readers: Vec<String> = list(&said["readers"]).iter().map(text).collect();
     if !readers.is_empty() {
-        writeln!(out, "feeds    {}", readers.join(", "))?;
+        writeln!(out, "replicas {}", readers.join(", "))?;
     }
     writeln!(out, "keys     {}", said["keys"])?;
     let megabytes = |name: &str| said[name].as_u64().map(|bytes| bytes / 1_000_000);
@@ -47,16 +47,15 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
     }
     let conflicts = list(&said["conflicts"]).len();
     if conflicts > 0 {
-        writeln!(
-            out,
-            "types    {conflicts} keys have values of several types"
-        )?;
+        let keys = counted(conflicts as u64, "key");
+        writeln!(out, "types    {keys} with values of more than one type")?;
     }
     if let Some(behind) = said["disk"]["behind"].as_u64() {
         let free = said["disk"]["free_bytes"].as_u64();
         let free = free.map(|free| format!(", {} MB free", free / 1_000_000));
         let free = free.unwrap_or_default();
-        writeln!(out, "disk     {behind} events are not written yet{free}")?;
+        let events = counted(behind, "event");
+        writeln!(out, "disk     {events} waiting to be written{free}")?;
     }
     // A read replica sees candidate sources as `down` until one accepts it, so omit those.
     let states: &[&str] = match is_reader {
@@ -92,6 +91,12 @@ pub(super) fn text(value: &Value) -> String {
     }
 }
 
+/// Formats `count` followed by `noun`, which is made plural unless `count` is 1.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{plural}")
+}
+
 fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
@@ -105,8 +110,8 @@ fn own_region(said: &Value) -> Option<&str> {
     members.find(|member| member["self"] == true)?["region"].as_str()
 }
 
-/// Summarizes a remote region, for example `us-east, 2 of 3 up, lag 81ms, feeds this node through
-/// b`. If we have no direct source there, the line ends with `its changes come through a`.
+/// Summarizes a remote region, for example `us-east, 2 of 3 up, lag 81ms, replicating from b`.
+/// If this node has no direct source there, the line ends with `replicating via gateway a`.
 fn other_region(region: &Value) -> String {
     let (name, up, members) = (text(&region["region"]), &region["up"], &region["members"]);
     let lag = region["lag_ms"].as_f64();
@@ -114,8 +119,8 @@ fn other_region(region: &Value) -> String {
     let source = region["source"].as_str();
     let gateway = region["gateway"].as_str();
     let way = match (source, gateway) {
-        (Some(source), _) => format!(", feeds this node through {source}"),
-        (None, Some(gateway)) => format!(", its changes come through {gateway}"),
+        (Some(source), _) => format!(", replicating from {source}"),
+        (None, Some(gateway)) => format!(", replicating via gateway {gateway}"),
         (None, None) => String::new(),
     };
     format!(
@@ -137,12 +142,12 @@ fn rounded(millis: f64) -> String {
 /// caught up and has nothing worse than notes.
 fn problems(said: &Value, out: &mut String) -> Result<(), Failure> {
     if said["caught_up"] == true && list(&said["problems"]).iter().all(is_note) {
-        writeln!(out, "OK     all is well")?;
+        writeln!(out, "OK       no problems")?;
     }
     for problem in list(&said["problems"]) {
-        let mark = if is_note(problem) { "     " } else { "WRONG" };
+        let severity = text(&problem["severity"]).to_uppercase();
         let (what, remedy) = (text(&problem["text"]), text(&problem["remedy"]));
-        write!(out, "{mark}  {what}")?;
+        write!(out, "{severity:8} {what}")?;
         if let Some(since) = problem["since_ms"].as_u64() {
             write!(out, ", since {} UTC, {}", date(Some(since)), ago(since))?;
         }
@@ -190,7 +195,10 @@ pub(crate) fn check(said: &Value) -> (String, u8) {
         .collect();
     let node = text(&said["node"]);
     match &texts[..] {
-        [] => (format!("{word}: {node} and its cluster are well\n"), status),
+        [] => (
+            format!("{word}: {node} and its cluster are healthy\n"),
+            status,
+        ),
         texts => (format!("{word}: {}\n", texts.join("; ")), status),
     }
 }
@@ -280,15 +288,15 @@ mod tests {
             Some("dd-node remove b"),
         );
         let clock = problem("warning", "the clock of a is\n7 s behind", None, None);
-        let note = problem("note", "c lacks 3 events", None, None);
+        let note = problem("note", "c is 3 events behind", None, None);
         let report_of = |problems: &[&Value]| json!({ "node": "a", "keys": 7, "caught_up": true, "problems": problems });
         let well = report(&report_of(&[&note])).unwrap();
-        let lines = "OK     all is well\n       c lacks 3 events. Do that\nnode     a\n";
+        let lines = "OK       no problems\nNOTE     c is 3 events behind. Do that\nnode     a\n";
         assert!(well.starts_with(lines), "{well}");
         let text = report(&report_of(&[&down, &clock, &note])).unwrap();
-        let since = "WRONG  b is down, since 2025-12-22 03:38 UTC, ";
+        let since = "CRITICAL b is down, since 2025-12-22 03:38 UTC, ";
         let lines = " ago. Do that: dd-node remove b\n\
-            WRONG  the clock of a is\\n7 s behind. Do that\n       c lacks 3 events. Do that\nnode     a\n";
+            WARNING  the clock of a is\\n7 s behind. Do that\nNOTE     c is 3 events behind. Do that\nnode     a\n";
         assert!(text.starts_with(since) && text.contains(lines), "{text}");
         let millis = |ago| {
             (SystemTime::now() - Duration::from_secs(ago)).duration_since(SystemTime::UNIX_EPOCH)
@@ -303,7 +311,7 @@ mod tests {
         assert_eq!(checked(&[&clock]).1, 1);
         assert_eq!(
             checked(&[&note]),
-            ("OK: a and its cluster are well\n".to_owned(), 0)
+            ("OK: a and its cluster are healthy\n".to_owned(), 0)
         );
     }
 
@@ -327,7 +335,7 @@ mod tests {
             json!({ "node": "a", "keys": 7, "disk": { "behind": 0, "free_bytes": 41_234_567 } });
         let disk = report(&disk).unwrap();
         assert!(
-            disk.contains("\ndisk     0 events are not written yet, 41 MB free\n"),
+            disk.contains("\ndisk     0 events waiting to be written, 41 MB free\n"),
             "{disk}"
         );
         let text = said(&[member("a", "up", None), old]).unwrap();
@@ -352,11 +360,11 @@ mod tests {
             }))
         };
         let fed = status(Some("b")).unwrap();
-        let facts = "node     a\nrole     reader, fed by b\nfeeds    r, s\n";
+        let facts = "node     a\nrole     read replica, replicating from b\nreplicas r, s\n";
         assert!(fed.starts_with(facts) && !fed.contains("down"), "{fed}");
         let alone = status(None).unwrap();
         assert!(
-            alone.contains("\nrole     reader, fed by no node\n"),
+            alone.contains("\nrole     read replica, not connected to a source\n"),
             "{alone}"
         );
     }
@@ -373,7 +381,7 @@ mod tests {
         let status = json!({ "node": "a", "keys": 7, "members": members, "regions": [us] });
         let text = report(&status).unwrap();
         let facts = "node     a\nmembers  3 of 3 up\nregion   eu\n\
-            other    us, 1 of 1 up, lag 2h 1m, feeds this node through x\n";
+            remote   us, 1 of 1 up, lag 2h 1m, replicating from x\n";
         assert!(text.starts_with(facts), "{text}");
         let in_table =
             |line: &&str| line.ends_with("  history since  region") || line.ends_with("  us");

@@ -2,10 +2,10 @@
 //!
 //! ```text
 //! rustup target add wasm32-unknown-unknown
-//! cargo run -p offline-list-module --features bindgen -- FOLDER --release
+//! cargo run -p offline-list-module --features bindgen -- DIR --release
 //! ```
 //!
-//! Writes `list_bg.wasm`, its loader `list.js` and the type declarations `list.d.ts` to `FOLDER`.
+//! Writes `list_bg.wasm`, its loader `list.js` and the type declarations `list.d.ts` to `DIR`.
 
 use std::env;
 use std::error::Error;
@@ -15,10 +15,15 @@ use std::process::Command;
 use wasm_bindgen_cli_support::Bindgen;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let folder = env::args_os().nth(1).ok_or("name a folder for the files")?;
+    let folder = env::args_os()
+        .nth(1)
+        .ok_or("missing argument: the output directory")?;
     // Derive the target directory from this executable's path, `<target>/<profile>/<name>`.
     let program = env::current_exe()?;
-    let target = program.ancestors().nth(2).ok_or("no folder `target`")?;
+    let target = program
+        .ancestors()
+        .nth(2)
+        .ok_or("cannot find the target directory")?;
     let release = env::args_os().nth(2).filter(|option| option == "--release");
     let profile = release.as_ref().map_or("debug", |_| "release");
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
@@ -29,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .args(["--target", "wasm32-unknown-unknown", "--target-dir"])
         .arg(target);
     if !cargo.status()?.success() {
-        return Err("the library does not build".into());
+        return Err("failed to build the library".into());
     }
     let built = target.join("wasm32-unknown-unknown").join(profile);
     Bindgen::new()
