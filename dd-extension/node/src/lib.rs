@@ -26,7 +26,7 @@ use cli::Cli;
 use config::sources;
 #[cfg(unix)]
 use control::client::{NO_ANSWER, NoAnswer};
-use error::{Failure, in_options};
+use error::Failure;
 use process::output::complain;
 use process::{logs, output};
 
@@ -47,7 +47,7 @@ pub async fn main() -> ExitCode {
     match ended {
         Ok(status) => status,
         Err(error) => {
-            complain(format_args!("error: {}", in_options(&error.to_string())));
+            complain(format_args!("error: {error}"));
             #[cfg(unix)]
             if error.is::<NoAnswer>() {
                 return ExitCode::from(NO_ANSWER);

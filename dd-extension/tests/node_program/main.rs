@@ -416,6 +416,47 @@ fn the_help_says_which_logs_there_are() {
 }
 
 #[test]
+fn library_errors_name_options_instead_of_rust_items() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().to_str().unwrap();
+    let data = format!("{dir}/a");
+    let _running = fast("a", &["--bootstrap", "--data", &data]);
+    let certs = vec!["certs", "--cluster", "shop", "--out", dir, "a"];
+    assert!(run(&certs).0);
+    let cases = [
+        (certs, "--replace"),
+        (dev("a", &["--bootstrap", "--data", &data]), "in use"),
+        (
+            dev("b", &["--bootstrap", "--max-memory", "0"]),
+            "--max-memory",
+        ),
+        (
+            dev("b", &["--nodes", "0", "--seed", "127.0.0.1:1"]),
+            "--nodes",
+        ),
+        (
+            dev("b", &["--bootstrap", "--listen", "0.0.0.0:0"]),
+            "`dd-node certs`",
+        ),
+        #[cfg(unix)]
+        (
+            vec!["revert", "a", "--since", "1s", "--data", &data],
+            "--history",
+        ),
+    ];
+    for (arguments, expected) in cases {
+        let (success, errors) = run(&arguments);
+        assert!(
+            !success && errors.contains(expected),
+            "{arguments:?}: {errors}"
+        );
+        for item in ["Cluster", "Config", "Authority", "Identity", "Folder"] {
+            assert!(!errors.contains(item), "{arguments:?}: {errors}");
+        }
+    }
+}
+
+#[test]
 fn wrong_arguments_are_said_and_are_a_failure() {
     let cases: [(&[&str], &str); 9] = [
         (

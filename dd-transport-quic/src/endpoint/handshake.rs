@@ -152,7 +152,7 @@ pub(crate) fn certificate_name(
         Err(found) => {
             return refused(format!(
                 "the certificate must have exactly one DNS name <node>.<cluster>.dd, but {found}; \
-                 issue one with Authority::issue"
+                 get a new one from the cluster's CA"
             ));
         }
     };

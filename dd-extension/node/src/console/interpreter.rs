@@ -52,6 +52,11 @@ pub(crate) struct Node {
     watched: BTreeMap<String, Vec<JoinHandle<()>>>,
 }
 
+/// Prints the response to a failed command.
+async fn print_failure(error: &Failure) {
+    say(format!("error {}", in_options(&error.to_string()))).await;
+}
+
 /// Formats the warning that `key` now holds type `new` in addition to `others`.
 fn two_types(key: &str, others: &[&Shape], new: &Shape) -> String {
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
@@ -81,11 +86,11 @@ impl Node {
             Ok(Some(Command::Leave)) => return self.leave(false).await,
             Ok(Some(Command::Renew)) => match self.running.renew().await {
                 Ok(left) => say(format!("ok valid for {} s", left.as_secs())).await,
-                Err(error) => say(format!("error {}", in_options(&error.to_string()))).await,
+                Err(error) => print_failure(&error).await,
             },
             Ok(Some(command)) => match self.run(command).await {
                 Ok(answer) => say(format!("ok {answer}")).await,
-                Err(error) => say(format!("error {}", in_options(&error.to_string()))).await,
+                Err(error) => print_failure(&error).await,
             },
             Err(unclear) => say(format!("error {unclear}")).await,
         }
@@ -97,7 +102,7 @@ impl Node {
         let left = self.running.leave(force).await;
         match &left {
             Ok(()) => say("ok left".to_owned()).await,
-            Err(error) => say(format!("error {error}")).await,
+            Err(error) => print_failure(error).await,
         }
         left.is_err()
     }

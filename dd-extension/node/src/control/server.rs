@@ -164,10 +164,10 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
     let leaves = matches!(request, Ok(Request::Leave | Request::ForceLeave));
     let copies = matches!(request, Ok(Request::Backup));
     let reply: Reply = match (request, node.get()) {
-        (Ok(_), None) => Err(in_options(&waits.borrow())),
+        (Ok(_), None) => Err(waits.borrow().clone()),
         (Ok(request), Some(node)) => {
             let done = run(node, request).await;
-            done.map_err(|error| in_options(&error.to_string()))
+            done.map_err(|error| error.to_string())
         }
         (Err(error), _) => Err(format!(
             "the node, which runs version {}, does not understand this request: {error}",
@@ -189,7 +189,8 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
 }
 
 async fn say(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) {
-    if let Ok(mut bytes) = serde_json::to_vec(reply) {
+    let reply = reply.as_ref().map_err(|error| in_options(error));
+    if let Ok(mut bytes) = serde_json::to_vec(&reply) {
         bytes.push(b'\n');
         // Ignore errors, because the client may have disconnected.
         let _ = timeout(PATIENCE, write.write_all(&bytes)).await;

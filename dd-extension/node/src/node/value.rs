@@ -1,5 +1,7 @@
 //! Formats stored values as text, according to their shape.
 
+use std::fmt::Display;
+
 use crdt_core::kernel::Node;
 use dd_lines::words::{as_field, as_item, as_text};
 use dd_store::by_bytes::key_of_text;
@@ -7,6 +9,8 @@ use dd_store::show::tree_in_words;
 use dd_store::types::{Crdt, GCounter, GSet, LwwMap, LwwRegister, MvRegister, OrMap, OrSet};
 use dd_store::types::{PnCounter, Shape};
 use dd_store::{Key, Store, StoreError};
+
+use crate::error::in_options;
 
 // Types that commands can write.
 pub(crate) type Tags = OrSet<String>;
@@ -64,19 +68,18 @@ fn value(store: &Store, key: &str, shape: &Shape) -> Result<String, StoreError> 
             };
             match register.get() {
                 Ok(value) => format!("{}{lost}", as_text(&value.unwrap_or_default())),
-                Err(error) => format!("(not text: {error})"),
+                Err(error) => not_text(error),
             }
         })?,
         s if is::<Texts>(s) => store.read(&Key::<Texts>::of(key), |register| {
-            register.values().map_or_else(
-                |error| format!("(not text: {error})"),
-                |all| list(all.into_iter().map(item)),
-            )
+            register
+                .values()
+                .map_or_else(not_text, |all| list(all.into_iter().map(item)))
         })?,
         s if is::<Fields>(s) => store.read(&Key::<Fields>::of(key), |map| {
             list(map.iter().map(|(field, value)| match value {
                 Ok(value) => format!("{}={}", as_field(&field), as_item(&value)),
-                Err(error) => format!("{}=(not text: {error})", as_field(&field)),
+                Err(error) => format!("{}={}", as_field(&field), not_text(error)),
             }))
         })?,
         s if is::<Counts>(s) => store.read(&Key::<Counts>::of(key), |map| {
@@ -87,6 +90,11 @@ fn value(store: &Store, key: &str, shape: &Shape) -> Result<String, StoreError> 
         })?,
         _ => store.in_words(&key, shape)?.unwrap_or_default(),
     })
+}
+
+/// Formats the placeholder for a value that can't be decoded as a string.
+fn not_text(error: impl Display) -> String {
+    in_options(&format!("(not text: {error})"))
 }
 
 fn item(text: String) -> String {

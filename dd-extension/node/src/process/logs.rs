@@ -11,6 +11,7 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
 use super::output::complain;
+use crate::error::in_options;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
@@ -46,7 +47,10 @@ pub(crate) fn start() {
 /// Writes one log field, escaping unprintable characters. Fields can contain key names and strings
 /// from other nodes or clients.
 fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
-    let value = format!("{value:?}");
+    let mut value = format!("{value:?}");
+    if field.name() != "key" {
+        value = in_options(&value);
+    }
     match field.name() {
         "message" => write!(line, "{}", printable(&value)),
         name => write!(line, "{name}={}", printable(&value)),

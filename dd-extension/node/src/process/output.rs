@@ -9,6 +9,8 @@ use crdt_core::printable;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
+use crate::error::in_options;
+
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::output";
 /// Maximum number of queued output lines. Kept small because lines can be long.
@@ -74,7 +76,11 @@ pub(crate) async fn finish() {
     let _ = timeout(FAREWELL, finish).await;
 }
 
-/// Prints `line` to standard error, ignoring write errors.
+/// Prints `line` to standard error, rewritten by [`in_options`]. Ignores write errors.
 pub(crate) fn complain(line: impl Display) {
-    let _ = writeln!(stderr().lock(), "{}", printable(&line.to_string()));
+    let _ = writeln!(
+        stderr().lock(),
+        "{}",
+        printable(&in_options(&line.to_string()))
+    );
 }

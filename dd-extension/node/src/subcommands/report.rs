@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use crdt_core::printable;
 use serde_json::Value;
 
-use crate::error::Failure;
+use crate::error::{Failure, in_options};
 
 /// Formats the JSON status `said` as a list of problems, a summary and a table of nodes.
 pub(crate) fn report(said: &Value) -> Result<String, Failure> {
@@ -146,7 +146,8 @@ fn problems(said: &Value, out: &mut String) -> Result<(), Failure> {
     }
     for problem in list(&said["problems"]) {
         let severity = text(&problem["severity"]).to_uppercase();
-        let (what, remedy) = (text(&problem["text"]), text(&problem["remedy"]));
+        let what = in_options(&text(&problem["text"]));
+        let remedy = in_options(&text(&problem["remedy"]));
         write!(out, "{severity:8} {what}")?;
         if let Some(since) = problem["since_ms"].as_u64() {
             write!(out, ", since {} UTC, {}", date(Some(since)), ago(since))?;
@@ -191,7 +192,7 @@ pub(crate) fn check(said: &Value) -> (String, u8) {
     };
     let texts: Vec<String> = urgent
         .iter()
-        .map(|problem| text(&problem["text"]))
+        .map(|problem| in_options(&text(&problem["text"])))
         .collect();
     let node = text(&said["node"]);
     match &texts[..] {

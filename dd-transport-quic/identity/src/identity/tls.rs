@@ -126,6 +126,6 @@ pub(crate) fn describe_certificate_error(error: &rustls::Error) -> String {
              or provide the authority that issued it"
                 .to_owned()
         }
-        other => format!("{other}; issue one with Authority::issue"),
+        other => format!("{other}; get a new one from the cluster's CA"),
     }
 }

@@ -102,8 +102,8 @@ fn refused_by_peer(alert: u8) -> String {
         42 => "our certificate does not match the node or cluster that the peer expected; correct \
              the address, node name or cluster name in the peer's configuration"
             .to_owned(),
-        43 => "our certificate doesn't allow both server and client use; issue one with \
-               Authority::issue"
+        43 => "our certificate doesn't allow both server and client use; get a new one \
+               from the cluster's CA"
             .to_owned(),
         51 => "our certificate's signature was rejected: the peer trusts another authority of the \
              same name; configure both nodes with the same authority (or the same development \
@@ -131,8 +131,8 @@ fn refused_locally(alert: u8) -> String {
         42 => "the peer's certificate does not match the expected node or cluster; correct the \
              address, node name or cluster name in the configuration"
             .to_owned(),
-        43 => "the peer's certificate doesn't allow both server and client use; issue one with \
-               Authority::issue"
+        43 => "the peer's certificate doesn't allow both server and client use; get a new one \
+               from the cluster's CA"
             .to_owned(),
         51 => "the peer's certificate is signed by another authority of the same name; configure \
              both nodes with the same authority (or the same development secret)"
