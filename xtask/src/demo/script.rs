@@ -44,7 +44,7 @@ pub(crate) fn parse(text: &str) -> Result<Vec<(usize, Step)>> {
     }
     ensure!(
         !steps.is_empty(),
-        "there is no operation in the file; a line looks like: a> insert cart-42 apple"
+        "there is no operation in the file; example: a> insert cart-42 apple"
     );
     Ok(steps)
 }
@@ -64,7 +64,7 @@ fn step(line: &str) -> Result<Step> {
     }
     let (name, line) = line
         .split_once('>')
-        .context("a line looks like: a> insert cart-42 apple")?;
+        .context("example: a> insert cart-42 apple")?;
     let node = node(name)?;
     check(line)?;
     Ok(Step::Line(node, line.trim().to_owned()))
@@ -95,7 +95,7 @@ mod tests {
         // Typos are reported with their line number, before any node is started.
         let typo = said("a> add hits 1\n\nb> inser cart x");
         assert!(
-            typo.starts_with("line 3: ") && typo.contains("is no command"),
+            typo.starts_with("line 3: ") && typo.contains("unknown command"),
             "{typo}"
         );
         assert!(said("a> add hits 1\na> repeat 5 add hits x{i}").starts_with("line 2: "));
