@@ -100,7 +100,10 @@ async fn run() -> Result<(), Box<dyn Error>> {
     }
     let mut lobby = BTreeSet::new();
     follow(&a, "lobby", &mut lobby, 5).await?;
-    println!("mail service addresses: {:?}", served(&a, "mail")?);
+    println!(
+        "mail service addresses: {:?}",
+        service_addresses(&a, "mail")?
+    );
 
     println!("ann closes one of two tabs, and abe closes the only tab");
     visits.drain(..2);
@@ -110,7 +113,7 @@ async fn run() -> Result<(), Box<dyn Error>> {
     println!("node c crashes");
     drop((c, short_lived, third));
     follow(&a, "lobby", &mut lobby, 2).await?;
-    let mail = served(&a, "mail")?;
+    let mail = service_addresses(&a, "mail")?;
     println!("mail service addresses: {mail:?}");
     assert_eq!(mail, ["a.example.org:25", "b.example.org:25"]);
 
@@ -156,7 +159,7 @@ async fn follow(
 }
 
 /// Returns the addresses of the service `name` across all nodes.
-fn served(store: &Store, name: &str) -> Result<Vec<String>, Box<dyn Error>> {
+fn service_addresses(store: &Store, name: &str) -> Result<Vec<String>, Box<dyn Error>> {
     let nodes = store.read_all(&SERVICES.of_all(name))?;
     let addresses = nodes.filter_map(|(_, service)| service.view().get().transpose());
     Ok(addresses.collect::<Result<_, _>>()?)

@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    type Done = Result<(), Box<dyn Error>>;
+    type TestResult = Result<(), Box<dyn Error>>;
 
     /// Starts node `a` or `b` of a two-node cluster on an in-memory network.
     async fn node(
@@ -231,7 +231,7 @@ mod tests {
 
     // The paused clock skips ahead whenever all tasks are idle, so the test never really waits.
     #[tokio::test(start_paused = true)]
-    async fn what_one_node_is_told_another_tells_at_once() -> Done {
+    async fn a_write_on_one_node_is_streamed_by_the_other() -> TestResult {
         let network = MemoryNetwork::new();
         let ((_a, here), (_b, there)) = (node(&network, "a").await?, node(&network, "b").await?);
         there.store.ready().await?;
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stop_ends_the_streams_and_then_the_server() -> Done {
+    async fn shutdown_closes_the_streams_and_then_the_server() -> TestResult {
         let (dd, app) = node(&MemoryNetwork::new(), "a").await?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -269,15 +269,15 @@ mod tests {
         let mut client = tokio::net::TcpStream::connect(address).await?;
         let request = b"GET /carts/ann/changes HTTP/1.1\r\nhost: a\r\n\r\n";
         client.write_all(request).await?;
-        let mut said = vec![0; 4096];
+        let mut response = vec![0; 4096];
         let mut len = 0;
-        while !String::from_utf8_lossy(&said[..len]).contains("added") {
-            len += client.read(&mut said[len..]).await?;
+        while !String::from_utf8_lossy(&response[..len]).contains("added") {
+            len += client.read(&mut response[len..]).await?;
         }
         stop.send(())
             .map_err(|()| "the server has already stopped")?;
         // This reaches EOF because the shutdown closes the event stream.
-        client.read_to_end(&mut said).await?;
+        client.read_to_end(&mut response).await?;
         server.await??;
         dd.stop().await?;
         assert_eq!(ask(&app, "GET", "/carts/ann").await?.0, 503);

@@ -151,7 +151,7 @@ mod tests {
 
     use super::*;
 
-    type Done = Result<(), Box<dyn Error>>;
+    type TestResult = Result<(), Box<dyn Error>>;
 
     fn list(replica: u64, tasks: &[&str]) -> Result<Causal<Tasks>, Box<dyn Error>> {
         let mut list = Causal::<Tasks>::new(ReplicaId::new(replica, 1));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_server_has_what_all_tabs_have() -> Done {
+    async fn the_server_merges_the_lists_of_all_tabs() -> TestResult {
         let transport = Box::new(MemoryNetwork::new().transport("a".parse()?));
         let cluster = Cluster::with_transport("example".parse()?, "a".parse()?, vec![], transport)?;
         let dd = DistributedData::new();
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_took_in_two_of_one_id_keep_the_same_list() -> Done {
+    fn nodes_converge_despite_a_duplicate_replica_id() -> TestResult {
         let joined = |one: &Causal<Tasks>, other: &Causal<Tasks>| -> Result<_, Box<dyn Error>> {
             let mut joined = Document(Causal::load(&one.encode(), READER)?);
             joined.join(Document(Causal::load(&other.encode(), READER)?));

@@ -140,7 +140,7 @@ pub fn repeated(line: &str, i: u64) -> Result<Command, Unclear> {
 }
 
 /// Separates the commands of a `together` line.
-const BESIDE: &str = " ; ";
+const SEPARATOR: &str = " ; ";
 /// The keyword that disables expiry, accepted in place of a number of seconds.
 const NEVER: &str = "never";
 
@@ -306,12 +306,12 @@ impl<'l> Words<'l> {
     fn lines(&mut self) -> Result<Vec<Command>, Unclear> {
         let text = self.all("write commands")?;
         let mut commands = Vec::new();
-        for line in split(text, BESIDE) {
+        for line in split(text, SEPARATOR) {
             if line.split_whitespace().next() == Some(self.name) {
                 return Err(self.problem("cannot be nested"));
             }
             let Some(command) = parse(line)? else {
-                return Err(self.problem(&format!("missing command next to {BESIDE:?}")));
+                return Err(self.problem(&format!("missing command next to {SEPARATOR:?}")));
             };
             if command.writes().is_none() {
                 return Err(self.problem(&format!("{:?} is not a write command", line.trim())));
@@ -319,7 +319,7 @@ impl<'l> Words<'l> {
             commands.push(command);
         }
         if commands.len() < 2 {
-            let what = format!("expected at least two commands, separated by {BESIDE:?}");
+            let what = format!("expected at least two commands, separated by {SEPARATOR:?}");
             return Err(self.problem(&what));
         }
         Ok(commands)
@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_usage_is_a_line_that_is_understood() {
+    fn every_usage_example_parses() {
         for (name, usage, _) in USAGE {
             assert!(matches!(parse(usage), Ok(Some(_))), "{usage}");
             assert!(usage.starts_with(name));
@@ -361,38 +361,41 @@ mod tests {
     }
 
     #[test]
-    fn errors_say_how_the_line_should_look() {
-        let said = |line: &str| parse(line).unwrap_err().to_string();
-        assert_eq!(said("add hits"), "add: missing number; example: add hits 3");
+    fn errors_show_an_example() {
+        let error = |line: &str| parse(line).unwrap_err().to_string();
         assert_eq!(
-            said("add hits three"),
+            error("add hits"),
+            "add: missing number; example: add hits 3"
+        );
+        assert_eq!(
+            error("add hits three"),
             "add: \"three\" is not a 64-bit integer; example: add hits 3"
         );
         assert_eq!(
-            said("reset hits now"),
+            error("reset hits now"),
             "reset: unexpected argument \"now\"; example: reset hits"
         );
-        assert!(said("insret cart x").contains("unknown command \"insret\""));
-        assert!(said("expire cart soon").contains("(at most 4294967295) or \"never\""));
-        assert!(said("expire cart -1").contains("expire cart-42 60"));
-        assert!(said("expire-idle cart-").contains("missing number of seconds"));
-        assert!(said("own session/").contains("missing name"));
-        assert!(said("together").contains("missing write commands"));
+        assert!(error("insret cart x").contains("unknown command \"insret\""));
+        assert!(error("expire cart soon").contains("(at most 4294967295) or \"never\""));
+        assert!(error("expire cart -1").contains("expire cart-42 60"));
+        assert!(error("expire-idle cart-").contains("missing number of seconds"));
+        assert!(error("own session/").contains("missing name"));
+        assert!(error("together").contains("missing write commands"));
         assert!(
-            said("together add hits 1").contains("at least two commands, separated by \" ; \"")
+            error("together add hits 1").contains("at least two commands, separated by \" ; \"")
         );
         assert!(
-            said("together add hits 1 ; get hits").contains("\"get hits\" is not a write command")
+            error("together add hits 1 ; get hits").contains("\"get hits\" is not a write command")
         );
-        assert!(said("together add hits 1 ; ; add hits 2").contains("unknown command"));
-        assert!(said(&"together ".repeat(100_000)).contains("cannot be nested"));
-        assert!(said("together add hits 1 ; # none").contains("missing command"));
+        assert!(error("together add hits 1 ; ; add hits 2").contains("unknown command"));
+        assert!(error(&"together ".repeat(100_000)).contains("cannot be nested"));
+        assert!(error("together add hits 1 ; # none").contains("missing command"));
         assert_eq!(
-            said("together add hits 1; add hits 2"),
+            error("together add hits 1; add hits 2"),
             "add: \"1;\" is not a 64-bit integer; example: add hits 3"
         );
-        assert!(said("set \"my motd hello").contains("missing closing quote"));
-        assert!(said("keys ca*t").contains("only allowed at the end"));
+        assert!(error("set \"my motd hello").contains("missing closing quote"));
+        assert!(error("keys ca*t").contains("only allowed at the end"));
         assert_eq!(parse("  # a comment"), Ok(None));
         let words = Command::Set("motd".into(), "hello  world".into());
         assert_eq!(parse("set motd hello  world"), Ok(Some(words)));

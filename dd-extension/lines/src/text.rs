@@ -10,7 +10,7 @@ use std::io::{self, BufRead, ErrorKind, Read};
 pub const MAX_LINE: usize = 64 * 1024 * 1024 + 64 * 1024;
 
 /// Maximum number of characters of a line to quote in an error.
-const SHOWN: usize = 40;
+const MAX_QUOTED_CHARS: usize = 40;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
@@ -199,14 +199,14 @@ fn detect(reader: &mut impl BufRead, read: &mut Vec<u8>) -> io::Result<Encoding>
 /// Reads a line, including its line ending, into `line`. If it is longer than `limit` bytes, skips
 /// it and returns `true`.
 fn read_line(reader: &mut impl BufRead, line: &mut Vec<u8>, limit: usize) -> io::Result<bool> {
-    let most = limit as u64 + 1;
-    reader.take(most).read_until(b'\n', line)?;
+    let max = limit as u64 + 1;
+    reader.take(max).read_until(b'\n', line)?;
     if line.len() <= limit || line.ends_with(b"\n") {
         return Ok(false);
     }
     while !line.is_empty() && !line.ends_with(b"\n") {
         line.clear();
-        reader.take(most).read_until(b'\n', line)?;
+        reader.take(max).read_until(b'\n', line)?;
     }
     Ok(true)
 }
@@ -218,11 +218,11 @@ fn read_wide_line(
     limit: usize,
     unit: fn([u8; 2]) -> u16,
 ) -> io::Result<bool> {
-    let most = limit as u64 + 2;
+    let max = limit as u64 + 2;
     let mut is_long = false;
     loop {
         let before = line.len();
-        reader.take(most).read_until(b'\n', line)?;
+        reader.take(max).read_until(b'\n', line)?;
         // The `\n` byte may be either half of a code unit, so complete the unit.
         if line.len() % 2 == 1 {
             reader.take(1).read_to_end(line)?;
@@ -244,7 +244,7 @@ fn utf8(bytes: Vec<u8>, line: usize) -> Result<String, LineError> {
     let text = String::from_utf8(bytes).map_err(|error| {
         let valid = error.utf8_error().valid_up_to();
         let before = String::from_utf8_lossy(&error.as_bytes()[..valid]);
-        let skipped = before.chars().count().saturating_sub(SHOWN);
+        let skipped = before.chars().count().saturating_sub(MAX_QUOTED_CHARS);
         LineError::NotUtf8 {
             line,
             before: before.chars().skip(skipped).collect(),
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_lines_are_read_however_they_were_saved() {
+    fn all_supported_encodings_yield_the_same_lines() {
         let text = "set motd café\n\nadd hits 3\n";
         let same = ["set motd café", "", "add hits 3"];
         let dos = text.replace('\n', "\r\n");
@@ -296,24 +296,24 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_can_not_be_read_says_why_and_the_next_one_is_read() {
-        let said = lines(b"add hits 1\nset motd caf\xe9\nadd hits 2\n");
+    fn reading_continues_after_an_invalid_line() {
+        let output = lines(b"add hits 1\nset motd caf\xe9\nadd hits 2\n");
         assert_eq!(
-            said[1],
+            output[1],
             "! line 2 is not valid UTF-8: found byte 0xe9 after \"set motd caf\"; save or send the text as UTF-8"
         );
-        assert_eq!(said[2], "add hits 2");
-        let said = lines(b"add hits 1\radd hits 2\r\r\nadd hits 3\r");
+        assert_eq!(output[2], "add hits 2");
+        let output = lines(b"add hits 1\radd hits 2\r\r\nadd hits 3\r");
         assert!(
-            said[0].starts_with("! line 1 contains a carriage return"),
-            "{said:?}"
+            output[0].starts_with("! line 1 contains a carriage return"),
+            "{output:?}"
         );
-        assert_eq!(said[1..], ["add hits 3"]);
+        assert_eq!(output[1..], ["add hits 3"]);
         let long = format!("{}\nnext\n{}", "x".repeat(200), "y".repeat(41));
-        let said = lines(long.as_bytes());
-        assert_eq!(said[0], "! line 1 is longer than 40 bytes");
-        assert_eq!(said[1], "next");
-        assert_eq!(said[2], "! line 3 is longer than 40 bytes");
+        let output = lines(long.as_bytes());
+        assert_eq!(output[0], "! line 1 is longer than 40 bytes");
+        assert_eq!(output[1], "next");
+        assert_eq!(output[2], "! line 3 is longer than 40 bytes");
         assert_eq!(lines("z".repeat(40).as_bytes()), ["z".repeat(40)]);
 
         let unmarked = utf16("add hits 1\n", u16::to_le_bytes);
@@ -326,14 +326,14 @@ mod tests {
         long.pop();
         assert!(lines(&long)[1].contains("invalid UTF-16"));
         for text in [&b"\xff\nadd hits 1"[..], b"\xfe\xfe \nadd hits 1"] {
-            let said = lines(text);
-            assert!(said[0].starts_with("! line 1 is not valid UTF-8: found byte 0xf"));
-            assert_eq!(said[1..], ["add hits 1"]);
+            let output = lines(text);
+            assert!(output[0].starts_with("! line 1 is not valid UTF-8: found byte 0xf"));
+            assert_eq!(output[1..], ["add hits 1"]);
         }
     }
 
     #[test]
-    fn a_reader_that_fails_ends_the_lines() {
+    fn an_io_error_ends_the_iteration() {
         struct Broken;
         impl Read for Broken {
             fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {

@@ -26,7 +26,7 @@ pub enum QuoteError {
 }
 
 /// Maximum number of characters of the input to quote in an error.
-const SHOWN: usize = 40;
+const MAX_QUOTED_CHARS: usize = 40;
 
 /// One word of a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,14 +46,14 @@ pub fn first_word(text: &str) -> Result<Option<(Word, &str)>, QuoteError> {
     let text = text.trim_start();
     if let Some((quoted, rest)) = quoted(text)? {
         if !rest.is_empty() && !rest.starts_with(char::is_whitespace) {
-            return Err(QuoteError::Behind(shown(rest)));
+            return Err(QuoteError::Behind(truncated(rest)));
         }
         let is_quoted = true;
         let text = quoted.into_owned();
         return Ok(Some((Word { text, is_quoted }, rest.trim_start())));
     }
     if text.starts_with('"') {
-        return Err(QuoteError::Open(shown(text)));
+        return Err(QuoteError::Open(truncated(text)));
     }
     let end = text.find(char::is_whitespace).unwrap_or(text.len());
     let (word, rest) = text.split_at(end);
@@ -88,13 +88,13 @@ fn quoted(text: &str) -> Result<Option<(Cow<'_, str>, &str)>, QuoteError> {
     let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
     match strings.next() {
         Some(Ok(quoted)) => Ok(Some((Cow::Owned(quoted), &text[strings.byte_offset()..]))),
-        Some(Err(error)) if !error.is_eof() => Err(QuoteError::Escape(shown(text))),
+        Some(Err(error)) if !error.is_eof() => Err(QuoteError::Escape(truncated(text))),
         _ => Ok(None),
     }
 }
 
-fn shown(text: &str) -> String {
-    match text.char_indices().nth(SHOWN) {
+fn truncated(text: &str) -> String {
+    match text.char_indices().nth(MAX_QUOTED_CHARS) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
@@ -130,39 +130,39 @@ pub fn split<'t>(text: &'t str, separator: &str) -> Vec<&'t str> {
 /// Quotes `word`, such as a key or a field name, if it would not otherwise parse as one word.
 pub fn as_word(word: &str) -> Cow<'_, str> {
     let is_plain =
-        !word.starts_with('"') && !word.contains(char::is_whitespace) && reads_back(word);
-    in_quotes_unless(is_plain, word)
+        !word.starts_with('"') && !word.contains(char::is_whitespace) && round_trips(word);
+    quote_unless(is_plain, word)
 }
 
 /// Quotes `text` if it would not otherwise parse unchanged at the end of a line.
 pub fn as_text(text: &str) -> Cow<'_, str> {
-    in_quotes_unless(reads_back(text), text)
+    quote_unless(round_trips(text), text)
 }
 
 /// Like [`as_text`], but also keeps `text` unambiguous in a list separated by `, `.
 pub fn as_item(text: &str) -> Cow<'_, str> {
-    let is_plain = !text.starts_with('"') && !text.contains(", ") && reads_back(text);
-    in_quotes_unless(is_plain, text)
+    let is_plain = !text.starts_with('"') && !text.contains(", ") && round_trips(text);
+    quote_unless(is_plain, text)
 }
 
 /// Like [`as_word`], but also keeps `name` unambiguous in a list of `name=value` pairs.
 pub fn as_field(name: &str) -> Cow<'_, str> {
     if name.contains(['=', ',']) {
-        in_quotes_unless(false, name)
+        quote_unless(false, name)
     } else {
         as_word(name)
     }
 }
 
 /// Returns whether `text` is printable and parses back unchanged without quotes.
-fn reads_back(text: &str) -> bool {
+fn round_trips(text: &str) -> bool {
     !text.is_empty()
         && matches!(printable(text), Cow::Borrowed(_))
         && text.trim() == text
         && !matches!(quoted(text), Err(_) | Ok(Some(_)))
 }
 
-fn in_quotes_unless(is_plain: bool, text: &str) -> Cow<'_, str> {
+fn quote_unless(is_plain: bool, text: &str) -> Cow<'_, str> {
     if is_plain {
         return Cow::Borrowed(text);
     }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_taken_without_their_quotes() {
+    fn words_are_unquoted() {
         let cases = [
             (r#""my motd" hello"#, "my motd", "hello"),
             (r#""a \"b\" \\ c\n"  d"#, "a \"b\" \\ c\n", "d"),
@@ -196,14 +196,14 @@ mod tests {
             assert_eq!(word(text), (is.to_owned(), rest.to_owned()), "{text}");
         }
         assert_eq!(first_word("  ").unwrap(), None);
-        let said = |text| first_word(text).unwrap_err().to_string();
-        assert!(said(r#""my motd"#).contains(r#"missing closing quote in "my motd;"#));
-        assert!(said(r#""a"b"#).contains(r#"unexpected "b" after"#));
-        assert!(said(r#""C:\dir""#).contains("use single quotes"));
+        let output = |text| first_word(text).unwrap_err().to_string();
+        assert!(output(r#""my motd"#).contains(r#"missing closing quote in "my motd;"#));
+        assert!(output(r#""a"b"#).contains(r#"unexpected "b" after"#));
+        assert!(output(r#""C:\dir""#).contains("use single quotes"));
     }
 
     #[test]
-    fn a_text_keeps_what_does_not_stand_around_it() {
+    fn text_is_unquoted_only_if_quoted_as_a_whole() {
         let cases = [
             (r#""  hello ""#, "  hello "),
             ("'hello'", "hello"),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_in_quotes_separate_nothing() {
+    fn separators_in_quotes_are_ignored() {
         let text = r#"set a "x ; y" ; set 'b ; c' it's ; set d "e"#;
         let parts = [r#"set a "x ; y""#, "set 'b ; c' it's", r#"set d "e"#];
         assert_eq!(split(text, " ; "), parts);
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_can_be_typed() {
+    fn quoting_round_trips() {
         for text in [
             "apple",
             "red  pear",

@@ -3,10 +3,10 @@
 use clap::Parser;
 
 use crate::config::options::Args;
-use crate::subcommands::Instead;
+use crate::subcommands::Subcommand;
 
 /// Text appended to `--help`.
-const MORE: &str = "\
+const AFTER_HELP: &str = "\
 Options can also be set with environment variables (DD_NODE_ plus the option name in upper case, \
 such as DD_NODE_TOKEN_FILE) or in a --config file (such as `token-file = \"token\"`). Arguments \
 override variables, and variables override the file. To give several values, separate them with \
@@ -26,10 +26,10 @@ logged.";
 
 /// Runs a node of a replicated store. Reads commands from standard input; type `help` to list them.
 #[derive(Parser)]
-#[command(name = "dd-node", version, after_help = MORE, args_conflicts_with_subcommands = true)]
+#[command(name = "dd-node", version, after_help = AFTER_HELP, args_conflicts_with_subcommands = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
-    pub(crate) instead: Option<Instead>,
+    pub(crate) subcommand: Option<Subcommand>,
     #[command(flatten)]
     pub(crate) args: Args,
 }

@@ -18,15 +18,15 @@ use tokio::sync::watch;
 
 use crate::config::options::{Acknowledge, Args};
 use crate::console::input::{self, Input};
-use crate::console::interpreter::Node;
+use crate::console::interpreter::Interpreter;
 #[cfg(unix)]
-use crate::control::{protocol::SOCKET, server::Control};
+use crate::control::{protocol::SOCKET, server::ControlServer};
 use crate::error::Failure;
 use crate::node::leave_marker;
 use crate::node::ports::Ports;
 use crate::node::running::Running;
-use crate::process::output::say;
-use crate::process::signals::Stop;
+use crate::process::output::print_line;
+use crate::process::signals::Shutdown;
 use crate::process::{memory, open_files};
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
@@ -35,15 +35,15 @@ const LOG_TARGET: &str = "dd_node";
 static DD: DistributedData = DistributedData::new();
 
 /// The status reported before the node starts looking for its cluster.
-const STARTS: &str = "this node is starting and has not joined a cluster yet";
+const STARTING_MESSAGE: &str = "this node is starting and has not joined a cluster yet";
 
-const WHICH_CLUSTER: &str = "no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the \
+const NO_CLUSTER_MESSAGE: &str = "no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the \
      number of nodes, or --bootstrap to start a new cluster with only this node";
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
-    open_files::allow_many();
-    let mut stop = Stop::listen()?;
+    open_files::raise_limit();
+    let mut stop = Shutdown::listen()?;
     let file = args.file.as_ref().map(|path| {
         let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
         Ok::<_, Failure>(TextLines::new(BufReader::new(file)))
@@ -59,41 +59,42 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
     config.validate()?;
     let ports = Ports::open(&args)?;
     let data = args.data.clone();
-    let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::is_noted);
-    let waits = if has_left {
-        leave_marker::WAITS
+    let has_left = !args.rejoin && data.as_deref().is_some_and(leave_marker::exists);
+    let reason = if has_left {
+        leave_marker::WAITING_MESSAGE
     } else {
-        STARTS
+        STARTING_MESSAGE
     };
-    let (waiting, told) = watch::channel(waits.to_owned());
+    let (waiting, wait_reason) = watch::channel(reason.to_owned());
     #[cfg(unix)]
-    let control = open_control(&args, &told)?;
-    drop(told);
+    let control = open_control(&args, &wait_reason)?;
+    drop(wait_reason);
     // Serve enrolment before joining: other nodes may need certificates before the cluster can
     // bootstrap.
     let enrolment = args.enrolment.zip(identity.as_ref());
-    let enrolment = enrolment.map(|(listen, identity)| Enrolling::begin(&args, listen, identity));
+    let enrolment =
+        enrolment.map(|(listen, identity)| EnrolmentServer::start(&args, listen, identity));
     let enrolment = enrolment.transpose()?;
-    let goes_on = args.serve || !args.until_input_ends && input::is_nobody();
+    let ignores_eof = args.serve || !args.until_input_ends && input::is_null_device();
     let mut input = Input::read()?;
     // In these modes the node may wait indefinitely, so let `quit` or the end of input stop it.
-    let waits = args.nodes.is_some() || args.reader || has_left;
-    let waits = waits && !goes_on && file.is_none();
+    let may_wait = args.nodes.is_some() || args.reader || has_left;
+    let stops_on_quit = may_wait && !ignores_eof && file.is_none();
     if has_left {
-        tracing::warn!(target: LOG_TARGET, "{}", leave_marker::WAITS);
+        tracing::warn!(target: LOG_TARGET, "{}", leave_marker::WAITING_MESSAGE);
     }
     let cluster = tokio::select! {
         biased;
         // Nothing has been written yet, so there is nothing to hand over.
-        () = stop.ordered() => return Ok(()),
+        () = stop.requested() => return Ok(()),
         cluster = join(&args, config, identity, waiting), if !has_left => cluster?,
-        () = input.only_ends(), if waits => {
-            say("ok bye".to_owned()).await;
+        () = input.wait_for_quit(), if stops_on_quit => {
+            print_line("ok bye".to_owned()).await;
             return Ok(());
         }
-        never = ports.turn_away() => match never {},
+        never = ports.reject_connections() => match never {},
     };
-    let leaves = args.leave_on_stop;
+    let leave_on_stop = args.leave_on_stop;
     let running = match start(args, &cluster, ports, enrolment).await {
         Ok(running) => Arc::new(running),
         Err(error) => {
@@ -108,25 +109,25 @@ pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
         }
     };
     if let Some(folder) = &data {
-        leave_marker::forget(folder);
+        leave_marker::remove(folder);
     }
     #[cfg(unix)]
     if let Some(control) = &control {
-        control.attend(&running);
+        control.attach(&running);
     }
-    let mut node = Node::new(Arc::clone(&running));
+    let mut interpreter = Interpreter::new(Arc::clone(&running));
     let (file, hangups) = (file.into_iter().flatten(), stop.hangups());
     let served = tokio::select! {
         biased;
-        served = serve(&mut node, file, input, goes_on, &mut stop) => served,
-        () = running.ended() => Ok(()),
-        never = running.renew_at(&hangups) => match never {},
+        served = serve(&mut interpreter, file, input, ignores_eof, &mut stop) => served,
+        () = running.exit_requested() => Ok(()),
+        never = running.renew_on_sighup(&hangups) => match never {},
     };
-    drop(node);
-    running.end_redis();
+    drop(interpreter);
+    running.stop_redis();
     #[cfg(unix)]
     drop(control);
-    if leaves {
+    if leave_on_stop {
         cluster.leave().await;
     }
     DD.stop().await?;
@@ -138,7 +139,7 @@ async fn start(
     args: Args,
     cluster: &Cluster,
     ports: Ports,
-    enrolment: Option<Enrolling>,
+    enrolment: Option<EnrolmentServer>,
 ) -> Result<Running, Failure> {
     let mut config = match args.wan || args.region.is_some() {
         true => StoreConfig::wan(),
@@ -157,28 +158,31 @@ async fn start(
     let address = cluster.local_addr();
     let address = address.map_or_else(String::new, |address| address.to_string());
     let (node, id) = (cluster.node(), cluster.id());
-    say(format!("ok {node} of {id} listens at {address}")).await;
+    print_line(format!("ok {node} of {id} listens at {address}")).await;
     let servers = ports.serve(&store).await?;
-    let told = store.clone();
+    let publisher = store.clone();
     // The task exits when the store stops.
-    tokio::spawn(async move { told.publish_profile().await });
+    tokio::spawn(async move { publisher.publish_profile().await });
     if let Some(enrolment) = &enrolment {
-        enrolment.attend(cluster);
-        say(format!("enrolment {}", enrolment.service.local_addr())).await;
+        enrolment.attach(cluster);
+        print_line(format!("enrolment {}", enrolment.service.local_addr())).await;
     }
-    let enrolment = enrolment.map(|enrolling| enrolling.service);
+    let enrolment = enrolment.map(|server| server.service);
     let cluster = cluster.clone();
     Ok(Running::new(args, cluster, store, servers, enrolment))
 }
 
 /// Opens the control socket for admin commands, if `--control` or `--data` provides a path.
 #[cfg(unix)]
-fn open_control(args: &Args, waits: &watch::Receiver<String>) -> Result<Option<Control>, Failure> {
+fn open_control(
+    args: &Args,
+    wait_reason: &watch::Receiver<String>,
+) -> Result<Option<ControlServer>, Failure> {
     if let Some(path) = &args.control {
-        return Control::open(path, waits.clone()).map(Some);
+        return ControlServer::open(path, wait_reason.clone()).map(Some);
     }
     let folder = args.data.as_deref();
-    let open = |folder: &Path| Control::open(&folder.join(SOCKET), waits.clone());
+    let open = |folder: &Path| ControlServer::open(&folder.join(SOCKET), wait_reason.clone());
     let control = folder.map(open);
     // Failing to open the default socket is not fatal: the file system may not support sockets, or
     // the path may be too long.
@@ -203,7 +207,7 @@ async fn join(
     };
     let config = config.identity(identity).tell_waiting(waiting.clone());
     Ok(if args.reader {
-        read(config, &waiting).await?
+        connect_read_replica(config, &waiting).await?
     } else if args.nodes.is_some() {
         Cluster::join_or_bootstrap(config).await?
     } else if args.bootstrap {
@@ -215,7 +219,7 @@ async fn join(
 
 /// Connects as a read replica, retrying until a source is found. Members that start at the same
 /// time may take longer than one attempt to come up.
-async fn read(
+async fn connect_read_replica(
     config: ClusterConfig,
     waiting: &watch::Sender<String>,
 ) -> Result<Cluster, JoinError> {
@@ -231,10 +235,10 @@ async fn read(
 }
 
 fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
-    let told =
+    let has_cluster =
         args.bootstrap || args.nodes == Some(1) || !args.seeds.is_empty() || !args.peers.is_empty();
-    if !told {
-        return Err(WHICH_CLUSTER.into());
+    if !has_cluster {
+        return Err(NO_CLUSTER_MESSAGE.into());
     }
     let mut config = ClusterConfig::new(args.listen).membership(timing(args.probe));
     if let Some(nodes) = args.nodes {
@@ -259,77 +263,77 @@ fn cluster_config(args: &Args) -> Result<ClusterConfig, Failure> {
 }
 
 /// Runs the commands from `file` and then from `input`, until a command, a signal or the end of
-/// input stops the node. With `goes_on`, the end of input does not stop it.
+/// input stops the node. With `ignores_eof`, the end of input does not stop it.
 async fn serve(
-    node: &mut Node,
+    interpreter: &mut Interpreter,
     file: impl Iterator<Item = Result<String, LineError>>,
     mut input: Input,
-    goes_on: bool,
-    stop: &mut Stop,
+    ignores_eof: bool,
+    stop: &mut Shutdown,
 ) -> Result<(), Failure> {
     for line in file {
-        if !answer(node, line, stop).await? {
+        if !run_line(interpreter, line, stop).await? {
             return Ok(());
         }
     }
     loop {
         let line = tokio::select! {
             biased;
-            () = stop.ordered() => return Ok(()),
+            () = stop.requested() => return Ok(()),
             line = input.line() => line,
         };
-        let go_on = match line {
-            Some(Err(error @ LineError::Io { .. })) if goes_on => {
+        let keep_running = match line {
+            Some(Err(error @ LineError::Io { .. })) if ignores_eof => {
                 tracing::warn!(target: LOG_TARGET, %error, "failed to read standard input; the node keeps running");
                 true
             }
-            Some(line) => answer(node, line, stop).await?,
-            None if goes_on => {
+            Some(line) => run_line(interpreter, line, stop).await?,
+            None if ignores_eof => {
                 tracing::info!(
                     target: LOG_TARGET, "standard input ended; the node keeps running until it receives a signal"
                 );
-                stop.ordered().await;
+                stop.requested().await;
                 false
             }
             None => false,
         };
-        if !go_on {
+        if !keep_running {
             return Ok(());
         }
     }
 }
 
 /// Runs one command line and prints the response. Returns false if the node should stop.
-async fn answer(
-    node: &mut Node,
+async fn run_line(
+    interpreter: &mut Interpreter,
     line: Result<String, LineError>,
-    stop: &mut Stop,
+    stop: &mut Shutdown,
 ) -> Result<bool, Failure> {
     let line = match line {
         Ok(line) => line,
         Err(error @ LineError::Io { .. }) => return Err(error.into()),
         Err(error) => {
-            say(format!("error {error}")).await;
+            print_line(format!("error {error}")).await;
             return Ok(true);
         }
     };
     Ok(tokio::select! {
         biased;
         // Some commands wait for other nodes, possibly forever, so a signal must interrupt them.
-        () = stop.ordered() => false,
-        go_on = node.line(&line) => go_on,
+        () = stop.requested() => false,
+        keep_running = interpreter.execute(&line) => keep_running,
     })
 }
 
 /// The enrolment service. Issues certificates to joining nodes, except for names of live members.
-struct Enrolling {
+struct EnrolmentServer {
     service: Enrolment,
     /// Set once this node has joined.
     cluster: Arc<OnceLock<Cluster>>,
 }
 
-impl Enrolling {
-    fn begin(args: &Args, listen: SocketAddr, own: &Identity) -> Result<Self, Failure> {
+impl EnrolmentServer {
+    fn start(args: &Args, listen: SocketAddr, own: &Identity) -> Result<Self, Failure> {
         let authority = args.identity.authority()?;
         let authority = authority.ok_or("--enrolment requires --authority")?;
         if authority.cluster() != own.cluster() {
@@ -353,7 +357,7 @@ impl Enrolling {
     }
 
     /// Checks requested names against the members of `cluster` from now on.
-    fn attend(&self, cluster: &Cluster) {
+    fn attach(&self, cluster: &Cluster) {
         // A node joins only once, so this can't fail.
         let _ = self.cluster.set(cluster.clone());
     }
@@ -361,14 +365,14 @@ impl Enrolling {
 
 /// Returns the default SWIM timing, scaled to a probe interval of `probe` milliseconds.
 fn timing(probe: u64) -> SwimTiming {
-    let usual = SwimTiming::default();
+    let default = SwimTiming::default();
     let probe = Duration::from_millis(probe);
-    let scaled = |time: Duration| probe.mul_f64(time.as_secs_f64() / usual.probe.as_secs_f64());
+    let scaled = |time: Duration| probe.mul_f64(time.as_secs_f64() / default.probe.as_secs_f64());
     SwimTiming {
         probe,
-        answer: scaled(usual.answer),
-        suspect: scaled(usual.suspect),
-        gossip: scaled(usual.gossip),
-        ..usual
+        answer: scaled(default.answer),
+        suspect: scaled(default.suspect),
+        gossip: scaled(default.gossip),
+        ..default
     }
 }

@@ -6,26 +6,26 @@ use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-const DAY: i64 = 24 * 60 * 60 * 1000;
+const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// Maximum age of a time of day given without a date, in milliseconds. An older one is usually a
 /// local time typed without its offset. That is in the future in UTC, so accepting it would go back
 /// almost a day.
-const RECENT: i64 = DAY / 2;
-const LOOKS: &str = "expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
+const MAX_AGE_MS: i64 = DAY_MS / 2;
+const EXPECTED_FORMAT: &str = "expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
      offset, as in the logs), \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m for ten minutes ago";
 
 /// Parses `text` as a time in the past.
-pub(crate) fn past_time(text: &str) -> Result<SystemTime, String> {
-    at(text, SystemTime::now())
+pub(crate) fn parse_past_time(text: &str) -> Result<SystemTime, String> {
+    parse_at(text, SystemTime::now())
 }
 
 /// The UTC date format used by email and HTTP.
-const DATE: &str = "%a, %d %b %Y %H:%M:%S GMT";
+const DATE_FORMAT: &str = "%a, %d %b %Y %H:%M:%S GMT";
 
 /// Formats `time` as a human-readable UTC date. Returns `None` after the year 9999.
 pub(crate) fn date(time: SystemTime) -> Option<String> {
     let time = Timestamp::try_from(time).ok()?;
-    Some(time.strftime(DATE).to_string())
+    Some(time.strftime(DATE_FORMAT).to_string())
 }
 
 /// Formats `time` in both UTC and the local time zone.
@@ -33,21 +33,21 @@ pub(crate) fn in_both_zones(time: SystemTime) -> String {
     let Ok(time) = Timestamp::try_from(time) else {
         return "never".to_owned();
     };
-    let here = time.to_zoned(TimeZone::system());
-    let here = here.strftime("%a, %d %b %Y %H:%M:%S %Z");
-    format!("{}, local time {here}", time.strftime(DATE))
+    let local = time.to_zoned(TimeZone::system());
+    let local = local.strftime("%a, %d %b %Y %H:%M:%S %Z");
+    format!("{}, local time {local}", time.strftime(DATE_FORMAT))
 }
 
-fn at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
+fn parse_at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
     if let Ok(ago) = humantime::parse_duration(text) {
         let time = now.checked_sub(ago).filter(|time| *time > UNIX_EPOCH);
-        return time.ok_or_else(|| LOOKS.to_owned());
+        return time.ok_or_else(|| EXPECTED_FORMAT.to_owned());
     }
-    let date = DateTime::strptime(DATE, text).and_then(|date| date.to_zoned(TimeZone::UTC));
+    let date = DateTime::strptime(DATE_FORMAT, text).and_then(|date| date.to_zoned(TimeZone::UTC));
     let time = match (date, text.split_once(['T', ' '])) {
         (Ok(date), _) => date.into(),
-        (_, Some((date, time))) => on(date, time)?.into(),
-        (_, None) => return last(text, now),
+        (_, Some((date, time))) => parse_on_date(date, time)?.into(),
+        (_, None) => return most_recent(text, now),
     };
     match time <= now {
         true => Ok(time),
@@ -56,27 +56,28 @@ fn at(text: &str, now: SystemTime) -> Result<SystemTime, String> {
 }
 
 /// Parses `time` on `date`. Assumes UTC unless `time` has an offset.
-fn on(date: &str, time: &str) -> Result<Timestamp, String> {
+fn parse_on_date(date: &str, time: &str) -> Result<Timestamp, String> {
     let zone = if time.contains(['+', '-', 'Z']) {
         ""
     } else {
         "Z"
     };
-    let whole = format!("{date}T{time}{zone}").parse();
-    whole
+    let timestamp = format!("{date}T{time}{zone}").parse();
+    timestamp
         .ok()
         .filter(|_| time.contains(':'))
-        .ok_or_else(|| LOOKS.to_owned())
+        .ok_or_else(|| EXPECTED_FORMAT.to_owned())
 }
 
 /// Returns the most recent occurrence of the time of day `time`. Fails unless it was less than
-/// `RECENT` ago.
-fn last(time: &str, now: SystemTime) -> Result<SystemTime, String> {
+/// `MAX_AGE_MS` ago.
+fn most_recent(time: &str, now: SystemTime) -> Result<SystemTime, String> {
     let now = Timestamp::try_from(now).map_err(|error| error.to_string())?;
     let today = now.strftime("%Y-%m-%d").to_string();
-    let ago = (now.as_millisecond() - on(&today, time)?.as_millisecond()).rem_euclid(DAY);
+    let ago =
+        (now.as_millisecond() - parse_on_date(&today, time)?.as_millisecond()).rem_euclid(DAY_MS);
     let last = SystemTime::from(now) - Duration::from_millis(ago.unsigned_abs());
-    if ago < RECENT {
+    if ago < MAX_AGE_MS {
         return Ok(last);
     }
     let last = humantime::format_rfc3339_seconds(last).to_string();
@@ -84,7 +85,7 @@ fn last(time: &str, now: SystemTime) -> Result<SystemTime, String> {
     Err(format!(
         "the most recent {time} was {} hours ago, at {last} UTC (it is now {} UTC): add your \
          time zone offset, as in 14:03+02:00, or, if you mean that day, use \"{last}\"",
-        ago * 24 / DAY,
+        ago * 24 / DAY_MS,
         now.strftime("%H:%M")
     ))
 }
@@ -94,11 +95,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_people_write_them() {
+    fn parses_common_time_formats() {
         let now = humantime::parse_rfc3339("2026-12-22T14:03:30Z").unwrap();
-        let is = |text: &str, whole: &str| {
-            let time = at(text, now).unwrap_or_else(|error| panic!("{text}: {error}"));
-            assert_eq!(humantime::format_rfc3339_seconds(time).to_string(), whole);
+        let is = |text: &str, timestamp: &str| {
+            let time = parse_at(text, now).unwrap_or_else(|error| panic!("{text}: {error}"));
+            assert_eq!(
+                humantime::format_rfc3339_seconds(time).to_string(),
+                timestamp
+            );
         };
         is("14:03", "2026-12-22T14:03:00Z");
         is("02:03:31", "2026-12-22T02:03:31Z");
@@ -122,27 +126,27 @@ mod tests {
             "2026-12-22",
             "99999999999y",
         ] {
-            assert!(at(wrong, now).is_err(), "{wrong}");
+            assert!(parse_at(wrong, now).is_err(), "{wrong}");
         }
         // A Berlin local time without its offset resolves to yesterday in UTC, and is rejected.
-        let error = at("15:05", now).unwrap_err();
+        let error = parse_at("15:05", now).unwrap_err();
         let day = "\"2026-12-21 15:05:00\"";
         assert!(
             error.contains("22 hours ago") && error.ends_with(day),
             "{error}"
         );
         is(day.trim_matches('"'), "2026-12-21T15:05:00Z");
-        assert!(at("02:03:30", now).is_err());
+        assert!(parse_at("02:03:30", now).is_err());
     }
 
     #[test]
-    fn a_time_is_said_in_utc_first() {
+    fn utc_is_printed_before_local_time() {
         let time = humantime::parse_rfc3339("2026-12-22T13:05:00Z").unwrap();
-        let said = in_both_zones(time);
-        let here = said.strip_prefix("Tue, 22 Dec 2026 13:05:00 GMT, local time ");
+        let formatted = in_both_zones(time);
+        let local = formatted.strip_prefix("Tue, 22 Dec 2026 13:05:00 GMT, local time ");
         assert!(
-            here.is_some_and(|here| here.contains(" Dec 2026 ")),
-            "{said}"
+            local.is_some_and(|local| local.contains(" Dec 2026 ")),
+            "{formatted}"
         );
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The libraries address Rust programmers, so their messages name the function or setting that
 //! fixes a problem. Users of `dd-node` need the equivalent option or command instead. Errors, logs
-//! and the status report therefore pass through [`in_options`] before they are printed.
+//! and the status report therefore pass through [`rewrite_for_cli`] before they are printed.
 
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -53,7 +53,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
 ];
 
 /// Rewrites a library message to mention options and commands instead of Rust items.
-pub(crate) fn in_options(message: &str) -> String {
+pub(crate) fn rewrite_for_cli(message: &str) -> String {
     let mut message = message.to_owned();
     for (from, to) in REPLACEMENTS {
         if message.contains(from) {
@@ -69,7 +69,7 @@ mod tests {
 
     use dd_store::JoinError;
 
-    use super::in_options;
+    use super::rewrite_for_cli;
 
     /// The sources of the libraries whose messages `dd-node` prints, relative to this crate.
     const LIBRARIES: [&str; 5] = [
@@ -158,7 +158,7 @@ mod tests {
             })
         };
         assert!(messages.iter().any(names_item), "the search finds nothing");
-        let rewritten = messages.iter().map(|message| in_options(message));
+        let rewritten = messages.iter().map(|message| rewrite_for_cli(message));
         let remaining: Vec<_> = rewritten.filter(names_item).collect();
         assert!(
             remaining.is_empty(),
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_options_and_no_calls() {
+    fn join_errors_name_options() {
         let errors = [
             JoinError::NoIdentity,
             JoinError::NoSeeds,
@@ -182,9 +182,12 @@ mod tests {
             },
         ];
         for error in errors {
-            let said = in_options(&error.to_string());
-            assert!(said.contains(" --"), "{said}");
-            assert!(!said.contains("::") && !said.contains("(...)"), "{said}");
+            let message = rewrite_for_cli(&error.to_string());
+            assert!(message.contains(" --"), "{message}");
+            assert!(
+                !message.contains("::") && !message.contains("(...)"),
+                "{message}"
+            );
         }
     }
 }

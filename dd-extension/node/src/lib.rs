@@ -25,9 +25,9 @@ use clap::{CommandFactory, FromArgMatches};
 use cli::Cli;
 use config::sources;
 #[cfg(unix)]
-use control::client::{NO_ANSWER, NoAnswer};
+use control::client::{EXIT_UNREACHABLE, Unreachable};
 use error::Failure;
-use process::output::complain;
+use process::output::print_error;
 use process::{logs, output};
 
 /// Runs `dd-node` with the command-line arguments of this process.
@@ -39,18 +39,18 @@ pub async fn main() -> ExitCode {
         .and_then(|matches| Cli::from_arg_matches(&matches))
         .unwrap_or_else(|error| error.exit());
     logs::start();
-    let ended = match output::start() {
+    let result = match output::start() {
         Ok(()) => run(cli).await,
         Err(error) => Err(error.into()),
     };
     output::finish().await;
-    match ended {
+    match result {
         Ok(status) => status,
         Err(error) => {
-            complain(format_args!("error: {error}"));
+            print_error(format_args!("error: {error}"));
             #[cfg(unix)]
-            if error.is::<NoAnswer>() {
-                return ExitCode::from(NO_ANSWER);
+            if error.is::<Unreachable>() {
+                return ExitCode::from(EXIT_UNREACHABLE);
             }
             ExitCode::FAILURE
         }
@@ -58,7 +58,7 @@ pub async fn main() -> ExitCode {
 }
 
 async fn run(cli: Cli) -> Result<ExitCode, Failure> {
-    match &cli.instead {
+    match &cli.subcommand {
         Some(subcommand) => subcommand.run(),
         None => daemon::run_node(cli.args).await.map(|()| ExitCode::SUCCESS),
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::pin::Pin;
-use std::task::{Context as Waiting, Poll};
+use std::task::{Context as TaskContext, Poll};
 use std::time::Duration;
 
 use crdt_core::{Context, Name};
@@ -18,7 +18,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::{sleep, timeout};
 
-use super::routes::{Problem, values};
+use super::routes::{RequestError, values};
 use dd_gossip::{Changed, is_reserved};
 use dd_store::by_bytes::{AcceptedSecret, KeyChanges};
 use dd_store::show::Limit;
@@ -28,23 +28,23 @@ use dd_store::{Store, Token};
 pub const MAX_FEEDS: usize = 16 * 1024;
 /// Maximum number of chunks queued for a slow client. Once the queue is full, further changes are
 /// delayed and coalesced into one event per key.
-const WAITING: usize = 4;
+const MAX_QUEUED_CHUNKS: usize = 4;
 /// Events are buffered until they exceed this many bytes. A large value can overshoot it.
-const CHUNK: usize = 64 * 1024;
+const CHUNK_SIZE: usize = 64 * 1024;
 /// How long to batch changes, so that a burst of writes produces one event per key.
-const GATHERED: Duration = Duration::from_millis(20);
+const BATCH_DELAY: Duration = Duration::from_millis(20);
 /// How long a feed may be idle before the current event ID is sent, which also serves as a
 /// heartbeat.
-const SILENCE: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long to wait for writes that a resuming client saw on another node, before assuming that
 /// they are lost.
-const CATCHES_UP: Duration = Duration::from_secs(3);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether those writes have arrived.
-const LOOK: Duration = Duration::from_millis(100);
+const RESUME_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of keys to list at a time when sending the full state.
-const PAGE: usize = 1000;
+const KEYS_PER_PAGE: usize = 1000;
 /// Values in events are truncated to this size.
-const SHOWN: Limit = Limit {
+const VALUE_LIMIT: Limit = Limit {
     items: 100_000,
     text: 1024 * 1024,
 };
@@ -52,7 +52,7 @@ const SHOWN: Limit = Limit {
 /// The response body that streams events to one client. Dropping it stops the feed.
 pub(super) struct Feed {
     chunks: Receiver<Bytes>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Body for Feed {
@@ -61,7 +61,7 @@ impl Body for Feed {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        cx: &mut Waiting<'_>,
+        cx: &mut TaskContext<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         let chunk = self.chunks.poll_recv(cx);
         chunk.map(|chunk| chunk.map(|chunk| Ok(Frame::data(chunk))))
@@ -73,19 +73,23 @@ impl Feed {
     ///
     /// `last` is the ID of the last event that the client received, if it is resuming. If
     /// `accepted` is set, the feed ends when that token is revoked.
-    pub(super) fn begin(
+    pub(super) fn start(
         store: &Store,
         prefix: String,
         last: Option<&str>,
         accepted: Option<AcceptedSecret>,
-        place: OwnedSemaphorePermit,
-    ) -> Result<Self, Problem> {
-        let told = match last.filter(|last| !last.is_empty()) {
-            Some(id) => Some(id.parse::<Token>().map_err(|_| Problem::EventId)?.into()),
+        permit: OwnedSemaphorePermit,
+    ) -> Result<Self, RequestError> {
+        let client_context = match last.filter(|last| !last.is_empty()) {
+            Some(id) => Some(
+                id.parse::<Token>()
+                    .map_err(|_| RequestError::EventId)?
+                    .into(),
+            ),
             None => None,
         };
-        let (sender, chunks) = channel(WAITING);
-        let teller = Teller {
+        let (sender, chunks) = channel(MAX_QUEUED_CHUNKS);
+        let writer = FeedWriter {
             changes: store.by_bytes().changes(prefix.as_bytes()),
             store: store.clone(),
             accepted,
@@ -93,15 +97,15 @@ impl Feed {
             sender,
             text: String::new(),
         };
-        tokio::spawn(teller.run(told));
+        tokio::spawn(writer.run(client_context));
         Ok(Self {
             chunks,
-            _place: place,
+            _permit: permit,
         })
     }
 }
 
-struct Teller {
+struct FeedWriter {
     store: Store,
     accepted: Option<AcceptedSecret>,
     prefix: Name,
@@ -112,19 +116,21 @@ struct Teller {
 }
 
 /// The feed has ended because the client disconnected or the store was stopped.
-struct Over;
+struct FeedClosed;
 
-impl Teller {
-    async fn run(mut self, mut told: Option<Context>) {
+impl FeedWriter {
+    async fn run(mut self, mut client_context: Option<Context>) {
         let store = self.store.by_bytes();
         // The client may have seen writes that this node lacks. They are either still replicating,
         // or lost for good, for example after a restore. If they don't arrive, reset the client.
-        if let Some(last) = &told
-            && timeout(CATCHES_UP, self.has(last)).await.is_err()
+        if let Some(last) = &client_context
+            && timeout(RESUME_TIMEOUT, self.wait_for_context(last))
+                .await
+                .is_err()
         {
-            told = None;
+            client_context = None;
         }
-        let mut ended = match &told {
+        let mut expired = match &client_context {
             Some(_) => store.ended_keys(&self.prefix),
             None => Vec::new(),
         };
@@ -135,54 +141,55 @@ impl Teller {
             };
             // Changes made after this point may be sent twice.
             let context = store.context();
-            let changed = told.filter(|_| keys.is_some());
-            let changed = changed.and_then(|told| store.changed_since(&told, &self.prefix));
+            let changed = client_context.filter(|_| keys.is_some());
+            let changed = changed
+                .and_then(|client_context| store.changed_since(&client_context, &self.prefix));
             let done = match changed {
                 // Expiry produces no replicated event, so `changed` doesn't include expired keys.
                 Some(changed) => {
-                    let ended = std::mem::take(&mut ended).into_iter();
+                    let expired = std::mem::take(&mut expired).into_iter();
                     let keys = keys.into_iter().flatten().map(|(key, _)| key);
-                    self.tell(changed.into_iter().chain(keys).chain(ended))
+                    self.send_keys(changed.into_iter().chain(keys).chain(expired))
                         .await
                 }
-                None => self.tell_all().await,
+                None => self.send_full_state().await,
             };
-            if done.is_err() || self.tell_id(&context).await.is_err() {
+            if done.is_err() || self.send_event_id(&context).await.is_err() {
                 return;
             }
-            told = Some(context);
+            client_context = Some(context);
             tokio::select! {
                 () = self.sender.closed() => return,
-                _ = timeout(SILENCE, self.changes.wait()) => {}
+                _ = timeout(HEARTBEAT_INTERVAL, self.changes.wait()) => {}
             }
-            sleep(GATHERED).await;
+            sleep(BATCH_DELAY).await;
         }
     }
 
     /// Waits until this node has seen every event in `last`.
-    async fn has(&self, last: &Context) {
+    async fn wait_for_context(&self, last: &Context) {
         while !last.is_subset(&self.store.by_bytes().context()) {
-            sleep(LOOK).await;
+            sleep(RESUME_POLL_INTERVAL).await;
         }
     }
 
-    async fn tell(&mut self, keys: impl Iterator<Item = Name>) -> Result<(), Over> {
+    async fn send_keys(&mut self, keys: impl Iterator<Item = Name>) -> Result<(), FeedClosed> {
         let keys: BTreeSet<Name> = keys.collect();
         // Skip the store's internal keys.
         for key in keys.iter().filter(|key| !is_reserved(key)) {
-            self.tell_key(key).await?;
+            self.send_key(key).await?;
         }
         Ok(())
     }
 
-    async fn tell_all(&mut self) -> Result<(), Over> {
+    async fn send_full_state(&mut self) -> Result<(), FeedClosed> {
         self.text.push_str("event: reset\ndata: {}\n\n");
         let mut after = None::<Name>;
         loop {
             let page = self.store.by_bytes().view();
-            let page = page.keys(&self.prefix, after.as_deref(), PAGE);
+            let page = page.keys(&self.prefix, after.as_deref(), KEYS_PER_PAGE);
             for key in &page {
-                self.tell_key(key).await?;
+                self.send_key(key).await?;
             }
             match page.into_iter().next_back() {
                 Some(last) => after = Some(last),
@@ -191,15 +198,15 @@ impl Teller {
         }
     }
 
-    async fn tell_key(&mut self, key: &[u8]) -> Result<(), Over> {
+    async fn send_key(&mut self, key: &[u8]) -> Result<(), FeedClosed> {
         let store = self.store.by_bytes();
         if store.is_stopped() {
-            return Err(Over);
+            return Err(FeedClosed);
         }
-        let value = values(&store.view(), key, SHOWN);
+        let value = values(&store.view(), key, VALUE_LIMIT);
         // Compact JSON contains no raw line breaks, so it fits on a single `data` line.
         let _ = write!(self.text, "data: {value}\n\n");
-        if self.text.len() > CHUNK {
+        if self.text.len() > CHUNK_SIZE {
             self.send().await?;
         }
         Ok(())
@@ -207,13 +214,13 @@ impl Teller {
 
     /// Sends an event ID without data. The client dispatches no event for it, but resumes from it
     /// after reconnecting.
-    async fn tell_id(&mut self, told: &Context) -> Result<(), Over> {
-        let _ = write!(self.text, "id: {}\n\n", Token::from(told.clone()));
+    async fn send_event_id(&mut self, client_context: &Context) -> Result<(), FeedClosed> {
+        let _ = write!(self.text, "id: {}\n\n", Token::from(client_context.clone()));
         self.send().await
     }
 
-    async fn send(&mut self) -> Result<(), Over> {
+    async fn send(&mut self) -> Result<(), FeedClosed> {
         let chunk = std::mem::take(&mut self.text);
-        self.sender.send(chunk.into()).await.map_err(|_| Over)
+        self.sender.send(chunk.into()).await.map_err(|_| FeedClosed)
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::changes::{Feed, MAX_FEEDS};
 use super::query::parameter;
-use super::routes::{self, Answer, Paths, Problem};
+use super::routes::{self, Paths, Reply, RequestError};
 use dd_store::Store;
 use dd_store::by_bytes::{Secrets, is_reserved, listen};
 
@@ -32,19 +32,19 @@ pub const MAX_REQUEST: usize = 16 * 1024;
 pub const MAX_CONNECTIONS: usize = 32;
 /// Maximum number of open connections, excluding change feeds. This leaves room for the idle
 /// connections that browsers open in advance.
-const MAX_SILENT: usize = 1024;
+const MAX_OPEN_CONNECTIONS: usize = 1024;
 /// Maximum number of headers per request.
 const MAX_HEADERS: usize = 64;
 /// Maximum lifetime of a connection, except for change feeds. Each connection serves one request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum length of a `/changes` token, in bytes.
 pub const MIN_TOKEN: usize = 16;
 /// Delay before retrying a failed `accept`, which usually means that system resources are
 /// exhausted.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The content security policy. It blocks all cross-origin traffic, and forbids framing the page.
-const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
+const SECURITY_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \
                       frame-ancestors 'none'";
 
@@ -139,7 +139,7 @@ impl StatusPage {
         listener: TcpListener,
         tokens: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<Self> {
-        let tokens = Arc::new(Secrets::new(checked(tokens)?));
+        let tokens = Arc::new(Secrets::new(validate_tokens(tokens)?));
         Self::serve_paths(store, listener, Paths::Changes, Some(tokens))
     }
 
@@ -155,11 +155,11 @@ impl StatusPage {
         &self,
         tokens: impl IntoIterator<Item = impl Into<String>>,
     ) -> io::Result<()> {
-        let own = self.tokens.as_ref().ok_or_else(|| {
+        let current = self.tokens.as_ref().ok_or_else(|| {
             let why = "tokens can only be set on a server started with `serve_changes`";
             io::Error::new(io::ErrorKind::InvalidInput, why)
         })?;
-        own.replace(checked(tokens)?);
+        current.replace(validate_tokens(tokens)?);
         Ok(())
     }
 
@@ -211,20 +211,20 @@ struct Server {
 }
 
 /// The permits that a connection holds. They are released if it becomes a change feed.
-struct Slots {
+struct Permits {
     /// Counts towards the limit on open connections.
     open: Option<OwnedSemaphorePermit>,
     /// Counts towards the limit on concurrent requests.
-    answered: Option<OwnedSemaphorePermit>,
-    lasts: Option<oneshot::Sender<()>>,
+    requests: Option<OwnedSemaphorePermit>,
+    became_feed: Option<oneshot::Sender<()>>,
 }
 
 async fn accept(listener: TcpListener, server: Arc<Server>) {
-    let answered = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let open = Arc::new(Semaphore::new(MAX_SILENT));
+    let requests = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let open = Arc::new(Semaphore::new(MAX_OPEN_CONNECTIONS));
     // Dropping this set aborts its tasks, so connections close together with the listener.
     let mut connections = tokio::task::JoinSet::new();
-    while let Ok(slot) = Arc::clone(&open).acquire_owned().await {
+    while let Ok(permit) = Arc::clone(&open).acquire_owned().await {
         while connections.try_join_next().is_some() {}
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -232,41 +232,41 @@ async fn accept(listener: TcpListener, server: Arc<Server>) {
                 // The last file descriptors are reserved for actual requests. A connection that
                 // gets one counts as a request right away, so idle connections can't use them up.
                 let taken = match is_reserved(&stream) {
-                    true => Arc::clone(&answered).acquire_owned().await.ok(),
+                    true => Arc::clone(&requests).acquire_owned().await.ok(),
                     false => None,
                 };
-                let answered = Arc::clone(&answered);
+                let requests = Arc::clone(&requests);
                 connections.spawn(async move {
-                    let (lasts, long) = oneshot::channel();
-                    let slots = Slots {
-                        open: Some(slot),
-                        answered: taken,
-                        lasts: Some(lasts),
+                    let (became_feed, is_feed) = oneshot::channel();
+                    let permits = Permits {
+                        open: Some(permit),
+                        requests: taken,
+                        became_feed: Some(became_feed),
                     };
-                    let serve = serve(stream, server, slots, answered);
+                    let serve = serve(stream, server, permits, requests);
                     tokio::pin!(serve);
                     // Drop the connection at the timeout, unless it has become a change feed.
-                    let is_over = timeout(PATIENCE, &mut serve).await.is_ok();
-                    if !is_over && long.await.is_ok() {
+                    let is_finished = timeout(CONNECTION_TIMEOUT, &mut serve).await.is_ok();
+                    if !is_finished && is_feed.await.is_ok() {
                         serve.await;
                     }
                 });
             }
             Err(error) => {
                 log!(debug, %error, "failed to accept a status page connection");
-                sleep(PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-async fn serve(stream: TcpStream, server: Arc<Server>, slots: Slots, answered: Arc<Semaphore>) {
-    let slots = Mutex::new(slots);
+async fn serve(stream: TcpStream, server: Arc<Server>, permits: Permits, requests: Arc<Semaphore>) {
+    let permits = Mutex::new(permits);
     let is_reserved = is_reserved(&stream);
     let service = service_fn(async |request: Request<Incoming>| {
-        if slots.lock().answered.is_none() {
-            let taken = Arc::clone(&answered).acquire_owned().await.ok();
-            slots.lock().answered = taken;
+        if permits.lock().requests.is_none() {
+            let taken = Arc::clone(&requests).acquire_owned().await.ok();
+            permits.lock().requests = taken;
         }
         if server.tokens.is_some() && *request.method() == Method::OPTIONS {
             return Ok(preflight());
@@ -277,20 +277,23 @@ async fn serve(stream: TcpStream, server: Arc<Server>, slots: Slots, answered: A
                 .map_or_else(|| server.feed(&request, is_reserved), Err);
             return Ok::<_, Infallible>(match feed {
                 Ok(feed) => {
-                    let mut slots = slots.lock();
-                    slots.open.take();
-                    slots.answered.take();
-                    slots.lasts.take().map(|lasts| lasts.send(()));
+                    let mut permits = permits.lock();
+                    permits.open.take();
+                    permits.requests.take();
+                    permits
+                        .became_feed
+                        .take()
+                        .map(|became_feed| became_feed.send(()));
                     server.stream(feed)
                 }
-                Err(answer) => server.share(respond(answer)),
+                Err(reply) => server.allow_cross_origin(respond(reply)),
             });
         }
-        Ok(respond(server.answer(&request).await))
+        Ok(respond(server.reply(&request).await))
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(PATIENCE)
+        .header_read_timeout(CONNECTION_TIMEOUT)
         .max_buf_size(MAX_REQUEST)
         .max_headers(MAX_HEADERS)
         .keep_alive(false)
@@ -303,15 +306,15 @@ async fn serve(stream: TcpStream, server: Arc<Server>, slots: Slots, answered: A
 
 impl Server {
     /// Returns an error response if the request has an unsupported method or a forbidden `Host`.
-    fn check(&self, request: &Request<Incoming>) -> Option<Answer> {
+    fn check(&self, request: &Request<Incoming>) -> Option<Reply> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return Some(Answer::line(
+            return Some(Reply::line(
                 StatusCode::METHOD_NOT_ALLOWED,
                 "method not allowed: use GET or HEAD",
             ));
         }
         if self.loopback && !is_local(request.headers().get(header::HOST)) {
-            return Some(Answer::line(
+            return Some(Reply::line(
                 StatusCode::MISDIRECTED_REQUEST,
                 "invalid Host header: open this page at 127.0.0.1, [::1] or localhost",
             ));
@@ -323,33 +326,37 @@ impl Server {
     ///
     /// `is_reserved` means that the connection uses one of the file descriptors reserved for the
     /// process. Short requests may borrow those, but a long-lived feed is rejected.
-    fn feed(&self, request: &Request<Incoming>, is_reserved: bool) -> Result<Feed, Answer> {
+    fn feed(&self, request: &Request<Incoming>, is_reserved: bool) -> Result<Feed, Reply> {
         let query = request.uri().query().unwrap_or_default();
-        let of_query = |name| parameter(query, name).map_err(Problem::from);
-        let begin = || {
+        let query_parameter = |name| parameter(query, name).map_err(RequestError::from);
+        let start = || {
             let given = match bearer(request) {
                 Some(token) => token.to_owned(),
-                None => of_query("token")?.unwrap_or_default(),
+                None => query_parameter("token")?.unwrap_or_default(),
             };
             let accepted = match &self.tokens {
-                Some(tokens) => Some(tokens.accept(given.as_bytes()).ok_or(Problem::Token)?),
+                Some(tokens) => Some(tokens.accept(given.as_bytes()).ok_or(RequestError::Token)?),
                 None => None,
             };
             if is_reserved {
                 if !self.warned.swap(true, Ordering::Relaxed) {
-                    log!(warn, "rejecting change feed clients: {}", Problem::FewFiles);
+                    log!(
+                        warn,
+                        "rejecting change feed clients: {}",
+                        RequestError::FileLimit
+                    );
                 }
-                return Err(Problem::FewFiles);
+                return Err(RequestError::FileLimit);
             }
-            let place = Arc::clone(&self.feeds).try_acquire_owned();
-            let place = place.map_err(|_| Problem::ManyFeeds(MAX_FEEDS))?;
+            let permit = Arc::clone(&self.feeds).try_acquire_owned();
+            let permit = permit.map_err(|_| RequestError::TooManyFeeds(MAX_FEEDS))?;
             let last = request.headers().get("last-event-id");
             let last = last.and_then(|last| last.to_str().ok()).map(str::to_owned);
-            let last = last.or(of_query("since")?);
-            let prefix = of_query("prefix")?.unwrap_or_default();
-            Feed::begin(&self.store, prefix, last.as_deref(), accepted, place)
+            let last = last.or(query_parameter("since")?);
+            let prefix = query_parameter("prefix")?.unwrap_or_default();
+            Feed::start(&self.store, prefix, last.as_deref(), accepted, permit)
         };
-        begin().map_err(Answer::from)
+        start().map_err(Reply::from)
     }
 
     fn stream(&self, feed: Feed) -> Response<Either<Full<Bytes>, Feed>> {
@@ -362,11 +369,11 @@ impl Server {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         // Otherwise nginx buffers several kilobytes of events before forwarding them.
         headers.insert("x-accel-buffering", HeaderValue::from_static("no"));
-        self.share(response)
+        self.allow_cross_origin(response)
     }
 
     /// Allows cross-origin access to `response` if this server is protected by tokens.
-    fn share<B>(&self, mut response: Response<B>) -> Response<B> {
+    fn allow_cross_origin<B>(&self, mut response: Response<B>) -> Response<B> {
         if self.tokens.is_some() {
             let (name, all) = (
                 header::ACCESS_CONTROL_ALLOW_ORIGIN,
@@ -377,7 +384,7 @@ impl Server {
         response
     }
 
-    async fn answer(&self, request: &Request<Incoming>) -> Answer {
+    async fn reply(&self, request: &Request<Incoming>) -> Reply {
         if let Some(refused) = self.check(request) {
             return refused;
         }
@@ -386,11 +393,11 @@ impl Server {
         let accept = request.headers().get(header::ACCEPT);
         // `/healthz` must respond even while the replica is locked for a long time. The other
         // endpoints take that lock, so they wait for a permit first.
-        let _turn = match uri.path() {
+        let _permit = match uri.path() {
             "/healthz" => None,
             _ => Some(self.store.by_bytes().write_permit().await),
         };
-        routes::answer(&self.store, self.paths, uri.path(), query, accept)
+        routes::reply(&self.store, self.paths, uri.path(), query, accept)
     }
 }
 
@@ -403,7 +410,9 @@ fn bearer(request: &Request<Incoming>) -> Option<&str> {
 }
 
 /// Converts `tokens` to bytes, and fails if any is short enough to be guessed.
-fn checked(tokens: impl IntoIterator<Item = impl Into<String>>) -> io::Result<Vec<Vec<u8>>> {
+fn validate_tokens(
+    tokens: impl IntoIterator<Item = impl Into<String>>,
+) -> io::Result<Vec<Vec<u8>>> {
     let tokens = tokens.into_iter().map(|token| token.into().into_bytes());
     let tokens: Vec<_> = tokens.collect();
     if tokens.iter().any(|token| token.len() < MIN_TOKEN) {
@@ -457,20 +466,20 @@ fn preflight() -> Response<Either<Full<Bytes>, Feed>> {
     response
 }
 
-fn respond(answer: Answer) -> Response<Either<Full<Bytes>, Feed>> {
-    let mut response = Response::new(Either::Left(Full::new(answer.body)));
-    *response.status_mut() = answer.status;
+fn respond(reply: Reply) -> Response<Either<Full<Bytes>, Feed>> {
+    let mut response = Response::new(Either::Left(Full::new(reply.body)));
+    *response.status_mut() = reply.status;
     let headers = response.headers_mut();
     for (name, value) in [
-        (header::CONTENT_TYPE, answer.kind),
+        (header::CONTENT_TYPE, reply.content_type),
         (header::CACHE_CONTROL, "no-store"),
-        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CONTENT_SECURITY_POLICY, SECURITY_POLICY),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    if answer.status == StatusCode::METHOD_NOT_ALLOWED {
+    if reply.status == StatusCode::METHOD_NOT_ALLOWED {
         headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
     }
     response

@@ -5,7 +5,7 @@ use prometheus_client::encoding::{prometheus_text, text};
 use prometheus_client::registry::Registry;
 
 use super::probes::check;
-use super::routes::{Answer, Problem};
+use super::routes::{Reply, RequestError};
 use dd_store::Store;
 use dd_store::metrics::StoreMetrics;
 
@@ -13,7 +13,7 @@ use dd_store::metrics::StoreMetrics;
 /// which all of them support.
 const OPEN_METRICS: &str = "application/openmetrics-text";
 
-pub(super) fn metrics(store: &Store, accept: Option<&HeaderValue>) -> Result<Answer, Problem> {
+pub(super) fn metrics(store: &Store, accept: Option<&HeaderValue>) -> Result<Reply, RequestError> {
     check(store)?;
     let mut registry = Registry::default();
     registry.register_collector(Box::new(StoreMetrics::new(store.clone())));
@@ -21,9 +21,9 @@ pub(super) fn metrics(store: &Store, accept: Option<&HeaderValue>) -> Result<Ans
     let accept = accept.and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains(OPEN_METRICS)) {
         text::encode(&mut body, &registry)?;
-        let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-        return Ok(Answer::ok(kind, body));
+        let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+        return Ok(Reply::ok(content_type, body));
     }
     prometheus_text::encode(&mut body, &registry)?;
-    Ok(Answer::ok(prometheus_text::CONTENT_TYPE, body))
+    Ok(Reply::ok(prometheus_text::CONTENT_TYPE, body))
 }

@@ -3,7 +3,7 @@
 use hyper::StatusCode;
 
 use super::query::parameter;
-use super::routes::{Answer, Problem};
+use super::routes::{Reply, RequestError};
 use dd_store::{Store, StoreError};
 
 /// Returns an error if the store has been stopped.
@@ -14,32 +14,32 @@ pub(super) fn check(store: &Store) -> Result<(), StoreError> {
     }
 }
 
-pub(super) fn healthy(store: &Store) -> Result<Answer, Problem> {
+pub(super) fn healthy(store: &Store) -> Result<Reply, RequestError> {
     check(store)?;
-    Ok(Answer::line(StatusCode::OK, "the store is running"))
+    Ok(Reply::line(StatusCode::OK, "the store is running"))
 }
 
 /// Handles `/readyz`. A read replica that has lost its source stays ready for `max_age` seconds, or
 /// indefinitely if the query has no `max_age`.
-pub(super) fn ready(store: &Store, query: &str) -> Result<Answer, Problem> {
+pub(super) fn ready(store: &Store, query: &str) -> Result<Reply, RequestError> {
     check(store)?;
-    let most = parameter(query, "max_age")?;
-    let most = most.map(|most| most.parse().map_err(|_| Problem::MaxAge));
-    let most: Option<u64> = most.transpose()?;
+    let max_age = parameter(query, "max_age")?;
+    let max_age = max_age.map(|max_age| max_age.parse().map_err(|_| RequestError::MaxAge));
+    let max_age: Option<u64> = max_age.transpose()?;
     if store.is_ready() && store.by_bytes().is_fed() == Some(false) {
         let since = store.status()?.alone_since;
         let age = since.and_then(|since| since.elapsed().ok());
         let age = age.unwrap_or_default().as_secs();
-        let status = match most.is_some_and(|most| age > most) {
+        let status = match max_age.is_some_and(|max_age| age > max_age) {
             true => StatusCode::SERVICE_UNAVAILABLE,
             false => StatusCode::OK,
         };
         let why =
             format!("this read replica is not connected to a source node: its data is {age} s old");
-        return Ok(Answer::line(status, &why));
+        return Ok(Reply::line(status, &why));
     }
     if store.is_ready() {
-        return Ok(Answer::line(StatusCode::OK, "the store has caught up"));
+        return Ok(Reply::line(StatusCode::OK, "the store has caught up"));
     }
     let peers = store.status()?.replica.peers.into_iter();
     let up = peers.filter(|peer| peer.up).map(|peer| peer.node);
@@ -55,5 +55,5 @@ pub(super) fn ready(store: &Store, query: &str) -> Result<Answer, Problem> {
                 .join(", ")
         )
     };
-    Ok(Answer::line(StatusCode::SERVICE_UNAVAILABLE, &why))
+    Ok(Reply::line(StatusCode::SERVICE_UNAVAILABLE, &why))
 }

@@ -10,7 +10,7 @@ pub(super) enum QueryError {
     #[error("percent-encoded data is not valid UTF-8")]
     Utf8,
     #[error("duplicate parameter")]
-    Twice,
+    Duplicate,
 }
 
 /// Returns the decoded value of the parameter `name`, if present.
@@ -20,7 +20,7 @@ pub(super) fn parameter(query: &str, name: &str) -> Result<Option<String>, Query
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (key, value) = (decode(key)?, decode(value)?);
         if key == name && found.replace(value).is_some() {
-            return Err(QueryError::Twice);
+            return Err(QueryError::Duplicate);
         }
     }
     Ok(found)
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_not_be_decoded_is_refused() {
+    fn malformed_queries_are_rejected() {
         let refused = |query| parameter(query, "a").unwrap_err();
         for query in ["a=%", "a=%4", "a=%zz", "b=%+1", "a=%%41", "a=%é"] {
             assert_eq!(refused(query), QueryError::Percent, "{query}");
@@ -61,6 +61,6 @@ mod tests {
         for query in ["a=%ff", "a=%C3", "%ff=1", "a=%ed%a0%80"] {
             assert_eq!(refused(query), QueryError::Utf8, "{query}");
         }
-        assert_eq!(refused("a=1&%61=2"), QueryError::Twice);
+        assert_eq!(refused("a=1&%61=2"), QueryError::Duplicate);
     }
 }

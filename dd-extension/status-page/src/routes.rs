@@ -18,39 +18,39 @@ use dd_store::{Store, StoreError};
 const PAGE: &str = include_str!("page.html");
 
 /// Number of keys per page of `/keys.json`.
-const KEYS: usize = 50;
+const KEYS_PER_PAGE: usize = 50;
 /// Size limit for the value previews in `/keys.json`.
-const GLANCE: Limit = Limit { items: 8, text: 80 };
+const PREVIEW_LIMIT: Limit = Limit { items: 8, text: 80 };
 /// Size limit for a value in `/value.json`.
-const LOOK: Limit = Limit {
+const VALUE_LIMIT: Limit = Limit {
     items: 2000,
     text: 4096,
 };
 /// Maximum number of tree positions to visit when measuring a value's size.
-const MEASURED: usize = 10_000;
+const MAX_MEASURED_POSITIONS: usize = 10_000;
 
 /// An HTTP response with a complete body.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct Reply {
     pub(super) status: StatusCode,
-    pub(super) kind: &'static str,
+    pub(super) content_type: &'static str,
     pub(super) body: Bytes,
 }
 
-impl Answer {
+impl Reply {
     /// Creates a plain text response with a single line.
     pub(super) fn line(status: StatusCode, line: &str) -> Self {
         Self {
             status,
-            kind: "text/plain; charset=utf-8",
+            content_type: "text/plain; charset=utf-8",
             body: format!("{line}\n").into(),
         }
     }
 
-    pub(super) fn ok(kind: &'static str, body: impl Into<Bytes>) -> Self {
+    pub(super) fn ok(content_type: &'static str, body: impl Into<Bytes>) -> Self {
         Self {
             status: StatusCode::OK,
-            kind,
+            content_type,
             body: body.into(),
         }
     }
@@ -65,7 +65,7 @@ impl Answer {
 
 /// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Problem {
+pub(super) enum RequestError {
     #[error("invalid query string: {0}")]
     Query(#[from] QueryError),
     #[error("missing query parameter {0}=…")]
@@ -75,7 +75,7 @@ pub(super) enum Problem {
     #[error("invalid event ID: expected an ID sent by /changes")]
     EventId,
     #[error("too many change feed clients: the limit is {0}")]
-    ManyFeeds(usize),
+    TooManyFeeds(usize),
     #[error(
         "the token is missing or wrong: request /changes?token=…, or send it as `Authorization: \
          Bearer …`"
@@ -85,7 +85,7 @@ pub(super) enum Problem {
         "the open file limit is too low for more clients: raise it with LimitNOFILE in systemd \
          or `ulimit -n` in a shell"
     )]
-    FewFiles,
+    FileLimit,
     #[error("not found: this address serves only /changes, /healthz and /readyz")]
     OnlyChanges,
     #[error("not found; try /")]
@@ -100,7 +100,7 @@ pub(super) enum Problem {
     Metrics(#[from] std::fmt::Error),
 }
 
-impl Problem {
+impl RequestError {
     fn status(&self) -> StatusCode {
         match self {
             Self::Query(_) | Self::Missing(_) | Self::MaxAge | Self::EventId => {
@@ -108,7 +108,7 @@ impl Problem {
             }
             Self::Path | Self::OnlyMetrics | Self::OnlyChanges => StatusCode::NOT_FOUND,
             Self::Token => StatusCode::FORBIDDEN,
-            Self::ManyFeeds(_) | Self::FewFiles => StatusCode::SERVICE_UNAVAILABLE,
+            Self::TooManyFeeds(_) | Self::FileLimit => StatusCode::SERVICE_UNAVAILABLE,
             Self::Store(StoreError::Update(_)) => StatusCode::BAD_REQUEST,
             Self::Store(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Json(_) | Self::Metrics(_) => StatusCode::INTERNAL_SERVER_ERROR,
@@ -127,58 +127,61 @@ pub(super) enum Paths {
 }
 
 /// Handles a request for `path`. `accept` is the request's `Accept` header.
-pub(super) fn answer(
+pub(super) fn reply(
     store: &Store,
     paths: Paths,
     path: &str,
     query: &str,
     accept: Option<&HeaderValue>,
-) -> Answer {
-    let answer = match path {
+) -> Reply {
+    let reply = match path {
         "/metrics" if paths != Paths::Changes => metrics(store, accept),
         "/healthz" => healthy(store),
         "/readyz" => ready(store, query),
-        _ if paths == Paths::Metrics => Err(Problem::OnlyMetrics),
-        _ if paths == Paths::Changes => Err(Problem::OnlyChanges),
-        "/" => Ok(Answer::ok("text/html; charset=utf-8", PAGE)),
+        _ if paths == Paths::Metrics => Err(RequestError::OnlyMetrics),
+        _ if paths == Paths::Changes => Err(RequestError::OnlyChanges),
+        "/" => Ok(Reply::ok("text/html; charset=utf-8", PAGE)),
         "/status.json" => status(store),
         "/keys.json" => keys(store, query),
         "/value.json" => value(store, query),
-        _ => Err(Problem::Path),
+        _ => Err(RequestError::Path),
     };
-    answer.unwrap_or_else(Answer::from)
+    reply.unwrap_or_else(Reply::from)
 }
 
-impl From<Problem> for Answer {
-    fn from(problem: Problem) -> Self {
-        Self::line(problem.status(), &problem.to_string())
+impl From<RequestError> for Reply {
+    fn from(error: RequestError) -> Self {
+        Self::line(error.status(), &error.to_string())
     }
 }
 
-fn status(store: &Store) -> Result<Answer, Problem> {
-    Ok(Answer::json(&serde_json::to_value(store.status()?)?))
+fn status(store: &Store) -> Result<Reply, RequestError> {
+    Ok(Reply::json(&serde_json::to_value(store.status()?)?))
 }
 
-fn keys(store: &Store, query: &str) -> Result<Answer, Problem> {
+fn keys(store: &Store, query: &str) -> Result<Reply, RequestError> {
     let prefix = parameter(query, "prefix")?.unwrap_or_default();
     let after = parameter(query, "after")?;
     check(store)?;
     let view = store.by_bytes().view();
     let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));
-    let mut names = view.keys(&prefix, after.as_deref(), KEYS + 1);
-    let is_last = names.len() <= KEYS;
-    names.truncate(KEYS);
+    let mut names = view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE + 1);
+    let is_last = names.len() <= KEYS_PER_PAGE;
+    names.truncate(KEYS_PER_PAGE);
     let next = names.last().filter(|_| !is_last).map(|key| key_text(key));
-    let keys: Vec<Value> = names.iter().map(|key| values(&view, key, GLANCE)).collect();
-    Ok(Answer::json(&json!({ "keys": keys, "next": next })))
+    let keys: Vec<Value> = names
+        .iter()
+        .map(|key| values(&view, key, PREVIEW_LIMIT))
+        .collect();
+    Ok(Reply::json(&json!({ "keys": keys, "next": next })))
 }
 
-fn value(store: &Store, query: &str) -> Result<Answer, Problem> {
-    let key = parameter(query, "key")?.ok_or(Problem::Missing("key"))?;
+fn value(store: &Store, query: &str) -> Result<Reply, RequestError> {
+    let key = parameter(query, "key")?.ok_or(RequestError::Missing("key"))?;
     // Called only to reject invalid keys.
     store.shapes(&key)?;
     let view = store.by_bytes().view();
-    Ok(Answer::json(&values(&view, &key_of_text(&key), LOOK)))
+    Ok(Reply::json(&values(&view, &key_of_text(&key), VALUE_LIMIT)))
 }
 
 /// Returns a JSON description of all values at `key` and its expiry time.
@@ -196,15 +199,15 @@ pub(super) fn values(view: &View, key: &[u8], limit: Limit) -> Value {
 fn describe(shape: &Shape, tree: NodeRef<'_>, limit: Limit) -> Value {
     let shown = show(shape, tree, limit, false);
     // Only these shapes have a separate human-readable form.
-    let is_other = ["bytes", "counted_register", "redis_score"]
+    let has_plain_form = ["bytes", "counted_register", "redis_score"]
         .iter()
         .any(|part| shape.as_str().contains(part));
-    let plain = is_other.then(|| show(shape, tree, limit, true).value);
+    let plain = has_plain_form.then(|| show(shape, tree, limit, true).value);
     let Size {
         entries,
         bytes,
         is_whole,
-    } = measure(tree, MEASURED);
+    } = measure(tree, MAX_MEASURED_POSITIONS);
     json!({
         "shape": shape.as_str(),
         "plain": plain.filter(|plain| *plain != shown.value),

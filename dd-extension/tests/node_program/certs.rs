@@ -21,7 +21,7 @@ fn certs(folder: &Path, more: &[&str]) -> (bool, String) {
 }
 
 #[test]
-fn the_program_makes_the_certificates_that_it_runs_with() {
+fn nodes_run_with_certificates_from_the_certs_command() {
     let place = tempfile::tempdir().unwrap();
     let folder = place.path().join("certs");
     let (success, stderr) = certs(&folder, &["a", "b"]);
@@ -54,13 +54,16 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
     assert!(!success);
     let secret = &key.lines().nth(1).unwrap()[48..];
     let numbers = format!("{:?}", secret.as_bytes());
-    for said in [&answer, &stderr] {
+    for printed in [&answer, &stderr] {
         assert!(
-            said.starts_with("error") && said.contains("a.key"),
-            "{said}"
+            printed.starts_with("error") && printed.contains("a.key"),
+            "{printed}"
         );
-        assert!(!said.contains(secret), "{said}");
-        assert!(!said.contains(numbers.trim_matches(['[', ']'])), "{said}");
+        assert!(!printed.contains(secret), "{printed}");
+        assert!(
+            !printed.contains(numbers.trim_matches(['[', ']'])),
+            "{printed}"
+        );
     }
     // Existing files are never overwritten silently.
     for (arguments, why) in [
@@ -80,7 +83,7 @@ fn the_program_makes_the_certificates_that_it_runs_with() {
 }
 
 #[test]
-fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
+fn invalid_arguments_consume_no_token_and_the_identity_is_stored() {
     let place = tempfile::tempdir().unwrap();
     let certs_folder = place.path().join("certs");
     let made = Program::start(&[
@@ -156,7 +159,7 @@ fn a_mistake_in_the_arguments_uses_up_no_token_and_an_identity_is_kept() {
 }
 
 #[test]
-fn a_certificate_that_is_gone_is_said_with_how_to_make_it_anew() {
+fn a_missing_certificate_error_explains_how_to_reissue_it() {
     let place = tempfile::tempdir().unwrap();
     let (success, stderr) = certs(place.path(), &["a"]);
     assert!(success, "{stderr}");

@@ -21,7 +21,7 @@ fn ask(folder: &Path, words: &[&str]) -> Output {
         .unwrap()
 }
 
-fn said(output: &Output) -> &str {
+fn stdout(output: &Output) -> &str {
     std::str::from_utf8(&output.stdout).unwrap()
 }
 
@@ -29,16 +29,16 @@ fn said(output: &Output) -> &str {
 fn text(folder: &Path, words: &[&str]) -> String {
     let output = ask(folder, words);
     assert!(output.status.success(), "{words:?}: {output:?}");
-    said(&output).to_owned()
+    stdout(&output).to_owned()
 }
 
 fn as_json(folder: &Path, words: &[&str]) -> Value {
-    let said = text(folder, &[words, &["--json"]].concat());
-    serde_json::from_str(&said).unwrap()
+    let printed = text(folder, &[words, &["--json"]].concat());
+    serde_json::from_str(&printed).unwrap()
 }
 
 #[test]
-fn other_programs_ask_a_node_by_its_folder() {
+fn admin_commands_find_a_node_by_its_data_directory() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
@@ -87,16 +87,16 @@ fn other_programs_ask_a_node_by_its_folder() {
     assert!(backup.status.success(), "{backup:?}");
     let verified = command(&["verify", folder_of("monday").to_str().unwrap()]);
     let verified = { verified }.output().unwrap();
-    assert!(said(&verified).contains("keys: 2501"), "{verified:?}");
+    assert!(stdout(&verified).contains("keys: 2501"), "{verified:?}");
 
     // The deleted key is restored, and nothing else changes.
     a.ask("delete hits-7");
     a.ask("add hits-8 1");
     let backup = folder_of("monday");
     let restore = ["restore-keys", "hits-7", "--from", backup.to_str().unwrap()];
-    let look = text(&data, &[&restore[..], &["--dry-run"]].concat());
+    let preview = text(&data, &[&restore[..], &["--dry-run"]].concat());
     assert_eq!(
-        (look.as_str(), &*text(&data, &["get", "hits-7"])),
+        (preview.as_str(), &*text(&data, &["get", "hits-7"])),
         ("hits-7\n", "")
     );
     assert_eq!(as_json(&data, &restore), json!(["hits-7"]));
@@ -161,7 +161,7 @@ fn a_node_that_left_waits_when_it_is_started_again() {
 }
 
 #[test]
-fn a_node_with_a_history_goes_back_to_a_time() {
+fn keys_are_restored_and_reverted_from_history() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let history = ["--bootstrap", "--history", "7d", "--data"];
@@ -199,8 +199,11 @@ fn a_node_with_a_history_goes_back_to_a_time() {
         ),
     ] {
         let refused = ask(&data, words);
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(!refused.status.success() && said.contains(why), "{said}");
+        let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(
+            !refused.status.success() && printed.contains(why),
+            "{printed}"
+        );
     }
 }
 
@@ -233,11 +236,11 @@ fn a_time_between_a_crash_and_the_restart_is_refused() {
         ask(&data, &["restore-keys", "", "--at", &ago])
     };
     let refused = restore(down);
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(!refused.status.success(), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(!refused.status.success(), "{printed}");
     assert!(
-        said.contains("covered until 20") && said.contains("from 20"),
-        "{said}"
+        printed.contains("covered until 20") && printed.contains("from 20"),
+        "{printed}"
     );
     assert_eq!(text(&data, &["get", "motd"]), "lww_register oops\n");
     assert!(restore(idle).status.success());
@@ -254,7 +257,7 @@ fn ask_at_terminal(folder: &Path, words: &[&str], line: &str) -> Output {
 }
 
 #[test]
-fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
+fn irreversible_commands_prompt_at_a_terminal() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let history = ["--bootstrap", "--history", "7d", "--data"];
@@ -284,7 +287,7 @@ fn at_a_terminal_a_command_that_nothing_takes_back_asks_first() {
 }
 
 #[test]
-fn a_node_says_who_wrote_what_stands_under_a_key() {
+fn who_lists_the_writers_of_a_key() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let mut a = fast("a", &["--bootstrap", "--data", data.to_str().unwrap()]);
@@ -313,7 +316,7 @@ fn a_node_says_who_wrote_what_stands_under_a_key() {
 }
 
 #[test]
-fn status_says_what_is_wrong_and_what_to_type() {
+fn status_shows_a_problem_and_a_command_that_fixes_it() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("it's a.sock");
     let socket = socket.to_str().unwrap();
@@ -325,7 +328,7 @@ fn status_says_what_is_wrong_and_what_to_type() {
     a.ask_until("members", |members| members.contains("b down"));
     let asked = |words: &[&str]| {
         let mut asked = command(&[words, &["--control", socket]].concat());
-        said(&asked.env_remove("SUDO_USER").output().unwrap()).to_owned()
+        stdout(&asked.env_remove("SUDO_USER").output().unwrap()).to_owned()
     };
     let status = asked(&["status"]);
     let first = status.lines().next().unwrap();
@@ -337,7 +340,7 @@ fn status_says_what_is_wrong_and_what_to_type() {
     );
     let (_, command) = first.rsplit_once(": ").unwrap();
     let typed = Command::new("sh").args(["-c", command]).output().unwrap();
-    assert_eq!(said(&typed), "removed: b\n", "{command}: {typed:?}");
+    assert_eq!(stdout(&typed), "removed: b\n", "{command}: {typed:?}");
     let status = asked(&["status"]);
     let well = "OK       no problems\nnode     a in cluster ";
     assert!(
@@ -347,7 +350,7 @@ fn status_says_what_is_wrong_and_what_to_type() {
 }
 
 #[test]
-fn a_reader_says_who_feeds_it_and_who_wrote() {
+fn a_read_replica_reports_its_source_and_the_writers_of_a_key() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("r.sock");
     let socket = socket.to_str().unwrap();
@@ -376,10 +379,10 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     };
     let status = asked(&["status"]);
     assert!(
-        said(&status).contains("\nrole     read replica, replicating from a\n"),
+        stdout(&status).contains("\nrole     read replica, replicating from a\n"),
         "{status:?}"
     );
-    assert!(said(&asked(&["who", "motd"])).starts_with("lww_register: a, at "));
+    assert!(stdout(&asked(&["who", "motd"])).starts_with("lww_register: a, at "));
     let refused = asked(&["remove", "a"]);
     let why = String::from_utf8_lossy(&refused.stderr);
     assert!(why.contains("run the command on a member"), "{why}");
@@ -387,13 +390,13 @@ fn a_reader_says_who_feeds_it_and_who_wrote() {
     r.ask_until("members", |members| !members.contains(" a up "));
     let status = asked(&["status"]);
     assert!(
-        said(&status).starts_with("CRITICAL this read replica has no source"),
+        stdout(&status).starts_with("CRITICAL this read replica has no source"),
         "{status:?}"
     );
 }
 
 #[test]
-fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
+fn a_stale_socket_is_replaced_but_a_live_one_is_not() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let options = ["--nodes", "1", "--data", data.to_str().unwrap()];
@@ -419,7 +422,7 @@ fn a_socket_that_was_left_is_replaced_and_one_of_a_node_is_not() {
 
 /// Runs every command on the troubleshooting page exactly as written.
 #[test]
-fn commands_of_the_page_for_trouble_work_as_they_stand() {
+fn troubleshooting_commands_work_as_documented() {
     let page = include_str!("../../../docs/wrong.md");
     let commands = page.split('`').skip(1).step_by(2);
     let commands = commands.filter_map(|code| code.strip_prefix("dd-node "));
@@ -454,7 +457,7 @@ fn commands_of_the_page_for_trouble_work_as_they_stand() {
 }
 
 #[test]
-fn changes_are_served_where_it_is_told_to_who_has_the_token() {
+fn the_change_feed_serves_clients_with_the_token() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token");
     std::fs::write(&token, "\u{feff}0123456789abcdef\r\n").unwrap();
@@ -465,16 +468,16 @@ fn changes_are_served_where_it_is_told_to_who_has_the_token() {
     let mut stream = TcpStream::connect(address.strip_suffix("/changes").unwrap()).unwrap();
     let request = "GET /changes?token=0123456789abcdef HTTP/1.1\r\nHost: example.org\r\n\r\n";
     stream.write_all(request.as_bytes()).unwrap();
-    a.say("add hits 1");
+    a.send("add hits 1");
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
-    let told = lines
+    let event = lines
         .find(|line| line.starts_with("data: {\"key\":\"hits\""))
         .unwrap();
-    assert!(told.contains("\"value\":1"), "{told}");
+    assert!(event.contains("\"value\":1"), "{event}");
 }
 
 #[test]
-fn keys_of_another_cluster_are_not_brought_without_a_word() {
+fn restoring_from_another_cluster_prints_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let [ours, theirs] = ["ours", "theirs"].map(|name| folder.path().join(name));
     let [ours, theirs] = [&ours, &theirs].map(|path| path.to_str().unwrap());
@@ -484,14 +487,14 @@ fn keys_of_another_cluster_are_not_brought_without_a_word() {
     let _own = fast("a", &["--bootstrap", "--data", ours]);
     let restore = ["restore-keys", "", "--from", theirs, "--dry-run"];
     let output = ask(Path::new(ours), &restore);
-    assert_eq!(said(&output), "motd\n");
-    let doubt = "warning: the backup is from cluster test, but this node is in cluster dev\n";
+    assert_eq!(stdout(&output), "motd\n");
+    let warning = "warning: the backup is from cluster test, but this node is in cluster dev\n";
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.starts_with(doubt), "{errors}");
+    assert!(errors.starts_with(warning), "{errors}");
 }
 
 #[test]
-fn a_backup_is_written_by_the_program_that_asks_for_it() {
+fn the_backup_command_writes_a_file_or_a_directory() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     let data = folder.path().join("a");
@@ -524,7 +527,7 @@ fn a_backup_is_written_by_the_program_that_asks_for_it() {
     let backup = ["backup", &path("tuesday")];
     assert_eq!(text(&data, &backup), format!("folder: {}\n", backup[1]));
     let verified = command(&["verify", backup[1]]).output().unwrap();
-    assert!(said(&verified).contains("members: a up"), "{verified:?}");
+    assert!(stdout(&verified).contains("members: a up"), "{verified:?}");
     let again = ask(&data, &backup);
     let why = String::from_utf8_lossy(&again.stderr);
     assert!(
@@ -534,7 +537,7 @@ fn a_backup_is_written_by_the_program_that_asks_for_it() {
 }
 
 #[test]
-fn a_node_that_has_not_caught_up_does_not_answer_for_the_cluster() {
+fn reads_and_backups_are_refused_before_catch_up() {
     let folder = tempfile::tempdir().unwrap();
     let [a, b] = ["a", "b"].map(|name| folder.path().join(name));
     let addresses = [(); 2].map(|()| free_address().unwrap().to_string());
@@ -572,7 +575,7 @@ fn a_node_that_has_not_caught_up_does_not_answer_for_the_cluster() {
         let refused = ask(&b, words);
         let why = String::from_utf8_lossy(&refused.stderr);
         assert!(why.contains("is catching up"), "{words:?}: {refused:?}");
-        assert_eq!((refused.status.code(), said(&refused)), (Some(1), ""));
+        assert_eq!((refused.status.code(), stdout(&refused)), (Some(1), ""));
     }
     assert!(!Path::new(copy).exists());
     assert!(
@@ -585,7 +588,7 @@ fn a_node_that_has_not_caught_up_does_not_answer_for_the_cluster() {
 }
 
 #[test]
-fn keys_and_values_break_no_line_and_control_no_terminal() {
+fn control_characters_in_keys_and_values_are_escaped() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let key = "a\nWARN fake \u{1b}[31m\u{9b}1m";
@@ -600,10 +603,10 @@ fn keys_and_values_break_no_line_and_control_no_terminal() {
         a.ask(&format!("get {typed}")),
         format!("ok lww_register {shown}")
     );
-    let doubt = a.ask(&format!("add {typed} 1"));
+    let warning = a.ask(&format!("add {typed} 1"));
     assert!(
-        doubt.starts_with(&format!("ok 1 ({shown} now holds a ")),
-        "{doubt}"
+        warning.starts_with(&format!("ok 1 ({shown} now holds a ")),
+        "{warning}"
     );
     let warning = log.lines().map(Result::unwrap);
     let warning = { warning }
@@ -629,7 +632,7 @@ fn keys_and_values_break_no_line_and_control_no_terminal() {
 
 /// Redis keys can contain arbitrary bytes.
 #[test]
-fn keys_that_are_no_text_can_be_typed() {
+fn binary_keys_can_be_passed_as_arguments() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let options = ["--data", data.to_str().unwrap(), "--redis", "127.0.0.1:0"];
@@ -679,7 +682,7 @@ fn keys_that_are_no_text_can_be_typed() {
 
 /// The token is passed in a URL, so it must not contain reserved characters.
 #[test]
-fn a_token_made_as_the_page_says_is_taken() {
+fn a_token_generated_as_documented_is_accepted() {
     let page = include_str!("../../../docs/changes.md");
     let make = page
         .lines()

@@ -26,7 +26,7 @@ fn a_killed_node_starts_again_with_what_it_persisted() {
 }
 
 #[test]
-fn all_nodes_of_a_cluster_start_again_with_everything() {
+fn a_full_cluster_restart_keeps_all_data() {
     let folder = tempfile::tempdir().unwrap();
     let addresses = [(); 3].map(|()| dd_testkit::free_address().unwrap().to_string());
     let seeds = addresses.join(",");
@@ -65,9 +65,9 @@ fn all_nodes_of_a_cluster_start_again_with_everything() {
 }
 
 #[test]
-fn a_node_starts_from_a_backup_of_one_that_runs() {
-    let place = tempfile::tempdir().unwrap();
-    let copy = place.path().join("monday");
+fn a_node_starts_from_a_backup_of_a_running_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let copy = dir.path().join("monday");
     let copy = copy.to_str().unwrap();
     let mut node = Program::start(&dev("a", &["--bootstrap"]));
     assert_eq!(node.ask("add hits 3"), "ok 3");
@@ -86,7 +86,7 @@ fn a_node_starts_from_a_backup_of_one_that_runs() {
 
 #[cfg(unix)]
 #[test]
-fn commands_reach_a_node_whose_folder_was_deleted() {
+fn commands_reach_a_node_whose_data_directory_was_deleted() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("a");
     let path = data.to_str().unwrap();
@@ -108,20 +108,21 @@ fn commands_reach_a_node_whose_folder_was_deleted() {
 }
 
 #[test]
-fn a_folder_is_verified_while_its_node_runs_and_restored_for_another() {
-    let place = tempfile::tempdir().unwrap();
-    let path = |name: &str| place.path().join(name).to_str().unwrap().to_owned();
+fn a_live_data_directory_is_verified_and_restored_for_another_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (data, copy) = (path("a"), path("b"));
     let mut node = Program::start(&dev("a", &["--bootstrap", "--data", &data]));
     assert_eq!(node.ask("add hits 3"), "ok 3");
     assert_eq!(node.ask("persist"), "ok persisted");
-    let look = || {
+    let verify = || {
         let mut verify = command(&["verify", &data]);
         let output = verify.stdin(Stdio::null()).output().unwrap();
-        let said = [output.stdout, output.stderr].map(|said| String::from_utf8(said).unwrap());
-        (output.status.code(), said)
+        let printed =
+            [output.stdout, output.stderr].map(|printed| String::from_utf8(printed).unwrap());
+        (output.status.code(), printed)
     };
-    let (code, [said, _]) = look();
+    let (code, [printed, _]) = verify();
     assert_eq!(code, Some(0));
     for line in [
         "node: a in cluster dev",
@@ -129,7 +130,7 @@ fn a_folder_is_verified_while_its_node_runs_and_restored_for_another() {
         "keys: 1",
         "members: a up",
     ] {
-        assert!(said.lines().any(|said| said == line), "{said}");
+        assert!(printed.lines().any(|printed| printed == line), "{printed}");
     }
     node.kill();
 
@@ -147,18 +148,18 @@ fn a_folder_is_verified_while_its_node_runs_and_restored_for_another() {
     let mut b = Program::start(&dev("b", &start));
     assert_eq!(b.ask("get hits"), "ok pn_counter 3");
 
-    std::fs::write(place.path().join("a/members"), "?").unwrap();
-    let (code, [said, errors]) = look();
+    std::fs::write(dir.path().join("a/members"), "?").unwrap();
+    let (code, [printed, errors]) = verify();
     assert_eq!(code, Some(1));
-    assert!(said.contains("keys: 1"), "{said}");
+    assert!(printed.contains("keys: 1"), "{printed}");
     assert!(errors.contains("remove that file"), "{errors}");
 }
 
 #[cfg(unix)]
 #[test]
 fn a_stopping_node_leaves_a_restored_directory_alone() {
-    let place = tempfile::tempdir().unwrap();
-    let path = |name: &str| place.path().join(name).to_str().unwrap().to_owned();
+    let dir = tempfile::tempdir().unwrap();
+    let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let (data, backup) = (path("a"), path("backup"));
     let arguments = dev("a", &["--bootstrap", "--data", &data]);
     let mut node = Program::start(&arguments);

@@ -42,8 +42,8 @@ fn pods_with_random_names_join_with_a_token_and_an_address() {
     let mut a = Program::start(&[&own[..], &serves].concat());
     assert!(a.first.starts_with("ok a of shop listens at "));
     let seed = a.address().to_owned();
-    let said = a.line();
-    let service = said.strip_prefix("enrolment ").unwrap().to_owned();
+    let printed = a.line();
+    let service = printed.strip_prefix("enrolment ").unwrap().to_owned();
 
     let enrol =
         |token: &str| ["--enrol", &service, "--token", token, "--seed", &seed].map(str::to_owned);

@@ -42,7 +42,7 @@ fn more_members_up_than_configured_is_a_problem() {
 #[test]
 fn help_mentions_forced_leaving() {
     let mut a = fast("a", &["--bootstrap"]);
-    a.say("help");
+    a.send("help");
     let lines = std::iter::repeat_with(|| a.line());
     let mut help = lines.take_while(|line| !line.starts_with("ok"));
     assert!(help.any(|line| line.contains("leave --force")));

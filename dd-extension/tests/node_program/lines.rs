@@ -5,17 +5,17 @@ use std::io::Write;
 use crate::program::{ALONE, Program};
 
 #[test]
-fn a_line_that_is_no_text_is_answered_and_costs_nothing_else() {
+fn an_unreadable_line_gets_an_error_and_is_skipped() {
     let mut node = Program::start(&ALONE);
     assert_eq!(node.ask("add hits 1"), "ok 1");
-    node.say_bytes(b"set motd caf\xe9\n");
+    node.send_bytes(b"set motd caf\xe9\n");
     let answer = node.line();
     assert!(
         answer.starts_with("error line 2 is not UTF-8: "),
         "{answer}"
     );
-    node.say_bytes(&vec![b'x'; dd_lines::text::MAX_LINE + 1]);
-    node.say("");
+    node.send_bytes(&vec![b'x'; dd_lines::text::MAX_LINE + 1]);
+    node.send("");
     let answer = node.line();
     assert!(
         answer.starts_with("error line 3 is longer than "),
@@ -25,7 +25,7 @@ fn a_line_that_is_no_text_is_answered_and_costs_nothing_else() {
 }
 
 #[test]
-fn lines_are_read_however_they_were_saved() {
+fn utf8_and_utf16_input_is_accepted() {
     let text = "\u{feff}add hits 3\r\n\r\nset motd café\r\n";
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.as_bytes(), &wide] {
@@ -36,7 +36,7 @@ fn lines_are_read_however_they_were_saved() {
         assert_eq!(node.line(), "ok 3");
         assert_eq!(node.line(), "ok written");
         // Standard input can have its own byte-order mark.
-        node.say_bytes(bytes);
+        node.send_bytes(bytes);
         assert_eq!(node.line(), "ok 6");
         assert_eq!(node.line(), "ok written");
         node.close();
@@ -45,7 +45,7 @@ fn lines_are_read_however_they_were_saved() {
 }
 
 #[test]
-fn names_are_printed_as_they_can_be_typed() {
+fn names_are_quoted_in_responses() {
     let mut node = Program::start(&ALONE);
     let cases = [
         ("set \"my motd\" hello", "ok written"),
@@ -72,7 +72,7 @@ fn names_are_printed_as_they_can_be_typed() {
 }
 
 #[test]
-fn a_key_that_gets_a_second_type_is_said_once() {
+fn adding_a_second_type_to_a_key_warns_once() {
     let mut node = Program::start(&ALONE);
     assert_eq!(node.ask("insert cart apple"), "ok new");
     assert_eq!(

@@ -30,7 +30,7 @@ use std::io::{Read, Write};
 use program::{ALONE, Program, dev, run};
 
 #[test]
-fn every_kind_of_line_is_answered() {
+fn line_commands_print_their_responses() {
     let mut node = Program::start(&ALONE);
     assert!(node.first.starts_with("ok a of dev listens at 127.0.0.1:"));
     let cases = [
@@ -87,7 +87,7 @@ fn every_kind_of_line_is_answered() {
 }
 
 #[test]
-fn lines_write_several_keys_as_one() {
+fn together_writes_several_keys_atomically() {
     let mut node = Program::start(&ALONE);
     let cases = [
         ("insert ready job", "ok new"),
@@ -123,7 +123,7 @@ fn lines_write_several_keys_as_one() {
 }
 
 #[test]
-fn lines_say_when_keys_end() {
+fn line_commands_set_and_show_ttls() {
     let mut node = Program::start(&ALONE);
     let cases = [
         ("insert cart apple", "ok new"),
@@ -131,12 +131,12 @@ fn lines_say_when_keys_end() {
         ("expire cart 600", "ok expires in 600 s"),
     ];
     node.answers(&cases);
-    let said = node.ask("deadline cart");
-    let left = said
+    let printed = node.ask("deadline cart");
+    let left = printed
         .strip_prefix("ok in ")
         .and_then(|left| left.strip_suffix(" s"));
-    let left: f64 = left.expect(&said).parse().unwrap();
-    assert!((0.0..=600.0).contains(&left), "{said}");
+    let left: f64 = left.expect(&printed).parse().unwrap();
+    assert!((0.0..=600.0).contains(&left), "{printed}");
     let cases = [
         ("expire cart never", "ok does not expire"),
         ("deadline cart", "ok none"),
@@ -164,7 +164,7 @@ fn fast(name: &str, more: &[&str]) -> Program {
 }
 
 #[test]
-fn a_key_of_a_node_goes_with_it() {
+fn owned_keys_are_deleted_when_their_node_fails() {
     let mut a = fast("a", &["--bootstrap"]);
     let seed = a.address().to_owned();
     let mut b = fast("b", &["--seed", &seed]);
@@ -185,7 +185,7 @@ fn a_key_of_a_node_goes_with_it() {
 }
 
 #[test]
-fn errors_say_how_a_line_should_look() {
+fn syntax_errors_show_an_example() {
     let mut node = Program::start(&ALONE);
     let cases = [
         ("add hits three", "add hits 3"),
@@ -225,11 +225,11 @@ fn errors_say_how_a_line_should_look() {
     // The node keeps running after the errors, and nothing was written.
     assert_eq!(node.ask("keys"), "ok 0 keys: ");
     // Empty lines and comments get no response.
-    node.say("");
-    node.say("# a comment");
+    node.send("");
+    node.send("# a comment");
     assert_eq!(node.ask("add hits 1"), "ok 1");
     // Every command listed by `help` works.
-    node.say("help");
+    node.send("help");
     let mut usages = Vec::new();
     let end = loop {
         let line = node.line();
@@ -245,7 +245,7 @@ fn errors_say_how_a_line_should_look() {
 }
 
 #[test]
-fn lines_of_a_file_run_first_and_the_end_of_the_input_stops() {
+fn file_commands_run_first_and_eof_stops_the_node() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "# a comment\nadd hits 3\n\nadd hits 4\nwatch hits").unwrap();
     let path = file.path().to_str().unwrap().to_owned();
@@ -263,12 +263,12 @@ fn lines_of_a_file_run_first_and_the_end_of_the_input_stops() {
     for _ in 0..3 {
         node.line();
     }
-    assert_eq!(node.line_but("change "), "ok bye");
+    assert_eq!(node.line_skipping("change "), "ok bye");
     assert!(node.end().success());
 }
 
 #[test]
-fn a_watched_key_prints_what_another_node_does() {
+fn watch_prints_changes_from_another_node() {
     let mut a = Program::start(&ALONE);
     let seed = a.address().to_owned();
     let mut b = Program::start(&["--dev", "secret", "--node", "b", "--seed", &seed]);
@@ -283,7 +283,7 @@ fn a_watched_key_prints_what_another_node_does() {
     assert_eq!(b.ask("unwatch cart"), "ok was not watched");
     // At the end of input, the node hands over its latest writes.
     assert_eq!(b.ask("watch hits"), "ok watching hits");
-    a.say("add hits 5");
+    a.send("add hits 5");
     a.close();
     assert!(a.end().success());
     assert_eq!(b.line(), "change hits pn_counter 5");
@@ -343,7 +343,7 @@ fn members_leave_and_are_removed() {
 }
 
 #[test]
-fn a_status_page_is_served_where_it_is_told() {
+fn the_status_page_is_served_at_the_given_address() {
     let mut a = Program::start(&ALONE);
     let seed = a.address().to_owned();
     let dev = ["--dev", "secret", "--node", "b", "--seed", &seed];
@@ -391,14 +391,14 @@ fn get(address: &str, path: &str) -> String {
     answer
 }
 
-/// Polls `/status.json` until `is_so` accepts the status, and returns it.
-fn get_until(address: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
+/// Polls `/status.json` until `predicate` accepts the status, and returns it.
+fn get_until(address: &str, predicate: impl Fn(&serde_json::Value) -> bool) -> serde_json::Value {
     let begin = std::time::Instant::now();
     loop {
         let answer = get(address, "/status.json");
         let body = answer.split_once("\r\n\r\n").unwrap().1;
         let status = serde_json::from_str(body).unwrap();
-        if is_so(&status) {
+        if predicate(&status) {
             return status;
         }
         assert!(
@@ -409,7 +409,7 @@ fn get_until(address: &str, is_so: impl Fn(&serde_json::Value) -> bool) -> serde
 }
 
 #[test]
-fn the_help_says_which_logs_there_are() {
+fn help_explains_log_filters() {
     let mut node = Program::start(&["--help"]);
     while !node.line().contains("RUST_LOG=info") {}
     assert!(node.end().success());
@@ -457,7 +457,7 @@ fn library_errors_name_options_instead_of_rust_items() {
 }
 
 #[test]
-fn wrong_arguments_are_said_and_are_a_failure() {
+fn invalid_arguments_fail_with_an_explanation() {
     let cases: [(&[&str], &str); 9] = [
         (
             &[
@@ -520,9 +520,9 @@ fn wrong_arguments_are_said_and_are_a_failure() {
             "/no/such/file",
         ),
     ];
-    for (arguments, said) in cases {
+    for (arguments, printed) in cases {
         let (success, stderr) = run(arguments);
         assert!(!success, "{arguments:?}");
-        assert!(stderr.contains(said), "{arguments:?}: {stderr}");
+        assert!(stderr.contains(printed), "{arguments:?}: {stderr}");
     }
 }

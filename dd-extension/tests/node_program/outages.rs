@@ -8,7 +8,7 @@ use dd_testkit::redis::Client;
 use crate::program::{Program, dev};
 
 /// Longer than the gap that a node treats as a stall.
-const PAUSE: Duration = Duration::from_secs(4);
+const STALL_DURATION: Duration = Duration::from_secs(4);
 
 /// Starts a node, and returns it with its Redis address.
 fn start(name: &str, more: &[&str]) -> (Program, String) {
@@ -40,7 +40,7 @@ fn a_paused_node_discards_commands_of_closed_connections() {
     let [mut gone, mut patient] = [(); 2].map(|()| Client::connect(&address).unwrap());
     assert_eq!(gone.ask("PING").unwrap(), "+PONG");
     node.signal("STOP");
-    sleep(PAUSE);
+    sleep(STALL_DURATION);
     let mut unaccepted = Client::connect(&address).unwrap();
     gone.send(b"SET stale 1\r\n").unwrap();
     unaccepted.send(b"SET stale 2\r\n").unwrap();
@@ -65,7 +65,7 @@ fn a_paused_node_pops_nothing_for_clients_that_blocked_before() {
     let (node, address) = start("a", &["--bootstrap"]);
     let _worker = blocked_worker(&address);
     node.signal("STOP");
-    sleep(PAUSE);
+    sleep(STALL_DURATION);
     node.signal("CONT");
     let mut producer = Client::connect(&address).unwrap();
     assert_eq!(producer.ask("RPUSH jobs 1").unwrap(), ":1");

@@ -15,7 +15,7 @@ fn read(file: &str) -> String {
 
 /// systemd only restarts the node after other failures, which may be temporary.
 #[test]
-fn a_wrong_option_is_not_tried_again_and_again() {
+fn the_service_does_not_restart_after_an_invalid_option() {
     let unit = read("dd-extension/packaging/systemd/dd-node.service");
     let place = tempfile::tempdir().unwrap();
     let options = place.path().join("dd-node.toml");
@@ -38,7 +38,7 @@ fn takes_all(command: &mut Command) {
 }
 
 #[test]
-fn the_service_gives_options_that_there_are() {
+fn the_service_uses_only_valid_options() {
     let (folder, place) = ("/etc/dd-node", tempfile::tempdir().unwrap());
     let here = place.path().to_str().unwrap();
     let options = read("dd-extension/packaging/dd-node.toml").replace(folder, here);
@@ -84,7 +84,7 @@ fn only_a_purge_removes_the_key_and_the_data() {
 /// Runs the command behind `systemctl reload dd-node`.
 #[cfg(unix)]
 #[test]
-fn the_service_reloads_a_node_that_runs() {
+fn the_service_reloads_a_running_node() {
     let unit = read("dd-extension/packaging/systemd/dd-node.service");
     let place = tempfile::tempdir().unwrap();
     let options = place.path().join("dd-node.toml");
@@ -105,7 +105,7 @@ fn the_service_reloads_a_node_that_runs() {
 }
 
 #[test]
-fn the_image_and_the_manifests_give_options_that_there_are() {
+fn the_image_and_the_manifests_use_only_valid_options() {
     let image = read("dd-extension/packaging/Dockerfile");
     let variables = variables(&image);
     let manifest =
@@ -130,7 +130,7 @@ fn variables(image: &str) -> BTreeMap<&str, &str> {
 }
 
 #[test]
-fn probes_ask_for_what_a_node_serves() {
+fn probes_use_endpoints_that_a_node_serves() {
     let image = read("dd-extension/packaging/Dockerfile");
     let nodes = read("dd-extension/packaging/kubernetes/nodes.yaml");
     let (_, port) = variables(&image)["DD_NODE_METRICS"]
@@ -158,7 +158,7 @@ fn probes_ask_for_what_a_node_serves() {
 
 /// Kubernetes accepts dangling references, and the pods then wait for them.
 #[test]
-fn the_manifests_name_what_there_is() {
+fn references_in_the_manifests_resolve() {
     let [nodes, service, kustomization] = ["nodes", "service", "kustomization"]
         .map(|name| read(&format!("dd-extension/packaging/kubernetes/{name}.yaml")));
     let value = |text: &str, key: &str| {

@@ -8,7 +8,7 @@ use dd_testkit::process::signal;
 use crate::program::{ALONE, Program, command, dev, run, terminal};
 
 #[test]
-fn without_anybody_to_give_lines_it_serves_until_a_signal() {
+fn a_node_without_input_runs_until_a_signal() {
     let arguments = dev("a", &["--bootstrap"]);
     let mut closed = Command::new("sh");
     closed.args(["-c", "exec \"$0\" \"$@\" <&-"]);
@@ -36,7 +36,7 @@ fn without_anybody_to_give_lines_it_serves_until_a_signal() {
 }
 
 #[test]
-fn the_end_of_the_input_can_be_told_to_end_it() {
+fn until_input_ends_stops_the_node_at_eof() {
     let (success, errors) = run(&dev("a", &["--bootstrap", "--until-input-ends"]));
     assert!(success, "{errors}");
     let (success, errors) = run(&dev("a", &["--serve", "--until-input-ends"]));
@@ -44,7 +44,7 @@ fn the_end_of_the_input_can_be_told_to_end_it() {
 }
 
 #[test]
-fn a_signal_hands_over_what_was_written_and_leaves_if_told_so() {
+fn a_signal_hands_over_writes_and_honours_leave_on_stop() {
     let mut a = Program::start(&dev("a", &["--bootstrap"]));
     let seed = a.address().to_owned();
     for (name, more, state) in [("b", &[][..], "down"), ("c", &["--leave-on-stop"], "left")] {
@@ -52,7 +52,7 @@ fn a_signal_hands_over_what_was_written_and_leaves_if_told_so() {
         assert_eq!(one.ask("ready"), "ok ready");
         assert_eq!(one.ask("add hits 5"), "ok 5");
         // A long-running command does not delay the shutdown.
-        one.say("repeat 100000000 get hits");
+        one.send("repeat 100000000 get hits");
         one.signal("TERM");
         assert!(one.end().success());
         a.ask_until("get hits", |hits| hits == "ok pn_counter 5");
@@ -64,7 +64,7 @@ fn a_signal_hands_over_what_was_written_and_leaves_if_told_so() {
 }
 
 #[test]
-fn a_node_that_waits_for_the_others_ends_when_nothing_else_is_wanted_of_it() {
+fn a_node_waiting_to_join_can_be_stopped() {
     let dead = dd_testkit::free_address().unwrap().to_string();
     let start = || {
         let mut command = command(&dev("a", &["--nodes", "3", "--seed", &dead]));
@@ -81,7 +81,7 @@ fn a_node_that_waits_for_the_others_ends_when_nothing_else_is_wanted_of_it() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_exits_immediately() {
     let slow = ["--probe", "60000"];
     let a = Program::start(&[&dev("a", &["--bootstrap"])[..4], &["--bootstrap"], &slow].concat());
     let seed = a.address().to_owned();
@@ -97,15 +97,18 @@ fn a_second_signal_ends_it_at_once() {
         "ok written"
     );
     b.signal("TERM");
-    let said = errors.next().unwrap().unwrap();
-    assert!(said.starts_with("stopping; send a second signal"), "{said}");
+    let printed = errors.next().unwrap().unwrap();
+    assert!(
+        printed.starts_with("stopping; send a second signal"),
+        "{printed}"
+    );
     b.signal("TERM");
     assert_eq!(b.end().code(), Some(128 + 15));
     a.signal("CONT");
 }
 
 #[test]
-fn a_terminal_that_is_closed_ends_it_in_order() {
+fn closing_the_terminal_stops_the_node_gracefully() {
     let (mut keys, input) = terminal();
     let mut a = Program::start(&dev("a", &["--bootstrap"]));
     let arguments = dev("b", &["--serve", "--seed", a.address()]);
@@ -120,7 +123,7 @@ fn a_terminal_that_is_closed_ends_it_in_order() {
 }
 
 #[test]
-fn it_goes_on_when_nobody_reads_what_it_says() {
+fn a_node_keeps_running_when_its_output_is_closed() {
     let mut child = command(&dev("a", &["--bootstrap"]))
         .env("RUST_LOG", "debug")
         .stderr(Stdio::piped())
@@ -142,7 +145,7 @@ fn it_goes_on_when_nobody_reads_what_it_says() {
 }
 
 #[test]
-fn it_goes_on_and_stops_while_nobody_takes_what_it_says() {
+fn a_node_runs_and_stops_while_its_output_is_blocked() {
     let mut child = command(&dev("a", &["--bootstrap"])).spawn().unwrap();
     let mut first = String::new();
     let mut output = BufReader::with_capacity(1, child.stdout.take().unwrap());

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use dd_testkit::process::{Process, node_command};
 
 /// Timeout for responses. Much longer than any should take.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Arguments for a single-node cluster.
 pub(crate) const ALONE: [&str; 5] = ["--dev", "secret", "--node", "a", "--bootstrap"];
@@ -71,11 +71,11 @@ impl Program {
         self.first.rsplit(' ').next().unwrap()
     }
 
-    pub(crate) fn say(&mut self, line: &str) {
+    pub(crate) fn send(&mut self, line: &str) {
         self.process.say(line).unwrap();
     }
 
-    pub(crate) fn say_bytes(&mut self, bytes: &[u8]) {
+    pub(crate) fn send_bytes(&mut self, bytes: &[u8]) {
         let input = self.process.child.stdin.as_mut();
         input
             .expect("standard input is open")
@@ -95,7 +95,7 @@ impl Program {
     }
 
     /// Reads the next output line that does not start with `begin`.
-    pub(crate) fn line_but(&mut self, begin: &str) -> String {
+    pub(crate) fn line_skipping(&mut self, begin: &str) -> String {
         loop {
             let line = self.line();
             if !line.starts_with(begin) {
@@ -105,7 +105,7 @@ impl Program {
     }
 
     pub(crate) fn ask(&mut self, line: &str) -> String {
-        self.say(line);
+        self.send(line);
         self.line()
     }
 
@@ -117,16 +117,16 @@ impl Program {
         }
     }
 
-    /// Sends `line` repeatedly until `is_so` accepts the response.
-    pub(crate) fn ask_until(&mut self, line: &str, is_so: impl Fn(&str) -> bool) {
+    /// Sends `line` repeatedly until `predicate` accepts the response.
+    pub(crate) fn ask_until(&mut self, line: &str, predicate: impl Fn(&str) -> bool) {
         let begin = Instant::now();
         loop {
             let answer = self.ask(line);
-            if is_so(&answer) {
+            if predicate(&answer) {
                 return;
             }
             assert!(
-                begin.elapsed() < LIMIT,
+                begin.elapsed() < TIMEOUT,
                 "timed out; last response: {answer}"
             );
         }

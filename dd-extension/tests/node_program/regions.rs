@@ -19,7 +19,7 @@ fn asked(socket: &str, words: &[&str]) -> String {
 }
 
 #[test]
-fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
+fn writes_replicate_between_regions_and_the_status_shows_both() {
     let folder = tempfile::tempdir().unwrap();
     let sockets = ["a", "b", "x", "y"].map(|name| folder.path().join(name));
     let [at_a, at_b, at_x, at_y] = sockets.each_ref().map(|path| path.to_str().unwrap());
@@ -90,7 +90,7 @@ fn a_write_of_one_region_is_read_in_the_other_and_the_status_shows_both() {
 }
 
 #[test]
-fn a_wrong_name_for_a_region_is_told_with_the_right_ones() {
+fn an_invalid_region_name_error_states_the_rule() {
     let alone = ["--dev", "secret", "--node", "a", "--bootstrap"];
     for name in ["US East", "eu_west", "-", ""] {
         let region = format!("--region={name}");

@@ -29,7 +29,7 @@ fn ping(address: &str) -> (String, Client) {
 }
 
 #[test]
-fn more_clients_than_open_files_hold_up_neither_the_disk_nor_probes() {
+fn redis_clients_leave_file_descriptors_for_the_disk_and_probes() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().to_str().unwrap();
     let serve = [
@@ -69,7 +69,7 @@ fn more_clients_than_open_files_hold_up_neither_the_disk_nor_probes() {
 }
 
 #[test]
-fn clients_of_changes_leave_files_for_the_disk_and_for_probes() {
+fn feed_clients_leave_file_descriptors_for_the_disk_and_probes() {
     let folder = tempfile::tempdir().unwrap();
     let [data, token] = ["data", "token"].map(|name| folder.path().join(name));
     std::fs::write(&token, "0123456789abcdef").unwrap();
@@ -114,7 +114,7 @@ fn clients_of_changes_leave_files_for_the_disk_and_for_probes() {
 }
 
 #[test]
-fn as_many_files_are_opened_as_the_system_allows() {
+fn the_open_file_limit_is_raised() {
     let mut node = limited("-S -n 100", &["--redis", "127.0.0.1:0"]);
     let redis = node.line().strip_prefix("redis ").unwrap().to_owned();
     let clients: Vec<_> = (0..150).map(|_| ping(&redis)).collect();
@@ -122,7 +122,7 @@ fn as_many_files_are_opened_as_the_system_allows() {
 }
 
 #[test]
-fn the_line_renew_reads_the_certificate_for_clients_of_redis_too() {
+fn renew_reloads_the_redis_tls_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let files = ["redis.pem", "redis.key"].map(|name| folder.path().join(name));
     let own = Authority::new(&"shop".parse().unwrap()).unwrap();
@@ -147,7 +147,7 @@ fn reply(client: &mut Client, command: &str) -> String {
 }
 
 #[test]
-fn clients_of_redis_are_notified_from_the_start() {
+fn keyspace_notifications_can_be_enabled_at_startup() {
     let notified = ["--redis", "127.0.0.1:0", "--redis-notifications", "Ex"];
     let mut node = Program::start(&[&ALONE[..], &notified].concat());
     let redis = node.line().strip_prefix("redis ").unwrap().to_owned();
@@ -159,7 +159,7 @@ fn clients_of_redis_are_notified_from_the_start() {
 }
 
 #[test]
-fn a_password_is_replaced_without_a_break() {
+fn a_password_is_rotated_without_downtime() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     let write = |text: &str| std::fs::write(&file, text).unwrap();
@@ -169,8 +169,8 @@ fn a_password_is_replaced_without_a_break() {
     let mut node = Program::start(&serve);
     let redis = node.line().strip_prefix("redis ").unwrap().to_owned();
     let connect = || ping(&redis).1;
-    let mut former = connect();
-    assert_eq!(reply(&mut former, "AUTH old"), "+OK");
+    let mut old_client = connect();
+    assert_eq!(reply(&mut old_client, "AUTH old"), "+OK");
 
     write("new\nold\n");
     node.signal("HUP");
@@ -179,14 +179,14 @@ fn a_password_is_replaced_without_a_break() {
     while reply(&mut client, "AUTH new") != "+OK" {
         assert!(begin.elapsed() < Duration::from_secs(60));
     }
-    assert_eq!(reply(&mut former, "PING"), "+PONG");
+    assert_eq!(reply(&mut old_client, "PING"), "+PONG");
     assert_eq!(reply(&mut connect(), "AUTH old"), "+OK");
 
     write("new\n");
     assert!(node.ask("renew").starts_with("ok valid for "));
     assert!(reply(&mut connect(), "AUTH old").starts_with("-WRONGPASS"));
     assert_eq!(
-        reply(&mut former, "PING"),
+        reply(&mut old_client, "PING"),
         "",
         "a client with the old password is disconnected"
     );
@@ -202,7 +202,7 @@ fn a_password_is_replaced_without_a_break() {
 }
 
 #[test]
-fn a_reader_waits_for_members_that_start_later() {
+fn a_read_replica_waits_for_members_that_start_later() {
     let (folder, address) = (tempfile::tempdir().unwrap(), free_address().unwrap());
     let (folder, seed) = (folder.path().to_str().unwrap(), address.to_string());
     let own = free_address().unwrap().to_string();
@@ -221,8 +221,8 @@ fn a_reader_waits_for_members_that_start_later() {
         "the node exited instead of waiting"
     );
     let mut node = Program::start(&dev("a", &["--bootstrap", "--listen", &seed]));
-    let mut said = BufReader::new(reader.stdout.take().unwrap()).lines();
-    let first = said.next().unwrap().unwrap();
+    let mut printed = BufReader::new(reader.stdout.take().unwrap()).lines();
+    let first = printed.next().unwrap().unwrap();
     assert_eq!(first, format!("ok r of dev listens at {own}"));
     drop(reader.stdin.take());
     assert!(reader.wait().unwrap().success());
@@ -230,7 +230,7 @@ fn a_reader_waits_for_members_that_start_later() {
 }
 
 #[test]
-fn a_reader_shows_what_others_write_and_says_readonly() {
+fn a_read_replica_serves_reads_and_rejects_writes() {
     let mut node = Program::start(&ALONE);
     node.ask("set motd hello");
     let seed = node.address().to_owned();
@@ -269,7 +269,7 @@ fn a_reader_shows_what_others_write_and_says_readonly() {
 }
 
 #[test]
-fn a_node_with_no_memory_left_takes_writes_again_after_deletes() {
+fn an_out_of_memory_node_accepts_writes_again_after_deletes() {
     let limited = ["--redis", "127.0.0.1:0", "--max-memory", "64MB"];
     let mut node = Program::start(&[&ALONE[..], &limited].concat());
     let redis = node.line().strip_prefix("redis ").unwrap().to_owned();
@@ -294,10 +294,11 @@ fn a_node_with_no_memory_left_takes_writes_again_after_deletes() {
     let rest = (0..1000).find(|n| ask(&small(*n)) != "+OK");
     assert!(rest.is_some());
     assert_eq!(ask(&set(0)), refused);
-    let said = node.ask("add hits 1");
+    let printed = node.ask("add hits 1");
     assert!(
-        said.starts_with("error node a has no memory left") && said.ends_with("--max-memory SIZE"),
-        "{said}"
+        printed.starts_with("error node a has no memory left")
+            && printed.ends_with("--max-memory SIZE"),
+        "{printed}"
     );
     for n in 0..taken / 2 {
         assert_eq!(ask(&format!("DEL k{n:02}")), ":1");

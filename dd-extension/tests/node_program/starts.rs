@@ -65,7 +65,7 @@ fn a_start_that_fails_leaves_no_member_behind() {
 }
 
 #[test]
-fn a_start_that_fails_uses_up_no_token() {
+fn a_failed_start_consumes_no_token() {
     let place = tempfile::tempdir().unwrap();
     let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
     let (certificate, key) = authority.to_pem();
@@ -79,8 +79,8 @@ fn a_start_that_fails_uses_up_no_token() {
     let own = ["--authority", &files[0], &files[1], "--node", "a"];
     let serves = ["--bootstrap", "--enrolment", "127.0.0.1:0"];
     let mut a = Program::start(&[&own[..], &serves].concat());
-    let (seed, said) = (a.address().to_owned(), a.line());
-    let service = said.strip_prefix("enrolment ").unwrap();
+    let (seed, printed) = (a.address().to_owned(), a.line());
+    let service = printed.strip_prefix("enrolment ").unwrap();
 
     let enrols = ["--enrol", service, "--token", &token, "--seed", &seed];
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -93,7 +93,7 @@ fn a_start_that_fails_uses_up_no_token() {
 
 #[cfg(unix)]
 #[test]
-fn a_node_that_waits_for_others_keeps_nobody_waiting() {
+fn clients_do_not_hang_on_a_node_that_is_waiting_to_join() {
     let place = tempfile::tempdir().unwrap();
     let socket = place.path().join("socket");
     let socket = socket.to_str().unwrap();
@@ -124,7 +124,7 @@ fn a_node_that_waits_for_others_keeps_nobody_waiting() {
 }
 
 #[test]
-fn a_node_that_waits_names_the_cause() {
+fn a_waiting_node_reports_the_reason() {
     let place = tempfile::tempdir().unwrap();
     let data = place.path().join("a");
     let data = data.to_str().unwrap();
@@ -139,22 +139,22 @@ fn a_node_that_waits_names_the_cause() {
         let asked = command(&["status", "--check", "--data", data])
             .output()
             .unwrap();
-        let said = String::from_utf8(asked.stdout).unwrap();
-        if said.contains("1 of 2 nodes have met") || begin.elapsed().as_secs() > 60 {
-            break (said, asked.status.code());
+        let printed = String::from_utf8(asked.stdout).unwrap();
+        if printed.contains("1 of 2 nodes have met") || begin.elapsed().as_secs() > 60 {
+            break (printed, asked.status.code());
         }
         std::thread::sleep(Duration::from_millis(100));
     };
     a.kill().unwrap();
     a.wait().unwrap();
-    let (said, code) = check;
+    let (printed, code) = check;
     assert!(
-        said.starts_with("WARNING: this node is waiting: 1 of 2 nodes have met"),
-        "{said}"
+        printed.starts_with("WARNING: this node is waiting: 1 of 2 nodes have met"),
+        "{printed}"
     );
     assert!(
-        said.contains(&format!("seed {other}: ")) && !said.contains(&own),
-        "{said}"
+        printed.contains(&format!("seed {other}: ")) && !printed.contains(&own),
+        "{printed}"
     );
     assert_eq!(code, Some(1));
     let asked = command(&["status", "--check", "--data", data])

@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::{Answer, LIMIT, Served};
+use super::{Response, Served, TIMEOUT};
 
 /// A browser-like client that keeps the received values and the last event ID for reconnecting.
 struct Client {
@@ -45,7 +45,7 @@ impl Client {
     async fn next(&mut self) {
         let mut is_reset = false;
         loop {
-            let line = timeout(LIMIT, self.lines.next_line()).await.unwrap();
+            let line = timeout(TIMEOUT, self.lines.next_line()).await.unwrap();
             let line = line.unwrap().expect("the feed ended unexpectedly");
             if let Some(id) = line.strip_prefix("id: ") {
                 self.id = id.to_owned();
@@ -90,7 +90,7 @@ fn empty(store: &Store, user: &str) {
 }
 
 #[tokio::test]
-async fn a_client_is_told_what_there_is_and_then_each_change() {
+async fn a_client_receives_the_full_state_and_then_each_change() {
     let served = Served::start().await;
     order(&served.store, "ann", "apple");
     order(&served.store, "bob", "pear\ndata: {\"key\":\"cart/eve\"}");
@@ -108,7 +108,7 @@ async fn a_client_is_told_what_there_is_and_then_each_change() {
 }
 
 #[tokio::test]
-async fn a_client_that_was_away_goes_on_at_another_node_without_a_gap() {
+async fn a_client_resumes_on_another_node_without_a_gap() {
     let network = MemoryNetwork::new();
     let a = Served::of_two(&network, "a", "b").await;
     let b = Served::of_two(&network, "b", "a").await;
@@ -140,7 +140,7 @@ async fn a_client_that_was_away_goes_on_at_another_node_without_a_gap() {
 }
 
 #[tokio::test]
-async fn only_who_has_the_token_is_told_from_elsewhere() {
+async fn the_public_feed_requires_a_token() {
     use dd_extension::status_page::StatusPage;
 
     let mut served = Served::start().await;
@@ -176,14 +176,14 @@ async fn only_who_has_the_token_is_told_from_elsewhere() {
     served.page.set_tokens(["fedcba9876543210"]).unwrap();
     order(&served.store, "ann", "plum");
     let mut told = String::new();
-    let rest = timeout(LIMIT, client.read_to_string(&mut told)).await;
+    let rest = timeout(TIMEOUT, client.read_to_string(&mut told)).await;
     rest.expect("it is still told").unwrap();
     assert!(!told.contains("plum"), "{told}");
     served.dd.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn a_client_forgets_what_a_node_lost() {
+async fn a_client_is_reset_if_the_node_lost_writes() {
     let before = Served::start().await;
     order(&before.store, "ann", "apple");
     let mut client = Client::connect(&before, None).await;
@@ -199,7 +199,7 @@ async fn a_client_forgets_what_a_node_lost() {
 }
 
 #[tokio::test]
-async fn a_client_that_was_away_is_told_of_keys_that_ended_while_a_member_is_down() {
+async fn a_resuming_client_sees_keys_that_expired_while_a_member_is_down() {
     let network = MemoryNetwork::new();
     let a = Served::of_two(&network, "a", "b").await;
     let b = Served::of_two(&network, "b", "a").await;
@@ -207,7 +207,7 @@ async fn a_client_that_was_away_is_told_of_keys_that_ended_while_a_member_is_dow
     order(&a.store, "ann", "apple");
     order(&a.store, "bob", "pear");
     let confirmed = a.store.confirmed(Consistency::All);
-    timeout(LIMIT, confirmed).await.unwrap().unwrap();
+    timeout(TIMEOUT, confirmed).await.unwrap().unwrap();
     drop(b);
     let bob = Key::<OrSet<String>>::of("cart/bob");
     let end = SystemTime::now() + Duration::from_secs(1);
@@ -223,7 +223,7 @@ async fn a_client_that_was_away_is_told_of_keys_that_ended_while_a_member_is_dow
             sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(LIMIT, has_ended).await.unwrap();
+    timeout(TIMEOUT, has_ended).await.unwrap();
     let mut client = Client::connect(&a, Some(client)).await;
     client.until(&both[..1]).await;
     assert_eq!(client.resets, 0);
@@ -232,7 +232,7 @@ async fn a_client_that_was_away_is_told_of_keys_that_ended_while_a_member_is_dow
 
 /// Redis keys can contain arbitrary bytes.
 #[tokio::test]
-async fn keys_that_are_no_text_are_told_escaped() {
+async fn binary_keys_are_escaped_in_events() {
     let served = Served::start().await;
     let write = |w: Writing<'_, '_>| {
         w.transaction
@@ -261,7 +261,7 @@ async fn keys_that_are_no_text_are_told_escaped() {
 }
 
 #[tokio::test]
-async fn a_page_from_elsewhere_may_ask_with_a_token_and_no_proxy_holds_events_back() {
+async fn the_feed_allows_cross_origin_requests_and_disables_proxy_buffering() {
     use dd_extension::status_page::StatusPage;
 
     let mut served = Served::start().await;
@@ -273,7 +273,7 @@ async fn a_page_from_elsewhere_may_ask_with_a_token_and_no_proxy_holds_events_ba
             .send(format!("{line} HTTP/1.1\r\n\r\n").as_bytes())
             .await
     };
-    let allowed = Answer::parse(&ask("OPTIONS /changes").await);
+    let allowed = Response::parse(&ask("OPTIONS /changes").await);
     assert_eq!(allowed.status, 204);
     for header in [
         "access-control-allow-origin: *",
@@ -281,7 +281,7 @@ async fn a_page_from_elsewhere_may_ask_with_a_token_and_no_proxy_holds_events_ba
     ] {
         assert!(allowed.headers.contains(header), "{}", allowed.headers);
     }
-    let refused = Answer::parse(&ask("GET /changes").await);
+    let refused = Response::parse(&ask("GET /changes").await);
     assert_eq!(refused.status, 403);
     assert!(
         refused.headers.contains("access-control-allow-origin: *"),

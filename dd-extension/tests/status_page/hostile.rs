@@ -7,10 +7,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::{Answer, Served};
+use crate::{Response, Served};
 
 #[tokio::test]
-async fn only_questions_are_answered() {
+async fn only_get_and_head_are_allowed() {
     let served = Served::start().await;
     for method in ["POST", "PUT", "DELETE", "OPTIONS", "CONNECT", "BREW"] {
         let target = if method == "CONNECT" {
@@ -19,14 +19,14 @@ async fn only_questions_are_answered() {
             "/"
         };
         let request = format!("{method} {target} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
-        let answer = Answer::parse(&served.send(request.as_bytes()).await);
+        let answer = Response::parse(&served.send(request.as_bytes()).await);
         assert_eq!(answer.status, 405, "{method}");
         assert!(answer.headers.contains("allow: GET, HEAD"));
     }
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused() {
+async fn oversized_requests_are_rejected() {
     let served = Served::start().await;
     let host = "Host: 127.0.0.1\r\n";
     let huge = "x".repeat(4 * MAX_REQUEST);
@@ -39,14 +39,14 @@ async fn what_is_too_large_is_refused() {
         format!("GET /{huge}"),
     ] {
         let answer = served.send(request.as_bytes()).await;
-        let refused = answer.is_empty() || matches!(Answer::parse(&answer).status, 414 | 431);
+        let refused = answer.is_empty() || matches!(Response::parse(&answer).status, 414 | 431);
         assert!(refused, "{answer}");
     }
     // The server reads up to its limit and ignores the rest of the connection.
     let request = format!("GET /nothing HTTP/1.1\r\n{host}Content-Length: 99\r\n\r\n{huge}");
     let answer = served.send(request.as_bytes()).await;
     assert!(
-        answer.is_empty() || Answer::parse(&answer).status == 404,
+        answer.is_empty() || Response::parse(&answer).status == 404,
         "{answer}"
     );
     assert_eq!(
@@ -57,7 +57,7 @@ async fn what_is_too_large_is_refused() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_is_refused() {
+async fn malformed_requests_are_rejected() {
     let served = Served::start().await;
     for request in [
         &b"\0\0\0\0\0\0\0\0\r\n\r\n"[..],
@@ -71,7 +71,7 @@ async fn what_is_no_request_is_refused() {
         // Some of these could be incomplete requests. The server does not keep waiting for the
         // rest.
         let answer = served.send(request).await;
-        let refused = answer.is_empty() || Answer::parse(&answer).status >= 400;
+        let refused = answer.is_empty() || Response::parse(&answer).status >= 400;
         assert!(refused, "{answer}");
     }
     assert_eq!(
@@ -82,7 +82,7 @@ async fn what_is_no_request_is_refused() {
 }
 
 #[tokio::test]
-async fn a_query_that_can_not_be_read_is_refused() {
+async fn invalid_queries_are_rejected() {
     let served = Served::start().await;
     for (path, why) in [
         ("/keys.json?prefix=%", "hexadecimal"),
@@ -111,7 +111,7 @@ async fn a_query_that_can_not_be_read_is_refused() {
 }
 
 #[tokio::test]
-async fn another_name_for_this_machine_is_not_answered() {
+async fn foreign_host_headers_are_rejected() {
     let mut served = Served::start().await;
     for host in [
         "example.org",
@@ -121,7 +121,7 @@ async fn another_name_for_this_machine_is_not_answered() {
         "\u{e9}",
     ] {
         let request = format!("GET /status.json HTTP/1.1\r\nHost: {host}\r\n\r\n");
-        let answer = Answer::parse(&served.send(request.as_bytes()).await);
+        let answer = Response::parse(&served.send(request.as_bytes()).await);
         assert_eq!(answer.status, 421, "{host}");
         assert!(!answer.body.contains("context"));
     }
@@ -131,12 +131,12 @@ async fn another_name_for_this_machine_is_not_answered() {
         .await
         .unwrap();
     let request = b"GET /status.json HTTP/1.1\r\nHost: example.org\r\n\r\n";
-    assert_eq!(Answer::parse(&served.send(request).await).status, 421);
+    assert_eq!(Response::parse(&served.send(request).await).status, 421);
     assert_eq!(served.get("/status.json").await.status, 200);
 }
 
 #[tokio::test]
-async fn who_says_nothing_holds_up_nobody_for_long() {
+async fn idle_connections_do_not_block_other_clients() {
     let served = Served::start().await;
     let mut silent = Vec::new();
     for _ in 0..MAX_CONNECTIONS - 1 {

@@ -25,7 +25,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Timeout for responses. Much longer than any should take.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Binds to a free port on localhost.
 const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -80,15 +80,15 @@ impl Served {
             let _ = stream.read_to_end(&mut answer).await;
             String::from_utf8(answer).unwrap()
         };
-        timeout(LIMIT, talk)
+        timeout(TIMEOUT, talk)
             .await
             .expect("timed out waiting for a response")
     }
 
     /// Requests `path` and returns the parsed response.
-    async fn get(&self, path: &str) -> Answer {
+    async fn get(&self, path: &str) -> Response {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.address());
-        Answer::parse(&self.send(request.as_bytes()).await)
+        Response::parse(&self.send(request.as_bytes()).await)
     }
 
     async fn json(&self, path: &str) -> Value {
@@ -100,13 +100,13 @@ impl Served {
 }
 
 #[derive(Debug)]
-struct Answer {
+struct Response {
     status: u16,
     headers: String,
     body: String,
 }
 
-impl Answer {
+impl Response {
     fn parse(text: &str) -> Self {
         let (headers, body) = text.split_once("\r\n\r\n").expect("no end of headers");
         let status = headers.split(' ').nth(1).unwrap().parse().unwrap();

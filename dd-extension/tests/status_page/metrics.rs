@@ -10,7 +10,7 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use tokio::time::timeout;
 
-use crate::{LIMIT, LOOPBACK, Served};
+use crate::{LOOPBACK, Served, TIMEOUT};
 
 const HITS: Key<PnCounter> = Key::new("hits");
 
@@ -26,7 +26,7 @@ impl Served {
     async fn metrics_as(&self, accept: &str) -> (String, String) {
         let request =
             format!("GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nAccept: {accept}\r\n\r\n");
-        let answer = crate::Answer::parse(&self.send(request.as_bytes()).await);
+        let answer = crate::Response::parse(&self.send(request.as_bytes()).await);
         assert_eq!(answer.status, 200, "{}", answer.body);
         let mut headers = answer.headers.lines();
         let kind = headers.find_map(|line| line.strip_prefix("content-type: "));
@@ -53,7 +53,7 @@ impl Served {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let waited = timeout(LIMIT, has_all).await;
+        let waited = timeout(TIMEOUT, has_all).await;
         waited.unwrap_or_else(|_| panic!("the metrics do not come to have {parts:?}"))
     }
 
@@ -99,7 +99,7 @@ async fn writes_are_counted() {
 }
 
 #[tokio::test]
-async fn a_server_gets_the_format_that_it_asks_for() {
+async fn a_scraper_gets_the_format_that_it_requests() {
     let served = Served::start().await;
     let (kind, text) = served
         .metrics_as(
@@ -127,14 +127,14 @@ async fn a_server_gets_the_format_that_it_asks_for() {
 }
 
 #[tokio::test]
-async fn a_member_that_is_away_is_seen_with_all_that_waits_for_it() {
+async fn an_unreachable_member_and_its_backlog_are_reported() {
     let network = MemoryNetwork::new();
     let a = Served::of_two(&network, "a", "b").await;
     let b = Served::of_two(&network, "b", "a").await;
-    timeout(LIMIT, a.store.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, a.store.ready()).await.unwrap().unwrap();
     a.store.update(&HITS, |hits| hits.add(1)).unwrap();
     let confirmed = a.store.confirmed(Consistency::All);
-    timeout(LIMIT, confirmed).await.unwrap().unwrap();
+    timeout(TIMEOUT, confirmed).await.unwrap().unwrap();
     assert_eq!(a.metric("dd_barriers_total{result=\"reached\"}").await, "1");
     assert_eq!(a.metric("dd_peer_connected{peer=\"b\"}").await, "1");
     assert_eq!(a.metric("dd_peer_behind_events{peer=\"b\"}").await, "0");
@@ -165,7 +165,7 @@ async fn a_member_that_is_away_is_seen_with_all_that_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_subscriber_that_does_not_ask_is_behind() {
+async fn an_idle_subscriber_is_reported_as_behind() {
     let served = Served::start().await;
     let mut hits = served.store.subscribe(&HITS).unwrap();
     hits.next().await.unwrap();
@@ -180,7 +180,7 @@ async fn a_subscriber_that_does_not_ask_is_behind() {
 }
 
 #[tokio::test]
-async fn a_node_with_a_folder_and_a_certificate_tells_of_both() {
+async fn disk_and_certificate_metrics_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let identity = Identity::dev(&"shop".parse().unwrap(), &"a".parse().unwrap(), "secret");
     let config = ClusterConfig::new(LOOPBACK)
@@ -206,7 +206,7 @@ async fn a_node_with_a_folder_and_a_certificate_tells_of_both() {
 }
 
 #[tokio::test]
-async fn a_service_adds_them_to_its_own() {
+async fn an_application_adds_the_metrics_to_its_own_registry() {
     let served = Served::start().await;
     served.store.update(&HITS, |hits| hits.add(1)).unwrap();
     let mut registry = Registry::with_prefix("shop");

@@ -7,7 +7,7 @@ use std::path::Path;
 use dd_extension::{Cluster, ClusterConfig, Identity};
 use tokio::time::timeout;
 
-use crate::{LIMIT, LOOPBACK, Served};
+use crate::{LOOPBACK, Served, TIMEOUT};
 
 fn read(path: &str) -> String {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
@@ -37,7 +37,7 @@ async fn served() -> String {
     let _a = Served::over(&first).await;
     let second = within("b", "west").seed(&seed).data(folder.path());
     let b = Served::over(&Cluster::join(second).await.unwrap()).await;
-    timeout(LIMIT, b.store.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, b.store.ready()).await.unwrap().unwrap();
     b.store.persisted().await.unwrap();
     #[cfg(feature = "redis")]
     let _redis = serve_redis(&b.store).await;
@@ -67,7 +67,7 @@ async fn serve_redis(store: &dd_extension::Store) -> dd_extension::redis::RedisS
 }
 
 #[tokio::test]
-async fn what_is_written_of_metrics_is_so() {
+async fn documented_metrics_match_the_served_ones() {
     let metrics = served().await;
     let samples = metrics.lines().filter(|line| !line.starts_with('#'));
     let served: BTreeSet<&str> = samples

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::{Answer, LIMIT, LOOPBACK, Served};
+use crate::{LOOPBACK, Response, Served, TIMEOUT};
 
 #[tokio::test]
 async fn a_store_is_ready_when_it_has_caught_up() {
@@ -30,7 +30,7 @@ async fn a_store_is_ready_when_it_has_caught_up() {
     assert_eq!(a.metric("dd_ready").await, "0");
 
     let _b = Served::of_two(&network, "b", "a").await;
-    timeout(LIMIT, a.store.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, a.store.ready()).await.unwrap().unwrap();
     let answer = a.get("/readyz").await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     assert_eq!(a.metric("dd_ready").await, "1");
@@ -53,30 +53,30 @@ async fn a_store_that_was_stopped_is_neither_healthy_nor_ready() {
 }
 
 #[tokio::test]
-async fn head_gets_the_same_without_a_body() {
+async fn head_requests_get_no_body() {
     let served = Served::start().await;
     for path in ["/healthz", "/readyz", "/metrics", "/"] {
         let request = format!("HEAD {path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
-        let answer = Answer::parse(&served.send(request.as_bytes()).await);
+        let answer = Response::parse(&served.send(request.as_bytes()).await);
         assert_eq!((answer.status, &*answer.body), (200, ""), "{path}");
     }
 }
 
 /// Load balancers probe with HTTP/1.0 and send no `Host` header.
 #[tokio::test]
-async fn a_probe_need_not_name_the_host() {
+async fn a_probe_needs_no_host_header() {
     let served = Served::start().await;
     for request in [
         "GET /healthz HTTP/1.0\r\n\r\n",
         "GET /readyz HTTP/1.1\r\n\r\n",
     ] {
-        let answer = Answer::parse(&served.send(request.as_bytes()).await);
+        let answer = Response::parse(&served.send(request.as_bytes()).await);
         assert_eq!(answer.status, 200, "{request}");
     }
 }
 
 #[tokio::test]
-async fn metrics_and_probes_have_an_address_that_shows_no_data() {
+async fn the_metrics_address_exposes_no_data() {
     let mut served = Served::start().await;
     let key = Key::<PnCounter>::new("secret-key");
     served.store.update(&key, |count| count.add(1)).unwrap();
@@ -90,7 +90,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
         stream.write_all(request.as_bytes()).await.unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await.unwrap();
-        Answer::parse(&answer)
+        Response::parse(&answer)
     };
     for path in ["/metrics", "/healthz", "/readyz"] {
         let answer = get(path).await;
@@ -113,7 +113,7 @@ async fn metrics_and_probes_have_an_address_that_shows_no_data() {
 }
 
 #[tokio::test]
-async fn a_reader_without_a_source_says_how_old_its_state_is() {
+async fn a_read_replica_without_a_source_reports_its_data_age() {
     let config = |name: &str| {
         let identity = Identity::dev(&"shop".parse().unwrap(), &name.parse().unwrap(), "secret");
         ClusterConfig::new(LOOPBACK).identity(identity.unwrap())
@@ -123,7 +123,10 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
     let a = Served::over(&first).await;
     let reader = Cluster::read(config("r").seed(seed)).await.unwrap();
     let reader = Served::over(&reader).await;
-    timeout(LIMIT, reader.store.ready()).await.unwrap().unwrap();
+    timeout(TIMEOUT, reader.store.ready())
+        .await
+        .unwrap()
+        .unwrap();
     let answer = reader.get("/readyz?max_age=0").await;
     assert_eq!(answer.body, "the store has caught up\n");
     a.dd.stop().await.unwrap();
@@ -134,7 +137,7 @@ async fn a_reader_without_a_source_says_how_old_its_state_is() {
             sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(LIMIT, is_old).await.unwrap();
+    timeout(TIMEOUT, is_old).await.unwrap();
     for path in ["/readyz", "/readyz?max_age=600"] {
         let answer = reader.get(path).await;
         assert_eq!(answer.status, 200, "{path}");

@@ -8,7 +8,7 @@ use dd_extension::{Authority, CertificateState, Identity, Key};
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::{LIMIT, Served};
+use crate::{Served, TIMEOUT};
 
 type Tags = OrSet<String>;
 
@@ -16,7 +16,7 @@ type Tags = OrSet<String>;
 const MARKUP: &str = "</script><img src=x onerror=alert(1)>&\"'";
 
 #[tokio::test]
-async fn the_page_needs_nothing_from_elsewhere_and_takes_nothing_for_html() {
+async fn the_page_is_self_contained_and_renders_no_data_as_html() {
     let served = Served::start().await;
     let key = Key::<Tags>::of(MARKUP);
     served
@@ -59,7 +59,7 @@ async fn the_page_needs_nothing_from_elsewhere_and_takes_nothing_for_html() {
 }
 
 #[tokio::test]
-async fn the_status_says_how_the_store_is_doing() {
+async fn status_json_describes_the_store() {
     let served = Served::start().await;
     served
         .store
@@ -103,7 +103,7 @@ async fn the_status_says_how_the_store_is_doing() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_has_run_out_is_seen() {
+async fn an_expired_certificate_is_reported() {
     let authority = Authority::new(&"shop".parse().unwrap()).unwrap();
     let (node, valid) = ("a".parse().unwrap(), Duration::from_secs(3));
     let issued = authority.issue_for(&node, valid).unwrap();
@@ -119,7 +119,7 @@ async fn a_certificate_that_has_run_out_is_seen() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(LIMIT, over)
+    timeout(TIMEOUT, over)
         .await
         .expect("the certificate did not expire");
     // The page handles each certificate state that needs a warning.
@@ -163,7 +163,7 @@ async fn keys_come_in_pages() {
 }
 
 #[tokio::test]
-async fn a_value_is_shown_whole_by_itself_and_in_part_among_others() {
+async fn values_are_truncated_in_listings_but_not_on_their_own() {
     let served = Served::start().await;
     let (tags, hits) = (Key::<Tags>::of("k"), Key::<PnCounter>::of("k"));
     served
@@ -216,7 +216,7 @@ async fn a_store_that_was_stopped_has_no_status() {
 }
 
 #[tokio::test]
-async fn a_page_that_is_dropped_is_gone() {
+async fn dropping_the_page_stops_the_server() {
     let Served { page, dd: _dd, .. } = Served::start().await;
     let address = page.local_addr();
     drop(page);

@@ -62,32 +62,32 @@ impl IdentityArgs {
             return Identity::from_files(ca, cert, key).map_err(with_advice);
         }
         if let Some(folder) = &self.identity {
-            return self.kept(&IdentityFolder::new(folder)).await;
+            return self.load_or_enrol(&IdentityFolder::new(folder)).await;
         }
         if let Some(address) = &self.enrol {
             return Ok(Identity::enrol(address, &self.token()?, self.node()?).await?);
         }
         let Some(node) = &self.node else {
-            return Err(NOBODY.into());
+            return Err(NO_IDENTITY.into());
         };
         let node = node.parse()?;
         if let Some(authority) = self.authority()? {
-            let own = authority.issue(&node)?;
+            let issued = authority.issue(&node)?;
             let ca = authority.certificate_pem();
             return Ok(Identity::from_pem(
                 ca,
-                own.certificate_pem(),
-                own.key_pem(),
+                issued.certificate_pem(),
+                issued.key_pem(),
             )?);
         }
         match &self.dev {
             Some(secret) => Ok(Identity::dev(&self.cluster.parse()?, &node, secret)?),
-            None => Err(NOBODY.into()),
+            None => Err(NO_IDENTITY.into()),
         }
     }
 
     /// Loads the identity stored in `folder`, or enrols to obtain a new one.
-    async fn kept(&self, folder: &IdentityFolder) -> Result<Identity, Failure> {
+    async fn load_or_enrol(&self, folder: &IdentityFolder) -> Result<Identity, Failure> {
         let Some(address) = &self.enrol else {
             let none = "the --identity directory has no valid certificate: pass --enrol with --token \
                  to get one";
@@ -160,6 +160,6 @@ fn with_advice(error: IdentityError) -> Failure {
 }
 
 const NO_TOKEN: &str = "--enrol requires --token or --token-file";
-const NOBODY: &str = "no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
+const NO_IDENTITY: &str = "no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
      --enrol with --token to request a certificate, or --authority with --node on the machine \
      that has the authority, or --dev SECRET --node NAME for nodes on a single machine";

@@ -8,7 +8,7 @@ use bytesize::ByteSize;
 use clap::builder::ArgPredicate;
 use dd_store::Region;
 
-use super::address::own_address;
+use super::address::parse_listen_address;
 use super::identity::IdentityArgs;
 use super::redis::RedisArgs;
 
@@ -23,7 +23,7 @@ pub(crate) enum Acknowledge {
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// UDP address to listen on for cluster traffic; port 0 picks a free port
-    #[arg(long, default_value = "127.0.0.1:0", value_parser = own_address)]
+    #[arg(long, default_value = "127.0.0.1:0", value_parser = parse_listen_address)]
     pub(crate) listen: SocketAddr,
     /// Address of a node in the cluster. Can be repeated; only one seed has to respond. The list
     /// may include this node's own address
@@ -91,22 +91,22 @@ pub(crate) struct Args {
     pub(crate) identity: IdentityArgs,
     /// UDP address for the enrolment service, which issues certificates to nodes that present a
     /// token from the authority; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = own_address)]
+    #[arg(long, value_name = "ADDRESS", requires = "authority", value_parser = parse_listen_address)]
     pub(crate) enrolment: Option<SocketAddr>,
     /// File of commands to run before reading standard input
     #[arg(long)]
     pub(crate) file: Option<PathBuf>,
     /// TCP address for the status page and the --metrics endpoints. The page shows all keys and
     /// values, so use it for local access only; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
     pub(crate) status: Option<SocketAddr>,
     /// TCP address for Prometheus metrics (/metrics) and health probes (/healthz, /readyz). These
     /// show no keys or values, so they can be exposed to other machines; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
     pub(crate) metrics: Option<SocketAddr>,
     /// TCP address for the change feed, which streams changes to web pages and other programs at
     /// /changes?prefix=cart/&token=…; port 0 picks a free port
-    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = own_address)]
+    #[arg(long, value_name = "ADDRESS", requires = "changes_token", value_parser = parse_listen_address)]
     pub(crate) changes: Option<SocketAddr>,
     /// File containing the access token for --changes (at least 16 bytes). If a second line has
     /// another token, both are valid. Reloaded on SIGHUP and `dd-node renew`

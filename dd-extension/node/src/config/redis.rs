@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use dd_redis::{RedisConfig, TlsError};
 
-use super::address::own_address;
+use super::address::parse_listen_address;
 use super::secrets;
 use crate::error::Failure;
 
@@ -14,7 +14,7 @@ use crate::error::Failure;
 pub(crate) struct RedisArgs {
     /// TCP address for Redis clients, such as 127.0.0.1:6379; port 0 picks a free port. Without a
     /// password, anyone who can connect can read and write all data
-    #[arg(long, value_name = "ADDRESS", value_parser = own_address)]
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_listen_address)]
     pub(crate) redis: Option<SocketAddr>,
     /// File containing the password that Redis clients must provide. If a second line has another
     /// password, both are valid. Reloaded on SIGHUP and `dd-node renew`

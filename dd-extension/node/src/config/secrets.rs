@@ -8,7 +8,7 @@ use dd_status_page::MIN_TOKEN;
 use crate::error::Failure;
 
 /// Maximum number of secrets per file: the current one and, during rotation, its replacement.
-const MOST: usize = 2;
+const MAX_SECRETS: usize = 2;
 
 /// Reads the passwords from `path`. They need not be valid UTF-8.
 pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
@@ -22,9 +22,9 @@ pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let secrets: Vec<_> = lines.collect();
     match secrets.len() {
         0 => Err(format!("{name} has no password or token: write one on the first line").into()),
-        1..=MOST => Ok(secrets),
+        1..=MAX_SECRETS => Ok(secrets),
         lines => Err(format!(
-            "{name} has {lines} lines: expected at most {MOST} passwords or tokens, one per line"
+            "{name} has {lines} lines: expected at most {MAX_SECRETS} passwords or tokens, one per line"
         )
         .into()),
     }

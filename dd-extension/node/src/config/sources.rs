@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use dd_lines::read_text;
 use toml::{Table, Value};
 
-use crate::process::output::complain;
+use crate::process::output::print_error;
 
 /// Prefix of the environment variables that set options.
 const PREFIX: &str = "DD_NODE_";
@@ -22,7 +22,7 @@ const PREFIX: &str = "DD_NODE_";
 const CONFIG: &str = "config";
 
 /// The options from one source (environment or config file), keyed by long name.
-struct Origin {
+struct OptionSource {
     name: String,
     values: BTreeMap<String, Vec<String>>,
 }
@@ -62,10 +62,10 @@ pub(crate) fn matches(
         .filter(|arg| given.value_source(arg.get_id().as_str()) == Some(ValueSource::CommandLine))
         .collect();
     let mut all = arguments.to_vec();
-    let mut origins = Vec::new();
-    for origin in [Some(environment), file].into_iter().flatten() {
+    let mut sources = Vec::new();
+    for source in [Some(environment), file].into_iter().flatten() {
         let mut added = Vec::new();
-        for (name, values) in &origin.values {
+        for (name, values) in &source.values {
             let Some(arg) = option(built, name) else {
                 continue;
             };
@@ -78,12 +78,12 @@ pub(crate) fn matches(
         if !added.is_empty() {
             let names = added.iter().filter_map(|arg| arg.get_long());
             let names: Vec<String> = names.map(|name| format!("--{name}")).collect();
-            origins.push(format!("{} from {}", names.join(", "), origin.name));
+            sources.push(format!("{} from {}", names.join(", "), source.name));
         }
         taken.extend(added);
     }
     command.clone().try_get_matches_from(all).map_err(|error| {
-        if origins.is_empty() || !error.use_stderr() {
+        if sources.is_empty() || !error.use_stderr() {
             return error;
         }
         let text = error.render().to_string();
@@ -91,7 +91,7 @@ pub(crate) fn matches(
         let text = format!(
             "{}\n\nOptions set outside the command line: {}\n",
             text.trim_end(),
-            origins.join("; ")
+            sources.join("; ")
         );
         clap::Error::raw(error.kind(), text)
     })
@@ -99,15 +99,18 @@ pub(crate) fn matches(
 
 /// Returns true if `one` and `other` are the same option or conflict with each other.
 fn excludes(command: &Command, one: &Arg, other: &Arg) -> bool {
-    let against = |one, other: &Arg| {
+    let conflicts = |one, other: &Arg| {
         let all = command.get_arg_conflicts_with(one);
         all.iter().any(|arg| arg.get_id() == other.get_id())
     };
-    let share_a_place = command.get_groups().cloned().any(|mut group| {
+    let share_exclusive_group = command.get_groups().cloned().any(|mut group| {
         let has = |arg: &Arg| group.get_args().any(|id| id == arg.get_id());
         has(one) && has(other) && !group.is_multiple()
     });
-    one.get_id() == other.get_id() || share_a_place || against(one, other) || against(other, one)
+    one.get_id() == other.get_id()
+        || share_exclusive_group
+        || conflicts(one, other)
+        || conflicts(other, one)
 }
 
 /// Returns all options except those that print and exit, such as `--help`.
@@ -130,8 +133,8 @@ fn is_flag(arg: &Arg) -> bool {
 }
 
 fn takes_several(arg: &Arg) -> bool {
-    let most = arg.get_num_args().map_or(1, |range| range.max_values());
-    most > 1 || matches!(arg.get_action(), ArgAction::Append)
+    let max_values = arg.get_num_args().map_or(1, |range| range.max_values());
+    max_values > 1 || matches!(arg.get_action(), ArgAction::Append)
 }
 
 fn as_arguments(arg: &Arg, name: &str, values: &[String]) -> Vec<OsString> {
@@ -157,7 +160,7 @@ fn as_arguments(arg: &Arg, name: &str, values: &[String]) -> Vec<OsString> {
 fn from_environment(
     command: &Command,
     environment: impl Iterator<Item = (OsString, OsString)>,
-) -> Result<Origin> {
+) -> Result<OptionSource> {
     let mut values = BTreeMap::new();
     for (variable_name, value) in environment {
         let Some(variable_name) = variable_name
@@ -169,15 +172,15 @@ fn from_environment(
         let is = |arg: &&Arg| variable(arg).is_some_and(|name| name == variable_name);
         let arg = options(command).find(is);
         let Some((arg, name)) = arg.and_then(|arg| Some((arg, arg.get_long()?))) else {
-            if !is_of_service(variable_name) {
-                complain(format_args!(
+            if !is_kubernetes_variable(variable_name) {
+                print_error(format_args!(
                     "ignoring {variable_name}: no such option; see `dd-node --help`"
                 ));
             }
             continue;
         };
         let Some(value) = value.to_str().map(str::trim) else {
-            return Err(wrong(format_args!("{variable_name} is not valid UTF-8")));
+            return Err(invalid(format_args!("{variable_name} is not valid UTF-8")));
         };
         let value = without_quotes(arg, variable_name, value);
         if value.is_empty() {
@@ -186,7 +189,7 @@ fn from_environment(
         let value = if is_flag(arg) {
             let is_on = BoolishValueParser::new().parse_ref(command, None, OsStr::new(value));
             let is_on = is_on.map_err(|_| {
-                wrong(format_args!(
+                invalid(format_args!(
                     "{variable_name}={value}: expected true or false"
                 ))
             })?;
@@ -206,18 +209,18 @@ fn from_environment(
         values.insert(name.to_owned(), value);
     }
     let name = "the environment".to_owned();
-    Ok(Origin { name, values })
+    Ok(OptionSource { name, values })
 }
 
 /// Returns true for the variables that Kubernetes sets in every pod for a service whose name starts
 /// with `dd-node`, such as `DD_NODE_WEB_SERVICE_HOST` and `DD_NODE_WEB_PORT_80_TCP_ADDR`. No option
 /// matches these patterns.
-fn is_of_service(variable_name: &str) -> bool {
-    let mut behind = variable_name.split("_PORT_").skip(1);
+fn is_kubernetes_variable(variable_name: &str) -> bool {
+    let mut suffixes = variable_name.split("_PORT_").skip(1);
     variable_name.ends_with("_SERVICE_HOST")
         || variable_name.ends_with("_PORT")
         || variable_name.contains("_SERVICE_PORT_")
-        || behind.any(|port| port.starts_with(|first: char| first.is_ascii_digit()))
+        || suffixes.any(|port| port.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 /// Strips the quotes around `value`. Unlike a shell, Docker's `--env-file` keeps them.
@@ -233,7 +236,7 @@ fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str
         return value;
     };
     if arg.get_long() == Some("dev") || Path::new(value).exists() {
-        complain(format_args!(
+        print_error(format_args!(
             "{variable_name}: the quotes are part of the value; remove them if that is not \
              intended"
         ));
@@ -245,19 +248,19 @@ fn without_quotes<'v>(arg: &Arg, variable_name: &str, value: &'v str) -> &'v str
 /// Reads and parses the TOML config file at `path`.
 pub(crate) fn read_file(path: &Path) -> Result<Table> {
     let name = path.display();
-    let text = File::open(path).map_err(|error| wrong(format_args!("{name}: {error}")))?;
-    let text =
-        read_text(BufReader::new(text)).map_err(|error| wrong(format_args!("{name}: {error}")))?;
+    let text = File::open(path).map_err(|error| invalid(format_args!("{name}: {error}")))?;
+    let text = read_text(BufReader::new(text))
+        .map_err(|error| invalid(format_args!("{name}: {error}")))?;
     // Don't quote the offending line in the error: it may contain a secret.
     text.parse().map_err(|error: toml::de::Error| {
         let before = error.span().and_then(|span| text.get(..span.start));
         let line = before.map_or(1, |before| before.matches('\n').count() + 1);
-        wrong(format_args!("{name}, line {line}: {}", error.message()))
+        invalid(format_args!("{name}, line {line}: {}", error.message()))
     })
 }
 
 /// Collects the options from the config file at `path`.
-fn from_file(command: &Command, path: &Path) -> Result<Origin> {
+fn from_file(command: &Command, path: &Path) -> Result<OptionSource> {
     let name = path.display().to_string();
     let mut values = BTreeMap::new();
     for (key, value) in read_file(path)? {
@@ -267,7 +270,7 @@ fn from_file(command: &Command, path: &Path) -> Result<Origin> {
                 Some(_) if hyphens != key => format!("did you mean `{hyphens}`?"),
                 _ => "see `dd-node --help`".to_owned(),
             };
-            return Err(wrong(format_args!(
+            return Err(invalid(format_args!(
                 "{name}: `{key}` is not a valid config file option; {hint}"
             )));
         };
@@ -292,7 +295,7 @@ fn from_file(command: &Command, path: &Path) -> Result<Origin> {
                     } else {
                         ""
                     };
-                    return Err(wrong(format_args!(
+                    return Err(invalid(format_args!(
                         "{name}: `{key}` takes {takes}{several}"
                     )));
                 }
@@ -300,10 +303,10 @@ fn from_file(command: &Command, path: &Path) -> Result<Origin> {
         }
         values.insert(key, texts);
     }
-    Ok(Origin { name, values })
+    Ok(OptionSource { name, values })
 }
 
-fn wrong(problem: fmt::Arguments<'_>) -> clap::Error {
+fn invalid(problem: fmt::Arguments<'_>) -> clap::Error {
     clap::Error::raw(ErrorKind::ValueValidation, format!("{problem}\n"))
 }
 
@@ -331,13 +334,13 @@ mod tests {
         Ok(Cli::from_arg_matches(&matches(&command, &arguments, environment)?)?.args)
     }
 
-    fn said(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> String {
+    fn error_message(arguments: &[&str], environment: &[(&str, &str)], file: &str) -> String {
         let error = parse(arguments, environment, file).err();
         error.expect("parsing should fail").to_string()
     }
 
     #[test]
-    fn an_argument_counts_before_a_variable_and_that_before_the_file() {
+    fn arguments_override_variables_which_override_the_file() {
         let file = "probe = 300\nlisten = \"127.0.0.1:3\"\nadvertise = \"c:3\"\nbootstrap = true\n";
         let environment = [
             ("DD_NODE_PROBE", "200"),
@@ -360,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_far_apart_are_probed_less_often_unless_that_is_said() {
+    fn wan_and_region_raise_the_default_probe_interval() {
         let probe = |arguments: &[&str]| parse(arguments, &[], "").unwrap().probe;
         assert_eq!((probe(&[]), probe(&["--wan"])), (1000, 3000));
         assert_eq!(probe(&["--wan", "--probe", "500"]), 500);
@@ -369,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn quotes_around_a_value_are_taken_off_where_they_are_not_meant() {
+    fn accidental_quotes_are_stripped_from_variables() {
         let environment = [
             ("DD_NODE_DATA", r#""/no/such folder""#),
             ("DD_NODE_LISTEN", "'127.0.0.1:2'"),
@@ -394,9 +397,9 @@ mod tests {
     }
 
     #[test]
-    fn variables_of_services_next_door_are_no_options() {
+    fn kubernetes_service_variables_are_ignored() {
         for service in ["", "_WEB", "_METRICS"] {
-            for of_service in [
+            for suffix in [
                 "SERVICE_HOST",
                 "SERVICE_PORT",
                 "SERVICE_PORT_HTTP",
@@ -405,15 +408,18 @@ mod tests {
                 "PORT_80_TCP_PROTO",
                 "PORT_7400_UDP_ADDR",
             ] {
-                let name = format!("DD_NODE{service}_{of_service}");
-                assert!(is_of_service(&name), "{name}");
+                let name = format!("DD_NODE{service}_{suffix}");
+                assert!(is_kubernetes_variable(&name), "{name}");
             }
         }
         let command = Cli::command();
         let names = options(&command).filter_map(variable);
-        let taken: Vec<String> = names.filter(|name| is_of_service(name)).collect();
+        let taken: Vec<String> = names.filter(|name| is_kubernetes_variable(name)).collect();
         assert!(taken.is_empty(), "{taken:?}");
-        assert!(!is_of_service("DD_NODE_LISEN") && !is_of_service("DD_NODE_PORT_NAME"));
+        assert!(
+            !is_kubernetes_variable("DD_NODE_LISEN")
+                && !is_kubernetes_variable("DD_NODE_PORT_NAME")
+        );
     }
 
     #[test]
@@ -455,20 +461,23 @@ mod tests {
             ("probe = 100\ndev = secret", "line 2: "),
             ("probe = 1", "--probe from /"),
         ] {
-            let error = said(&[], &[], file);
+            let error = error_message(&[], &[], file);
             assert!(
                 error.contains(why) && error.contains("/"),
                 "{file}: {error}"
             );
             assert!(!error.contains("secret"), "{error}");
         }
-        assert!(said(&[], &[("DD_NODE_SERVE", "perhaps")], "").contains("DD_NODE_SERVE=perhaps"));
-        let error = said(&[], &[("DD_NODE_LISTEN", "7400")], "");
+        assert!(
+            error_message(&[], &[("DD_NODE_SERVE", "perhaps")], "")
+                .contains("DD_NODE_SERVE=perhaps")
+        );
+        let error = error_message(&[], &[("DD_NODE_LISTEN", "7400")], "");
         assert!(error.contains("--listen from the environment"), "{error}");
     }
 
     #[test]
-    fn a_subcommand_takes_no_options_of_a_node() {
+    fn subcommands_ignore_node_variables() {
         let command = Cli::command()
             .args_conflicts_with_subcommands(true)
             .subcommand(Command::new("list").arg(Arg::new("what")));
@@ -480,7 +489,7 @@ mod tests {
 
     #[test]
     fn the_help_names_each_variable_and_no_value() {
-        let help = said(&["--help"], &[], "");
+        let help = error_message(&["--help"], &[], "");
         let command = Cli::command();
         for arg in command.get_arguments() {
             let name = variable(arg).expect("each option has a long name");

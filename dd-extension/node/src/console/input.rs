@@ -44,7 +44,7 @@ impl Input {
 
     /// Completes if the next line is `quit` or the input has ended, and otherwise stays pending
     /// forever. Does not consume the line. Cancel-safe.
-    pub(crate) async fn only_ends(&mut self) {
+    pub(crate) async fn wait_for_quit(&mut self) {
         if self.next.is_none() {
             self.next = Some(self.lines.recv().await);
         }
@@ -62,7 +62,7 @@ impl Input {
 /// Returns true if standard input is the null device, as in a container or a service. This includes
 /// a standard input that was closed at startup, which is reopened as the null device.
 #[cfg(unix)]
-pub(crate) fn is_nobody() -> bool {
+pub(crate) fn is_null_device() -> bool {
     use std::os::fd::AsFd;
     use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
@@ -76,6 +76,6 @@ pub(crate) fn is_nobody() -> bool {
 }
 
 #[cfg(not(unix))]
-pub(crate) fn is_nobody() -> bool {
+pub(crate) fn is_null_device() -> bool {
     false
 }

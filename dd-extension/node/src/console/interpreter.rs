@@ -14,57 +14,57 @@ use tokio::task::JoinHandle;
 
 use super::status::{members, status};
 use super::write::{write, write_together};
-use crate::error::{Failure, in_options};
+use crate::error::{Failure, rewrite_for_cli};
 use crate::node::running::Running;
 use crate::node::value::{Counts, Fields, Tags, Text, Texts, describe};
-use crate::process::output::say;
+use crate::process::output::print_line;
 
 /// Maximum number of keys that the `keys` command prints.
-const LISTED: usize = 10_000;
+const MAX_LISTED_KEYS: usize = 10_000;
 
 /// The response to a successful command.
-struct Answer {
+struct Response {
     text: String,
     /// A warning about an effect that the user may not have intended.
-    doubt: Option<String>,
+    warning: Option<String>,
 }
 
-impl<T: Into<String>> From<T> for Answer {
+impl<T: Into<String>> From<T> for Response {
     fn from(text: T) -> Self {
-        let (text, doubt) = (text.into(), None);
-        Self { text, doubt }
+        let (text, warning) = (text.into(), None);
+        Self { text, warning }
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for Response {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)?;
-        match &self.doubt {
-            Some(doubt) => write!(f, " ({doubt})"),
+        match &self.warning {
+            Some(warning) => write!(f, " ({warning})"),
             None => Ok(()),
         }
     }
 }
 
 /// The command interpreter: a running node and the keys being watched.
-pub(crate) struct Node {
+pub(crate) struct Interpreter {
     running: Arc<Running>,
     watched: BTreeMap<String, Vec<JoinHandle<()>>>,
 }
 
 /// Prints the response to a failed command.
 async fn print_failure(error: &Failure) {
-    say(format!("error {}", in_options(&error.to_string()))).await;
+    print_line(format!("error {}", rewrite_for_cli(&error.to_string()))).await;
 }
 
 /// Formats the warning that `key` now holds type `new` in addition to `others`.
-fn two_types(key: &str, others: &[&Shape], new: &Shape) -> String {
+fn type_conflict_warning(key: &str, others: &[&Shape], new: &Shape) -> String {
     let others: Vec<String> = others.iter().map(ToString::to_string).collect();
     let (key, others) = (as_word(key), others.join(", "));
     format!("{key} now holds a {new} in addition to {others}; `delete {key}` deletes all of them")
 }
 
-impl Node {
+impl Interpreter {
     pub(crate) fn new(running: Arc<Running>) -> Self {
         Self {
             running,
@@ -73,26 +73,26 @@ impl Node {
     }
 
     /// Runs `line` and prints the response. Returns false if the node should stop.
-    pub(crate) async fn line(&mut self, line: &str) -> bool {
+    pub(crate) async fn execute(&mut self, line: &str) -> bool {
         if line.split_whitespace().eq(["leave", "--force"]) {
             return self.leave(true).await;
         }
         match parse(line) {
             Ok(None) => {}
             Ok(Some(Command::Quit)) => {
-                say("ok bye".to_owned()).await;
+                print_line("ok bye".to_owned()).await;
                 return false;
             }
             Ok(Some(Command::Leave)) => return self.leave(false).await,
             Ok(Some(Command::Renew)) => match self.running.renew().await {
-                Ok(left) => say(format!("ok valid for {} s", left.as_secs())).await,
+                Ok(left) => print_line(format!("ok valid for {} s", left.as_secs())).await,
                 Err(error) => print_failure(&error).await,
             },
             Ok(Some(command)) => match self.run(command).await {
-                Ok(answer) => say(format!("ok {answer}")).await,
+                Ok(response) => print_line(format!("ok {response}")).await,
                 Err(error) => print_failure(&error).await,
             },
-            Err(unclear) => say(format!("error {unclear}")).await,
+            Err(error) => print_line(format!("error {error}")).await,
         }
         true
     }
@@ -101,26 +101,26 @@ impl Node {
     async fn leave(&self, force: bool) -> bool {
         let left = self.running.leave(force).await;
         match &left {
-            Ok(()) => say("ok left".to_owned()).await,
+            Ok(()) => print_line("ok left".to_owned()).await,
             Err(error) => print_failure(error).await,
         }
         left.is_err()
     }
 
-    async fn run(&mut self, command: Command) -> Result<Answer, Failure> {
-        Ok(Answer::from(match command {
+    async fn run(&mut self, command: Command) -> Result<Response, Failure> {
+        Ok(Response::from(match command {
             Command::Repeat(times, line) => {
-                let mut doubt = None;
+                let mut warning = None;
                 for i in 0..times {
-                    let answer = Box::pin(self.run(repeated(&line, i)?)).await?;
-                    doubt = doubt.or(answer.doubt);
+                    let response = Box::pin(self.run(repeated(&line, i)?)).await?;
+                    warning = warning.or(response.warning);
                     // Yield, so that outgoing pushes and incoming frames are processed.
                     if i % 64 == 63 {
                         tokio::task::yield_now().await;
                     }
                 }
                 let text = format!("{times} times");
-                return Ok(Answer { text, doubt });
+                return Ok(Response { text, warning });
             }
             Command::Get(key) => {
                 let values = describe(&self.running.store, &key)?;
@@ -177,7 +177,7 @@ impl Node {
             }
             Command::Help => {
                 for (_, usage, what) in USAGE {
-                    say(format!("     {usage:<32} {what}")).await;
+                    print_line(format!("     {usage:<32} {what}")).await;
                 }
                 format!("{} commands", USAGE.len())
             }
@@ -188,15 +188,15 @@ impl Node {
             }
             Command::Deadline(key) => self.deadline(&key)?,
             Command::ExpireIdle(prefix, seconds) => {
-                let lasts = seconds.map(|seconds| Duration::from_secs(seconds.into()));
+                let idle_timeout = seconds.map(|seconds| Duration::from_secs(seconds.into()));
                 self.running
                     .store
-                    .expire_idle(&Keys::<Tags>::of(prefix), lasts)?;
+                    .expire_idle(&Keys::<Tags>::of(prefix), idle_timeout)?;
                 "done".to_owned()
             }
             Command::Own(prefix, rest) => {
-                let family = Keys::<Tags>::owned_of(prefix);
-                as_word(self.running.store.own(&family, rest)?.as_str()).into_owned()
+                let keys = Keys::<Tags>::owned_of(prefix);
+                as_word(self.running.store.own(&keys, rest)?.as_str()).into_owned()
             }
             one => return self.write(one.writes().into_iter(), |store| write(store, &one)),
         }))
@@ -207,19 +207,19 @@ impl Node {
         &self,
         keys: impl Iterator<Item = &'k str> + Clone,
         write: impl FnOnce(&Store) -> Result<String, StoreError>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Response, Failure> {
         let before: Vec<_> = keys
             .clone()
             .map(|key| self.running.store.shapes(key))
             .collect();
         let text = write(&self.running.store)?;
-        let doubt = keys.zip(before).find_map(|(key, before)| {
+        let warning = keys.zip(before).find_map(|(key, before)| {
             let (before, now) = (before.ok()?, self.running.store.shapes(key).ok()?);
             let new = now.iter().find(|shape| !before.contains(shape))?;
             let others: Vec<_> = before.iter().filter(|shape| now.contains(shape)).collect();
-            (!others.is_empty()).then(|| two_types(key, &others, new))
+            (!others.is_empty()).then(|| type_conflict_warning(key, &others, new))
         });
-        Ok(Answer { text, doubt })
+        Ok(Response { text, warning })
     }
 
     /// Formats the time remaining until `key` expires.
@@ -246,9 +246,9 @@ impl Node {
             self.watch_as::<Fields>(&key)?,
             self.watch_as::<Counts>(&key)?,
         ];
-        let answer = format!("watching {}", as_word(&key));
+        let response = format!("watching {}", as_word(&key));
         self.watched.insert(key, tasks);
-        Ok(answer)
+        Ok(response)
     }
 
     fn watch_as<T: Crdt>(&self, key: &str) -> Result<JoinHandle<()>, StoreError> {
@@ -272,16 +272,20 @@ impl Node {
                 } else {
                     values.join(" | ")
                 };
-                say(format!("change {} {now}{missed}", as_word(&key))).await;
+                print_line(format!("change {} {now}{missed}", as_word(&key))).await;
             }
         }))
     }
 
     fn keys(&self, prefix: &str) -> Result<String, StoreError> {
-        let keys = self.running.store.all_keys(prefix).take(LISTED);
+        let keys = self.running.store.all_keys(prefix).take(MAX_LISTED_KEYS);
         let all: Vec<String> = keys.collect::<Result<_, _>>()?;
         let words: Vec<_> = all.iter().map(|key| as_word(key)).collect();
-        let more = if all.len() >= LISTED { " and more" } else { "" };
+        let more = if all.len() >= MAX_LISTED_KEYS {
+            " and more"
+        } else {
+            ""
+        };
         Ok(format!("{} keys{more}: {}", all.len(), words.join(" ")))
     }
 }

@@ -80,8 +80,8 @@ fn peers(status: &StoreStatus) -> String {
         let peer = peers.iter().find(|peer| peer.node == member.node);
         match peer.filter(|_| member.state.is_member()) {
             Some(peer) => {
-                let has = has(peer, status.lacking(peer));
-                format!("{}:{}:{has}", member.node, member.state)
+                let progress = progress(peer, status.lacking(peer));
+                format!("{}:{}:{progress}", member.node, member.state)
             }
             None => format!("{}:{}", member.node, member.state),
         }
@@ -90,8 +90,8 @@ fn peers(status: &StoreStatus) -> String {
     texts.join(",")
 }
 
-fn has(peer: &PeerStatus, lacking: Option<u64>) -> String {
-    match (peer.up, lacking) {
+fn progress(peer: &PeerStatus, missing: Option<u64>) -> String {
+    match (peer.up, missing) {
         (false, Some(0)) => "away".to_owned(),
         (false, Some(n)) => format!("away-behind-{n}"),
         (true, Some(0)) => "equal".to_owned(),

@@ -9,7 +9,7 @@ use dd_store::{Key, Store, StoreError, Transaction, TryUpdateError};
 use crate::node::value::{Counts, Fields, Tags, Text, Texts};
 
 /// The target of a write command: the store or a transaction.
-trait Writes {
+trait WriteTarget {
     fn edit<T: Crdt, R>(
         &mut self,
         key: &str,
@@ -21,7 +21,7 @@ trait Writes {
     fn expire(&mut self, key: &str, at: Option<SystemTime>) -> Result<bool, StoreError>;
 }
 
-impl Writes for &Store {
+impl WriteTarget for &Store {
     fn edit<T: Crdt, R>(
         &mut self,
         key: &str,
@@ -39,7 +39,7 @@ impl Writes for &Store {
     }
 }
 
-impl Writes for Transaction<'_> {
+impl WriteTarget for Transaction<'_> {
     fn edit<T: Crdt, R>(
         &mut self,
         key: &str,
@@ -64,29 +64,36 @@ pub(crate) fn write(mut store: &Store, command: &Command) -> Result<String, Stor
 
 /// Executes `commands` atomically and returns their responses, joined by semicolons.
 pub(crate) fn write_together(store: &Store, commands: &[Command]) -> Result<String, StoreError> {
-    let answers = store.transaction(|tx| {
+    let responses = store.transaction(|tx| {
         let each = commands.iter().map(|command| write_to(tx, command));
         each.collect::<Result<Vec<_>, _>>()
     });
-    match answers {
-        Ok(answers) => Ok(answers.join("; ")),
+    match responses {
+        Ok(responses) => Ok(responses.join("; ")),
         Err(TryUpdateError::Store(error) | TryUpdateError::Closure(error)) => Err(error),
     }
 }
 
-fn write_to(to: &mut impl Writes, command: &Command) -> Result<String, StoreError> {
-    let there = |was: bool| if was { "done" } else { "there was nothing" }.to_owned();
-    let fresh = |was: bool| if was { "new" } else { "was there" }.to_owned();
+fn write_to(to: &mut impl WriteTarget, command: &Command) -> Result<String, StoreError> {
+    let describe_removal =
+        |changed: bool| if changed { "done" } else { "there was nothing" }.to_owned();
+    let describe_insert = |changed: bool| if changed { "new" } else { "was there" }.to_owned();
     let written = |()| "written".to_owned();
     match command {
         Command::Add(key, n) => to.edit::<PnCounter, _>(key, |c| {
             c.add(*n);
             c.value().to_string()
         }),
-        Command::Reset(key) => to.edit::<PnCounter, _>(key, |c| c.reset()).map(there),
-        Command::Insert(key, e) => to.edit::<Tags, _>(key, |s| s.insert(e.as_str())).map(fresh),
-        Command::Remove(key, e) => to.edit::<Tags, _>(key, |s| s.remove(e.as_str())).map(there),
-        Command::Clear(key) => to.edit::<Tags, _>(key, |s| s.clear()).map(there),
+        Command::Reset(key) => to
+            .edit::<PnCounter, _>(key, |c| c.reset())
+            .map(describe_removal),
+        Command::Insert(key, e) => to
+            .edit::<Tags, _>(key, |s| s.insert(e.as_str()))
+            .map(describe_insert),
+        Command::Remove(key, e) => to
+            .edit::<Tags, _>(key, |s| s.remove(e.as_str()))
+            .map(describe_removal),
+        Command::Clear(key) => to.edit::<Tags, _>(key, |s| s.clear()).map(describe_removal),
         Command::Set(key, v) => to.edit::<Text, _>(key, |r| r.set(v)).map(written),
         Command::Assign(key, v) => to.edit::<Texts, _>(key, |r| r.set(v)).map(written),
         Command::Put(key, field, v) => to
@@ -94,7 +101,7 @@ fn write_to(to: &mut impl Writes, command: &Command) -> Result<String, StoreErro
             .map(written),
         Command::Unput(key, field) => to
             .edit::<Fields, _>(key, |m| m.remove(field.as_str()))
-            .map(there),
+            .map(describe_removal),
         Command::Count(key, field, n) => to.edit::<Counts, _>(key, |m| {
             let mut count = m.entry(field.as_str());
             count.add(*n);
@@ -102,13 +109,13 @@ fn write_to(to: &mut impl Writes, command: &Command) -> Result<String, StoreErro
         }),
         Command::Uncount(key, field) => to
             .edit::<Counts, _>(key, |m| m.remove(field.as_str()))
-            .map(there),
-        Command::Delete(key) => to.delete(key).map(there),
+            .map(describe_removal),
+        Command::Delete(key) => to.delete(key).map(describe_removal),
         Command::Expire(key, seconds) => {
             let after = |seconds: u32| SystemTime::now() + Duration::from_secs(seconds.into());
-            let was = to.expire(key, seconds.map(after))?;
+            let changed = to.expire(key, seconds.map(after))?;
             Ok(match seconds {
-                _ if !was => there(was),
+                _ if !changed => describe_removal(changed),
                 Some(seconds) => format!("expires in {seconds} s"),
                 None => "does not expire".to_owned(),
             })

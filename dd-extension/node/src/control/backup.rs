@@ -16,25 +16,25 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::client::converse;
+use super::client::request_with_stream;
 use super::protocol::{Reply, Request};
 use crate::error::Failure;
 
 /// The destination argument that selects standard output instead of a directory.
 pub(crate) const STDOUT: &str = "-";
 /// Maximum number of chunks queued for the client. A chunk is about 1 MiB.
-const WAITING: usize = 2;
+const MAX_QUEUED_CHUNKS: usize = 2;
 /// Timeout for sending one chunk. It is long because a command further down the client's pipeline
 /// may be prompting for a password.
-const PATIENCE: Duration = Duration::from_secs(10 * 60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// Size of the write buffer for a backup directory, in bytes.
-const BUFFER: usize = 1024 * 1024;
-const CUT_OFF: &str = "the node closed the connection before the backup was complete";
+const WRITE_BUFFER_SIZE: usize = 1024 * 1024;
+const TRUNCATED_MESSAGE: &str = "the node closed the connection before the backup was complete";
 
 /// A writer that forwards each write to a channel as one chunk.
-struct Pieces(mpsc::Sender<Vec<u8>>);
+struct ChunkWriter(mpsc::Sender<Vec<u8>>);
 
-impl Write for Pieces {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let sent = self.0.blocking_send(bytes.to_vec());
         sent.map_err(|_| io::ErrorKind::BrokenPipe)?;
@@ -49,29 +49,29 @@ impl Write for Pieces {
 /// Streams a full backup of `store` to `out` and returns the final reply. Fails if the client has
 /// disconnected or stopped reading.
 pub(crate) async fn send(store: &Store, out: &mut (impl AsyncWrite + Unpin)) -> io::Result<Reply> {
-    let (piece, pieces) = mpsc::channel::<Vec<u8>>(WAITING);
+    let (chunk, chunks) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_CHUNKS);
     let forward = async {
         // If the client disconnects, dropping the receiver here aborts the backup.
-        let mut pieces = pieces;
-        while let Some(piece) = pieces.recv().await {
-            send_piece(out, &piece).await?;
+        let mut chunks = chunks;
+        while let Some(chunk) = chunks.recv().await {
+            send_chunk(out, &chunk).await?;
         }
         io::Result::Ok(())
     };
-    let (written, sent) = tokio::join!(store.backup_to(Pieces(piece)), forward);
+    let (written, sent) = tokio::join!(store.backup_to(ChunkWriter(chunk)), forward);
     sent?;
-    send_piece(out, &[]).await?;
-    let whole = written.map(|()| serde_json::Value::Null);
-    Ok(whole.map_err(|error| error.to_string()))
+    send_chunk(out, &[]).await?;
+    let result = written.map(|()| serde_json::Value::Null);
+    Ok(result.map_err(|error| error.to_string()))
 }
 
-async fn send_piece(out: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+async fn send_chunk(out: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(|_| io::ErrorKind::InvalidData)?;
     let send = async {
         out.write_all(&length.to_be_bytes()).await?;
         out.write_all(bytes).await
     };
-    timeout(PATIENCE, send).await?
+    timeout(CHUNK_TIMEOUT, send).await?
 }
 
 /// Fetches a full backup from the node at `socket`, and writes it to the empty directory `to` or,
@@ -83,14 +83,14 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
                    `dd-node backup - > monday.dd`, or specify a directory";
         return Err(why.into());
     }
-    let (said, mut node) = converse(socket, &Request::Backup)?;
+    let (reply, mut node) = request_with_stream(socket, &Request::Backup)?;
     if is_stdout {
         // Bypass the line buffering of `Stdout`.
         let mut out = File::from(stdout().as_fd().try_clone_to_owned()?);
         return receive(&mut node, &mut out);
     }
-    let members = said["members"].as_str().unwrap_or_default();
-    let mut out = BufWriter::with_capacity(BUFFER, BackupFolder::open(to)?);
+    let members = reply["members"].as_str().unwrap_or_default();
+    let mut out = BufWriter::with_capacity(WRITE_BUFFER_SIZE, BackupFolder::open(to)?);
     receive(&mut node, &mut out)?;
     let folder = out.into_inner().map_err(io::IntoInnerError::into_error)?;
     Ok(folder.finish(members)?)
@@ -99,20 +99,21 @@ pub(crate) fn write(socket: &Path, to: &Path) -> Result<(), Failure> {
 fn receive(node: &mut impl BufRead, out: &mut impl Write) -> Result<(), Failure> {
     loop {
         let mut length = [0; 4];
-        node.read_exact(&mut length).map_err(|_| CUT_OFF)?;
+        node.read_exact(&mut length)
+            .map_err(|_| TRUNCATED_MESSAGE)?;
         let length = u64::from(u32::from_be_bytes(length));
         if length == 0 {
             break;
         }
         if io::copy(&mut node.by_ref().take(length), out)? < length {
-            return Err(CUT_OFF.into());
+            return Err(TRUNCATED_MESSAGE.into());
         }
     }
     out.flush()?;
     let mut end = String::new();
     node.read_line(&mut end)?;
     if end.is_empty() {
-        return Err(CUT_OFF.into());
+        return Err(TRUNCATED_MESSAGE.into());
     }
     serde_json::from_str::<Reply>(&end)??;
     Ok(())

@@ -11,64 +11,66 @@ use super::protocol::{Reply, Request};
 use crate::error::Failure;
 
 /// Exit status of an admin command when the node is not running.
-pub(crate) const NO_ANSWER: u8 = 3;
+pub(crate) const EXIT_UNREACHABLE: u8 = 3;
 /// Timeout for status and member requests. A node that takes longer has hung or is too busy to
 /// serve.
-const PATIENCE: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why the node could not be reached.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoAnswer {
+pub(crate) enum Unreachable {
     #[error(
         "permission denied for {path}: run this command as the node's user or as root, for \
          example with `sudo`"
     )]
-    NotAllowed { path: String },
+    PermissionDenied { path: String },
     #[error(
         "cannot reach a node at {path}: {error}. Check that the node is running, and that it was \
          started with the same --data or --control"
     )]
-    Silent { path: String, error: io::Error },
+    Io { path: String, error: io::Error },
 }
 
-impl NoAnswer {
+impl Unreachable {
     pub(crate) fn at(path: &Path, error: io::Error) -> Self {
         let path = path.display().to_string();
         match error.kind() {
-            io::ErrorKind::PermissionDenied => Self::NotAllowed { path },
-            _ => Self::Silent { path, error },
+            io::ErrorKind::PermissionDenied => Self::PermissionDenied { path },
+            _ => Self::Io { path, error },
         }
     }
 }
 
 /// Sends `request` to the node at `socket` and returns its reply.
-pub(crate) fn ask(socket: &Path, request: &Request) -> Result<Value, Failure> {
-    Ok(converse(socket, request)?.0)
+pub(crate) fn send_request(socket: &Path, request: &Request) -> Result<Value, Failure> {
+    Ok(request_with_stream(socket, request)?.0)
 }
 
-/// Like `ask`, but also returns the connection, for data that follows the reply.
-pub(super) fn converse(
+/// Like `send_request`, but also returns the connection, for data that follows the reply.
+pub(super) fn request_with_stream(
     socket: &Path,
     request: &Request,
 ) -> Result<(Value, BufReader<UnixStream>), Failure> {
-    let lost = |error| NoAnswer::at(socket, error);
-    let mut stream = UnixStream::connect(socket).map_err(lost)?;
+    let unreachable = |error| Unreachable::at(socket, error);
+    let mut stream = UnixStream::connect(socket).map_err(unreachable)?;
     if matches!(request, Request::Status | Request::Members) {
-        stream.set_read_timeout(Some(PATIENCE)).map_err(lost)?;
+        stream
+            .set_read_timeout(Some(STATUS_TIMEOUT))
+            .map_err(unreachable)?;
     }
     let mut line = serde_json::to_string(request)?;
     line.push('\n');
-    stream.write_all(line.as_bytes()).map_err(lost)?;
-    let (mut stream, mut said) = (BufReader::new(stream), String::new());
-    stream.read_line(&mut said).map_err(lost)?;
-    if said.is_empty() {
+    stream.write_all(line.as_bytes()).map_err(unreachable)?;
+    let (mut stream, mut message) = (BufReader::new(stream), String::new());
+    stream.read_line(&mut message).map_err(unreachable)?;
+    if message.is_empty() {
         return Err(
             "the node closed the connection without replying; it accepts commands only from its \
              own user and root"
                 .into(),
         );
     }
-    Ok((serde_json::from_str::<Reply>(&said)??, stream))
+    Ok((serde_json::from_str::<Reply>(&message)??, stream))
 }
 
 #[cfg(test)]
@@ -76,9 +78,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_sudo_is_named() {
-        let said = |kind: io::ErrorKind| NoAnswer::at(Path::new("a.sock"), kind.into()).to_string();
-        assert!(said(io::ErrorKind::PermissionDenied).contains("with `sudo`"));
-        assert!(said(io::ErrorKind::NotFound).starts_with("cannot reach a node at a.sock"));
+    fn permission_errors_suggest_sudo() {
+        let message =
+            |kind: io::ErrorKind| Unreachable::at(Path::new("a.sock"), kind.into()).to_string();
+        assert!(message(io::ErrorKind::PermissionDenied).contains("with `sudo`"));
+        assert!(message(io::ErrorKind::NotFound).starts_with("cannot reach a node at a.sock"));
     }
 }

@@ -30,25 +30,29 @@ pub(crate) enum Request {
         after: Option<String>,
     },
     RestoreKeys {
-        former: Former,
+        #[serde(rename = "former")]
+        source: RestoreSource,
         prefix: String,
         /// Treat `prefix` as a complete key.
         is_exact: bool,
-        only_look: bool,
+        #[serde(rename = "only_look")]
+        dry_run: bool,
     },
     MergeAside {
-        only_look: bool,
+        #[serde(rename = "only_look")]
+        dry_run: bool,
     },
     Revert {
         node: String,
         since: SystemTime,
-        only_look: bool,
+        #[serde(rename = "only_look")]
+        dry_run: bool,
     },
 }
 
 impl Request {
     /// Returns whether the reply contains stored data, which would be incomplete before catch-up.
-    pub(super) fn needs_everything(&self) -> bool {
+    pub(super) fn needs_catch_up(&self) -> bool {
         matches!(
             self,
             Self::Backup | Self::Get(_) | Self::Who(_) | Self::Keys { .. }
@@ -56,10 +60,10 @@ impl Request {
     }
 
     /// Returns the point in time that this request restores, if any.
-    pub(crate) fn former_time(&self) -> Option<SystemTime> {
+    pub(crate) fn restore_time(&self) -> Option<SystemTime> {
         match self {
             Self::RestoreKeys {
-                former: Former::At(time),
+                source: RestoreSource::At(time),
                 ..
             }
             | Self::Revert { since: time, .. } => Some(*time),
@@ -70,11 +74,11 @@ impl Request {
     /// Returns the dry-run version of an irreversible restore or revert, or `None` for other
     /// requests.
     pub(crate) fn dry_run(&self) -> Option<Self> {
-        let mut look = self.clone();
-        match &mut look {
-            Self::RestoreKeys { only_look, .. } | Self::Revert { only_look, .. } if !*only_look => {
-                *only_look = true;
-                Some(look)
+        let mut request = self.clone();
+        match &mut request {
+            Self::RestoreKeys { dry_run, .. } | Self::Revert { dry_run, .. } if !*dry_run => {
+                *dry_run = true;
+                Some(request)
             }
             _ => None,
         }
@@ -84,16 +88,16 @@ impl Request {
 /// The state to restore from.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Former {
+pub(crate) enum RestoreSource {
     Backup(PathBuf),
     At(SystemTime),
 }
 
-impl From<Former> for dd_store::RestoreSource {
-    fn from(former: Former) -> Self {
-        match former {
-            Former::Backup(path) => path.into(),
-            Former::At(at) => Self::At(at),
+impl From<RestoreSource> for dd_store::RestoreSource {
+    fn from(source: RestoreSource) -> Self {
+        match source {
+            RestoreSource::Backup(path) => path.into(),
+            RestoreSource::At(at) => Self::At(at),
         }
     }
 }

@@ -19,32 +19,32 @@ use tokio::time::{sleep, timeout};
 use super::backup;
 use super::protocol::{Reply, Request};
 use super::who::Writes;
-use crate::error::{Failure, in_options};
+use crate::error::{Failure, rewrite_for_cli};
 use crate::node::running::Running;
 use crate::node::value::describe;
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::control";
 /// Maximum number of keys per reply. The client requests the next page after the last key.
-const PAGE: usize = 1000;
+const KEYS_PER_PAGE: usize = 1000;
 /// Maximum request size in bytes. A key can be a few hundred bytes long.
 const MAX_REQUEST: u64 = 64 * 1024;
 /// Maximum number of concurrent requests.
-const MAX_AT_ONCE: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 /// Timeout for reading a request, writing a reply, or waiting for catch-up.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay after `accept` fails, for example because too many files are open.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval between checks for whether another program deleted the socket.
-const LOOK: Duration = Duration::from_secs(1);
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The control socket server. Serves requests until dropped.
-pub(crate) struct Control {
+pub(crate) struct ControlServer {
     path: PathBuf,
     /// The socket file that this server created most recently.
     file: Arc<Mutex<FileId>>,
     task: AbortHandle,
-    node: Asked,
+    node: NodeSlot,
 }
 
 /// The device and inode number of a file. An open listener keeps the inode of its socket in use, so
@@ -60,28 +60,32 @@ impl FileId {
 }
 
 /// The running node, set once it has started.
-type Asked = Arc<OnceLock<Arc<Running>>>;
+type NodeSlot = Arc<OnceLock<Arc<Running>>>;
 
-impl Control {
+impl ControlServer {
     /// Starts listening at `path`. Until the node is [attached](Self::attend), requests fail with
-    /// the reason in `waits`.
-    pub(crate) fn open(path: &Path, waits: watch::Receiver<String>) -> Result<Self, Failure> {
+    /// the reason in `wait_reason`.
+    pub(crate) fn open(path: &Path, wait_reason: watch::Receiver<String>) -> Result<Self, Failure> {
         let (mut listener, file) =
             listen(path).map_err(|error| format!("{}: {error}", path.display()))?;
-        let node = Asked::default();
+        let node = NodeSlot::default();
         let file = Arc::new(Mutex::new(file));
         let socket = path.to_owned();
-        let asked = Arc::clone(&node);
+        let slot = Arc::clone(&node);
         let current_file = Arc::clone(&file);
         let serve = async move {
             let mut requests = JoinSet::new();
             loop {
-                while requests.len() >= MAX_AT_ONCE {
+                while requests.len() >= MAX_CONCURRENT_REQUESTS {
                     requests.join_next().await;
                 }
-                match timeout(LOOK, listener.accept()).await {
+                match timeout(SOCKET_CHECK_INTERVAL, listener.accept()).await {
                     Ok(Ok((stream, _))) => {
-                        requests.spawn(answer(stream, Arc::clone(&asked), waits.clone()));
+                        requests.spawn(handle_connection(
+                            stream,
+                            Arc::clone(&slot),
+                            wait_reason.clone(),
+                        ));
                     }
                     Err(_) if socket.exists() => {}
                     // If binding fails, retry later: the directory may be recreated shortly.
@@ -93,7 +97,7 @@ impl Control {
                     }
                     Ok(Err(error)) => {
                         tracing::warn!(target: LOG_TARGET, %error, "failed to accept a control socket connection");
-                        sleep(PAUSE).await;
+                        sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 }
                 while requests.try_join_next().is_some() {}
@@ -108,13 +112,13 @@ impl Control {
     }
 
     /// Routes all further requests to `node`.
-    pub(crate) fn attend(&self, node: &Arc<Running>) {
+    pub(crate) fn attach(&self, node: &Arc<Running>) {
         // The node only starts once.
         let _ = self.node.set(Arc::clone(node));
     }
 }
 
-impl Drop for Control {
+impl Drop for ControlServer {
     fn drop(&mut self) {
         // If the data directory was replaced, the path may be the socket of another node by now.
         if FileId::at(&self.path).is_ok_and(|file| file == *self.file.lock()) {
@@ -129,8 +133,8 @@ impl Drop for Control {
 /// Binds `path` unless another node is listening there. Replaces a stale socket left by a killed
 /// process.
 fn listen(path: &Path) -> io::Result<(UnixListener, FileId)> {
-    if let Ok(there) = std::fs::symlink_metadata(path) {
-        if !there.file_type().is_socket() {
+    if let Ok(existing) = std::fs::symlink_metadata(path) {
+        if !existing.file_type().is_socket() {
             return Err(io::Error::other("the path exists and is not a socket"));
         }
         if std::os::unix::net::UnixStream::connect(path).is_ok() {
@@ -145,26 +149,31 @@ fn listen(path: &Path) -> io::Result<(UnixListener, FileId)> {
     Ok((listener, FileId::at(path)?))
 }
 
-async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<String>) {
+async fn handle_connection(
+    mut stream: UnixStream,
+    node: NodeSlot,
+    wait_reason: watch::Receiver<String>,
+) {
     // The socket's permissions enforce this too, but are only set just after it is created.
-    let own = rustix::process::geteuid().as_raw();
-    let may_ask = stream
+    let own_uid = rustix::process::geteuid().as_raw();
+    let is_authorized = stream
         .peer_cred()
-        .is_ok_and(|peer| [0, own].contains(&peer.uid()));
-    if !may_ask {
+        .is_ok_and(|peer| [0, own_uid].contains(&peer.uid()));
+    if !is_authorized {
         return;
     }
     let (read, mut write) = stream.split();
     let mut line = String::new();
     let mut lines = BufReader::new(read.take(MAX_REQUEST));
-    if !matches!(timeout(PATIENCE, lines.read_line(&mut line)).await, Ok(Ok(read)) if read > 0) {
+    if !matches!(timeout(REQUEST_TIMEOUT, lines.read_line(&mut line)).await, Ok(Ok(read)) if read > 0)
+    {
         return;
     }
     let request = serde_json::from_str(&line);
-    let leaves = matches!(request, Ok(Request::Leave | Request::ForceLeave));
-    let copies = matches!(request, Ok(Request::Backup));
+    let is_leave = matches!(request, Ok(Request::Leave | Request::ForceLeave));
+    let is_backup = matches!(request, Ok(Request::Backup));
     let reply: Reply = match (request, node.get()) {
-        (Ok(_), None) => Err(waits.borrow().clone()),
+        (Ok(_), None) => Err(wait_reason.borrow().clone()),
         (Ok(request), Some(node)) => {
             let done = run(node, request).await;
             done.map_err(|error| error.to_string())
@@ -174,37 +183,37 @@ async fn answer(mut stream: UnixStream, node: Asked, waits: watch::Receiver<Stri
             env!("CARGO_PKG_VERSION")
         )),
     };
-    say(&mut write, &reply).await;
-    if let Some(node) = node.get().filter(|_| copies && reply.is_ok()) {
+    write_reply(&mut write, &reply).await;
+    if let Some(node) = node.get().filter(|_| is_backup && reply.is_ok()) {
         match backup::send(&node.store, &mut write).await {
-            Ok(end) => say(&mut write, &end).await,
+            Ok(end) => write_reply(&mut write, &end).await,
             Err(error) => {
                 tracing::debug!(target: LOG_TARGET, %error, "failed to send a backup to the client")
             }
         }
     }
-    if let Some(node) = node.get().filter(|_| leaves && reply.is_ok()) {
-        node.end();
+    if let Some(node) = node.get().filter(|_| is_leave && reply.is_ok()) {
+        node.request_exit();
     }
 }
 
-async fn say(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) {
-    let reply = reply.as_ref().map_err(|error| in_options(error));
+async fn write_reply(write: &mut (impl AsyncWrite + Unpin), reply: &Reply) {
+    let reply = reply.as_ref().map_err(|error| rewrite_for_cli(error));
     if let Ok(mut bytes) = serde_json::to_vec(&reply) {
         bytes.push(b'\n');
         // Ignore errors, because the client may have disconnected.
-        let _ = timeout(PATIENCE, write.write_all(&bytes)).await;
+        let _ = timeout(REQUEST_TIMEOUT, write.write_all(&bytes)).await;
     }
 }
 
 /// Gives a newly started node time to catch up. After a timeout, the store itself rejects the
 /// operation with an explanation.
 async fn catch_up(node: &Running) {
-    let _ = timeout(PATIENCE, node.store.ready()).await;
+    let _ = timeout(REQUEST_TIMEOUT, node.store.ready()).await;
 }
 
 /// Adds the closest times that the history covers to `error`.
-fn with_begin(error: RestoreKeysError) -> Failure {
+fn with_history_bounds(error: RestoreKeysError) -> Failure {
     match error {
         RestoreKeysError::BeforeHistory { begins } => {
             let begins = humantime::format_rfc3339_seconds(begins);
@@ -223,26 +232,26 @@ fn with_begin(error: RestoreKeysError) -> Failure {
     }
 }
 
-const LOADING: &str = "this node is catching up and does not have all data yet: try again \
+const CATCHING_UP_MESSAGE: &str = "this node is catching up and does not have all data yet: try again \
      later, or run the command on another node";
 
 async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
-    if request.needs_everything() && !node.store.is_ready() {
-        return Err(LOADING.into());
+    if request.needs_catch_up() && !node.store.is_ready() {
+        return Err(CATCHING_UP_MESSAGE.into());
     }
     Ok(match request {
         Request::Members => {
             let members = node.cluster.members();
             let members = members.iter().map(|member| {
-                let mut told = json!({
+                let mut entry = json!({
                     "node": member.node.as_str(),
                     "state": member.state.to_string(),
                     "address": member.address,
                 });
                 if let Some(region) = &member.region {
-                    told["region"] = region.as_str().into();
+                    entry["region"] = region.as_str().into();
                 }
-                told
+                entry
             });
             let readers = node.cluster.readers();
             let readers = readers.iter().map(|reader| {
@@ -269,40 +278,40 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
         }
         Request::Leave | Request::ForceLeave => {
             node.leave(matches!(request, Request::ForceLeave)).await?;
-            node.stay_away();
+            node.mark_as_left();
             json!({ "left": node.cluster.node().as_str() })
         }
         Request::Renew => json!({ "valid_seconds": node.renew().await?.as_secs() }),
         Request::Get(key) => json!({ "key": key, "values": describe(&node.store, &key)? }),
-        Request::Who(key) => serde_json::to_value(Writes::of(node, &key)?)?,
+        Request::Who(key) => serde_json::to_value(Writes::collect(node, &key)?)?,
         Request::RestoreKeys {
-            former,
+            source,
             prefix,
             is_exact,
-            only_look,
+            dry_run,
         } => {
             catch_up(node).await;
             let store = node.store.clone();
-            let restore = move || match (only_look, is_exact) {
-                (true, false) => store.keys_to_restore(former, &prefix),
-                (false, false) => store.restore_keys(former, &prefix),
+            let restore = move || match (dry_run, is_exact) {
+                (true, false) => store.keys_to_restore(source, &prefix),
+                (false, false) => store.restore_keys(source, &prefix),
                 (true, true) => {
-                    let mut keys = store.keys_to_restore(former, &prefix)?;
+                    let mut keys = store.keys_to_restore(source, &prefix)?;
                     keys.retain(|key| *key == prefix);
                     Ok(keys)
                 }
                 (false, true) => {
-                    let is_changed = store.restore_key(former, &prefix)?;
+                    let is_changed = store.restore_key(source, &prefix)?;
                     Ok(is_changed.then_some(prefix).into_iter().collect())
                 }
             };
             let restored = tokio::task::spawn_blocking(restore).await?;
-            restored.map_err(with_begin)?.into()
+            restored.map_err(with_history_bounds)?.into()
         }
         Request::Revert {
             node: name,
             since,
-            only_look,
+            dry_run,
         } => {
             catch_up(node).await;
             let (name, store): (NodeId, _) = (name.parse()?, node.store.clone());
@@ -313,20 +322,20 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
                 .iter()
                 .any(|member| member.node == name);
             let unknown = format!("{name} is not a member, and has no writes since that time");
-            let revert = move || match only_look {
+            let revert = move || match dry_run {
                 true => store.keys_to_revert(&name, since),
                 false => store.revert(&name, since),
             };
             let reverted = tokio::task::spawn_blocking(revert).await?;
-            let reverted = reverted.map_err(with_begin)?;
+            let reverted = reverted.map_err(with_history_bounds)?;
             if !is_member && reverted.keys.is_empty() && reverted.shared.is_empty() {
                 return Err(unknown.into());
             }
             json!({ "keys": reverted.keys, "shared": reverted.shared })
         }
-        Request::MergeAside { only_look } => {
+        Request::MergeAside { dry_run } => {
             catch_up(node).await;
-            let merged = match only_look {
+            let merged = match dry_run {
                 true => node.store.keys_to_merge().await?,
                 false => node.store.merge_aside().await?,
             };
@@ -335,7 +344,7 @@ async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
         Request::Keys { prefix, after } => {
             let (prefix, after) = (key_of_text(&prefix), after.as_deref().map(key_of_text));
             let view = node.store.by_bytes().view();
-            let page = view.keys(&prefix, after.as_deref(), PAGE);
+            let page = view.keys(&prefix, after.as_deref(), KEYS_PER_PAGE);
             page.iter().map(|key| key_text(key)).collect()
         }
     })
@@ -349,7 +358,7 @@ mod tests {
     async fn a_recreated_socket_is_removed_on_drop() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a.sock");
-        let control = Control::open(&path, watch::channel(String::new()).1).unwrap();
+        let control = ControlServer::open(&path, watch::channel(String::new()).1).unwrap();
         std::fs::remove_file(&path).unwrap();
         let recreated = async {
             while !path.exists() {

@@ -16,7 +16,7 @@ use crate::node::value::trees;
 /// Maximum number of writes listed in one response.
 const MAX_WRITES: usize = 1000;
 /// Types whose payloads start with a timestamp.
-const WITH_TIMES: [&str; 5] = [
+const TIMESTAMPED_TYPES: [&str; 5] = [
     "lww_register",
     "lww_map",
     "counted_register",
@@ -24,7 +24,7 @@ const WITH_TIMES: [&str; 5] = [
     "list",
 ];
 /// Types without timestamps, which can appear in the same map as the types above.
-const WITHOUT_TIMES: [&str; 2] = ["mv_register", "joined"];
+const UNTIMESTAMPED_TYPES: [&str; 2] = ["mv_register", "joined"];
 
 /// The live writes under a key.
 #[derive(Debug, Serialize, Deserialize)]
@@ -49,7 +49,7 @@ struct Write {
 }
 
 impl Writes {
-    pub(crate) fn of(node: &Running, key: &str) -> Result<Self, Failure> {
+    pub(crate) fn collect(node: &Running, key: &str) -> Result<Self, Failure> {
         let members = node.cluster.members();
         let members = members.iter().map(|member| &member.node);
         // A read replica knows no member except its source, so also take names from the profiles.
@@ -99,13 +99,13 @@ impl Writes {
 }
 
 fn written(shape: &Shape, entry: EntryRef<'_>) -> Option<u64> {
-    let is_of = |types: &[&str]| types.iter().any(|name| shape.as_str().contains(name));
+    let contains_any = |types: &[&str]| types.iter().any(|name| shape.as_str().contains(name));
     let ValueRef::Bytes(payload) = entry.value else {
         return None;
     };
     let (stamp, _) = payload.split_first_chunk()?;
     let at = Timestamp::from_bits(u64::from_be_bytes(*stamp)).millis();
-    (is_of(&WITH_TIMES) && !is_of(&WITHOUT_TIMES)).then_some(at)
+    (contains_any(&TIMESTAMPED_TYPES) && !contains_any(&UNTIMESTAMPED_TYPES)).then_some(at)
 }
 
 /// Formats `name` as text, or as hex if it is not printable UTF-8.

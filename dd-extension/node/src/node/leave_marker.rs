@@ -12,24 +12,24 @@ const LOG_TARGET: &str = "dd_node::left";
 /// Name of the marker file in the data directory.
 const FILE: &str = "left";
 /// The message that explains why a node with the marker is idle.
-pub(crate) const WAITS: &str = "this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin \
+pub(crate) const WAITING_MESSAGE: &str = "this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin \
      to join again";
 
 /// Creates the marker in the data directory `folder`.
-pub(crate) fn note(folder: &Path) {
+pub(crate) fn create(folder: &Path) {
     let path = folder.join(FILE);
-    if let Err(error) = fs::write(&path, format!("{WAITS}\n")) {
+    if let Err(error) = fs::write(&path, format!("{WAITING_MESSAGE}\n")) {
         tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
     }
 }
 
 /// Returns true if `folder` contains the marker.
-pub(crate) fn is_noted(folder: &Path) -> bool {
+pub(crate) fn exists(folder: &Path) -> bool {
     folder.join(FILE).exists()
 }
 
 /// Removes the marker after the node has rejoined.
-pub(crate) fn forget(folder: &Path) {
+pub(crate) fn remove(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {

@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use crate::config::options::Args;
 use crate::config::secrets;
 use crate::error::Failure;
-use crate::process::output::say;
+use crate::process::output::print_line;
 
 /// Listeners that are bound but not serving yet.
 pub(crate) struct Ports {
@@ -55,7 +55,7 @@ impl Ports {
 
     /// Accepts and immediately closes connections until the store is available. Otherwise clients
     /// would hang instead of trying another node.
-    pub(crate) async fn turn_away(&self) -> Infallible {
+    pub(crate) async fn reject_connections(&self) -> Infallible {
         let changes = self.changes.as_ref().map(|(listener, _)| listener);
         let redis = self.redis.as_ref().map(|(listener, _)| listener);
         let all = [self.status.as_ref(), self.metrics.as_ref(), changes, redis];
@@ -76,26 +76,26 @@ impl Ports {
             .map(|at| StatusPage::serve_on(store.clone(), at));
         let status = status.transpose()?;
         if let Some(page) = &status {
-            say(format!("page http://{}/", page.local_addr())).await;
+            print_line(format!("page http://{}/", page.local_addr())).await;
         }
         let metrics = self.metrics;
         let metrics = metrics.map(|at| StatusPage::serve_metrics_on(store.clone(), at));
         let metrics = metrics.transpose()?;
         if let Some(page) = &metrics {
-            say(format!("metrics http://{}/metrics", page.local_addr())).await;
+            print_line(format!("metrics http://{}/metrics", page.local_addr())).await;
         }
         let changes = self
             .changes
             .map(|(at, tokens)| StatusPage::serve_changes_on(store.clone(), at, tokens));
         let changes = changes.transpose()?;
         if let Some(page) = &changes {
-            say(format!("changes http://{}/changes", page.local_addr())).await;
+            print_line(format!("changes http://{}/changes", page.local_addr())).await;
         }
         let redis = self.redis;
         let redis = redis.map(|(at, config)| RedisServer::serve_on(store.clone(), at, config));
         let redis = redis.transpose()?;
         if let Some(server) = &redis {
-            say(format!("redis {}", server.local_addr())).await;
+            print_line(format!("redis {}", server.local_addr())).await;
         }
         Ok(Servers {
             changes,

@@ -22,7 +22,7 @@ use crate::error::Failure;
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::running";
 /// Maximum time to wait for a removal to appear in the member list.
-const REMOVAL: Duration = Duration::from_secs(1);
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Running {
     identity: IdentityArgs,
@@ -60,46 +60,46 @@ impl Running {
 
     /// Stops the Redis server. Its clients move to other nodes, so all their writes to this node
     /// can be handed over.
-    pub(crate) fn end_redis(&self) {
+    pub(crate) fn stop_redis(&self) {
         self.servers.lock().redis.take();
     }
 
-    /// Leaves the cluster permanently. The caller should then call [`end`](Self::end).
+    /// Leaves the cluster permanently. The caller should then call [`request_exit`](Self::end).
     ///
     /// Without `force`, fails unless another member has confirmed all of this node's data.
     pub(crate) async fn leave(&self, force: bool) -> Result<(), Failure> {
         if force {
-            self.end_redis();
+            self.stop_redis();
             self.cluster.leave().await;
             return Ok(());
         }
         // Check before disconnecting Redis clients, so that a refusal leaves the node serving.
-        self.store.handed_over().await.map_err(refusal)?;
-        self.end_redis();
+        self.store.handed_over().await.map_err(explain_refusal)?;
+        self.stop_redis();
         let left = self.cluster.try_leave(&self.store).await;
         left.map_err(|error| {
             format!(
                 "{}. Redis clients are refused until the node is restarted",
-                refusal(error)
+                explain_refusal(error)
             )
             .into()
         })
     }
 
     /// Marks the data directory so that a restarted node waits instead of rejoining.
-    pub(crate) fn stay_away(&self) {
+    pub(crate) fn mark_as_left(&self) {
         if let Some(folder) = &self.data {
-            leave_marker::note(folder);
+            leave_marker::create(folder);
         }
     }
 
     /// Asks the process to exit. Call this after the client has received its response.
-    pub(crate) fn end(&self) {
+    pub(crate) fn request_exit(&self) {
         self.left.notify_one();
     }
 
-    /// Waits until `end` is called. Cancel-safe.
-    pub(crate) async fn ended(&self) {
+    /// Waits until `request_exit` is called. Cancel-safe.
+    pub(crate) async fn exit_requested(&self) {
         self.left.notified().await;
     }
 
@@ -107,7 +107,7 @@ impl Running {
     /// certificate.
     pub(crate) async fn renew(&self) -> Result<Duration, Failure> {
         // An unreadable file must not prevent the others from being reloaded.
-        let read = self.read_files();
+        let read = self.reload_files();
         let renewed = self.renew_identity().await.map_err(|error| {
             match read.is_ok() && self.identity.enrols() {
                 true => format!("reloaded everything except the node certificate: {error}").into(),
@@ -119,11 +119,11 @@ impl Running {
 
     /// Reloads on every SIGHUP, like `renew`. An enrolled node does not enrol again, because its
     /// token may be single-use.
-    pub(crate) async fn renew_at(&self, hangups: &Notify) -> Infallible {
+    pub(crate) async fn renew_on_sighup(&self, hangups: &Notify) -> Infallible {
         loop {
             hangups.notified().await;
             let renewed = match self.identity.enrols() {
-                true => self.read_files(),
+                true => self.reload_files(),
                 false => self.renew().await.map(drop),
             };
             match renewed {
@@ -137,7 +137,7 @@ impl Running {
         }
     }
 
-    fn read_files(&self) -> Result<(), Failure> {
+    fn reload_files(&self) -> Result<(), Failure> {
         let servers = self.servers.lock();
         let passwords = || {
             if let (Some(redis), Some(passwords)) = (&servers.redis, self.redis.passwords()?) {
@@ -186,13 +186,13 @@ impl Running {
             }
         };
         // The member may rejoin immediately, so a timeout is not an error.
-        let _ = timeout(REMOVAL, gone).await;
+        let _ = timeout(REMOVAL_TIMEOUT, gone).await;
         Ok(())
     }
 }
 
 /// Explains why the node has not left.
-fn refusal(error: BarrierError) -> String {
+fn explain_refusal(error: BarrierError) -> String {
     match error {
         BarrierError::TimedOut { .. } => {
             "this node has not left, because no other member has confirmed all of its data. Try \

@@ -10,15 +10,15 @@ use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{Directive, LevelFilter};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
-use super::output::complain;
-use crate::error::in_options;
+use super::output::print_error;
+use crate::error::rewrite_for_cli;
 
 const VARIABLE: &str = "RUST_LOG";
 /// The log level used if `RUST_LOG` is empty or can't be parsed.
-const USUAL: &str = "warn";
+const DEFAULT_LEVEL: &str = "warn";
 /// Suppresses per-packet send warnings. The OS may reject every packet during a network partition,
 /// and the warning about the unreachable member is more useful.
-const PACKETS: &str = "quinn_udp=error";
+const MUTE_PACKET_WARNINGS: &str = "quinn_udp=error";
 /// Prefixes of the known log targets: our crates and their dependencies.
 const TARGETS: [&str; 9] = [
     "dd_", "crdt_", "quinn", "rustls", "tokio", "hyper", "foca", "mio", "tracing",
@@ -26,8 +26,8 @@ const TARGETS: [&str; 9] = [
 
 /// Installs the global subscriber, which logs to standard error.
 pub(crate) fn start() {
-    let said = std::env::var_os(VARIABLE).unwrap_or_default();
-    let (filter, unclear) = filter(&said.to_string_lossy());
+    let value = std::env::var_os(VARIABLE).unwrap_or_default();
+    let (filter, invalid) = filter(&value.to_string_lossy());
     tracing_subscriber::fmt()
         .with_writer(stderr)
         .with_ansi(stderr().is_terminal())
@@ -36,8 +36,8 @@ pub(crate) fn start() {
         .log_internal_errors(false)
         .with_env_filter(filter)
         .init();
-    for part in unclear {
-        complain(format_args!(
+    for part in invalid {
+        print_error(format_args!(
             "{VARIABLE}: ignoring {part:?}: expected a level (error, warn, info, debug, trace, \
              off) or target=level, as in warn,dd_transport_quic=debug; warnings stay enabled"
         ));
@@ -49,7 +49,7 @@ pub(crate) fn start() {
 fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result {
     let mut value = format!("{value:?}");
     if field.name() != "key" {
-        value = in_options(&value);
+        value = rewrite_for_cli(&value);
     }
     match field.name() {
         "message" => write!(line, "{}", printable(&value)),
@@ -59,16 +59,16 @@ fn field(line: &mut Writer<'_>, field: &Field, value: &dyn Debug) -> fmt::Result
 
 /// Parses `text` as a log filter. Also returns the parts that could not be parsed.
 fn filter(text: &str) -> (EnvFilter, Vec<String>) {
-    let (mut directives, unclear) = directives(text);
+    let (mut directives, invalid) = directives(text);
     let is_for_operators = |one: &String| one == "warn" || one == "info";
     if directives.iter().any(is_for_operators) && !text.contains("quinn") {
-        directives.push(PACKETS.to_owned());
+        directives.push(MUTE_PACKET_WARNINGS.to_owned());
     }
-    (EnvFilter::new(directives.join(",")), unclear)
+    (EnvFilter::new(directives.join(",")), invalid)
 }
 
 fn directives(text: &str) -> (Vec<String>, Vec<String>) {
-    let (mut directives, mut unclear) = (Vec::new(), Vec::new());
+    let (mut directives, mut invalid) = (Vec::new(), Vec::new());
     // Docker keeps the quotes around values in an env file.
     let text = text.trim().trim_matches(['"', '\'']);
     let (mut has_level, parts) = (false, text.split(',').map(str::trim));
@@ -89,19 +89,19 @@ fn directives(text: &str) -> (Vec<String>, Vec<String>) {
         };
         // Any other bare word would be parsed as a target that never logs, and would silence all
         // other targets.
-        let is_target = part.contains('[') || TARGETS.iter().any(|begin| part.starts_with(begin));
-        let is_one = part.contains('[') || !directive.contains(char::is_whitespace);
-        if is_one && (is_level || is_target) && directive.parse::<Directive>().is_ok() {
+        let is_target = part.contains('[') || TARGETS.iter().any(|prefix| part.starts_with(prefix));
+        let is_single = part.contains('[') || !directive.contains(char::is_whitespace);
+        if is_single && (is_level || is_target) && directive.parse::<Directive>().is_ok() {
             has_level |= is_level && target.is_none();
             directives.push(directive);
         } else {
-            unclear.push(part.to_owned());
+            invalid.push(part.to_owned());
         }
     }
-    if directives.is_empty() || !(unclear.is_empty() || has_level) {
-        directives.insert(0, USUAL.to_owned());
+    if directives.is_empty() || !(invalid.is_empty() || has_level) {
+        directives.insert(0, DEFAULT_LEVEL.to_owned());
     }
-    (directives, unclear)
+    (directives, invalid)
 }
 
 #[cfg(test)]
@@ -109,14 +109,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packets_that_a_cut_network_refuses_are_not_for_operators() {
-        let is_silent = |text| filter(text).0.to_string().contains(PACKETS);
+    fn packet_warnings_are_muted_at_warn_and_info() {
+        let is_silent = |text| filter(text).0.to_string().contains(MUTE_PACKET_WARNINGS);
         assert!(is_silent("") && is_silent("info,dd_gossip=debug"));
         assert!(!is_silent("debug") && !is_silent("off") && !is_silent("warn,quinn_udp=trace"));
     }
 
     #[test]
-    fn warnings_stay_on_whatever_is_not_understood() {
+    fn invalid_filters_keep_warnings_enabled() {
         let cases = [
             ("", "warn", 0),
             (" , ", "warn", 0),
@@ -136,11 +136,11 @@ mod tests {
             ),
             ("info,verbose", "info", 1),
         ];
-        for (text, is, unclear) in cases {
+        for (text, is, invalid) in cases {
             let (directives, parts) = directives(text);
             assert_eq!(
                 (directives.join(","), parts.len()),
-                (is.to_owned(), unclear),
+                (is.to_owned(), invalid),
                 "{text:?}"
             );
         }

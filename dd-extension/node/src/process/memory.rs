@@ -13,34 +13,34 @@ use mimalloc::MiMalloc;
 #[global_allocator]
 static ALLOCATOR: Cap<MiMalloc> = Cap::new(MiMalloc, usize::MAX);
 
-/// Returns the memory limit: `said` if given, otherwise 80% of the system's memory. The remainder
+/// Returns the memory limit: `configured` if given, otherwise 80% of the system's memory. The remainder
 /// is headroom for allocator overhead, deletes and writes from other nodes.
-pub(crate) fn max_memory(said: Option<ByteSize>) -> Option<MaxMemory> {
-    let usual = || Some(there_is(Path::new("/"))? / 5 * 4);
-    let bytes = said.map_or_else(usual, |size| Some(size.as_u64()))?;
+pub(crate) fn max_memory(configured: Option<ByteSize>) -> Option<MaxMemory> {
+    let default = || Some(available_memory(Path::new("/"))? / 5 * 4);
+    let bytes = configured.map_or_else(default, |size| Some(size.as_u64()))?;
     Some(MaxMemory::new(bytes).counted_by(|| ALLOCATOR.allocated() as u64))
 }
 
 /// Returns the machine's total memory or the process's cgroup limit, whichever is lower.
-fn there_is(root: &Path) -> Option<u64> {
-    machine().into_iter().chain(of_groups(root)).min()
+fn available_memory(root: &Path) -> Option<u64> {
+    total_memory().into_iter().chain(cgroup_limit(root)).min()
 }
 
 /// Returns the machine's total memory. Avoids `/proc/meminfo`, which systemd may hide from a
 /// service.
 #[cfg(target_os = "linux")]
-fn machine() -> Option<u64> {
+fn total_memory() -> Option<u64> {
     let system = rustix::system::sysinfo();
     Some(system.totalram as u64 * u64::from(system.mem_unit))
 }
 
 #[cfg(not(target_os = "linux"))]
-fn machine() -> Option<u64> {
+fn total_memory() -> Option<u64> {
     None
 }
 
 /// Returns the lowest memory limit of the process's cgroup and its ancestors (cgroup v1 or v2).
-fn of_groups(root: &Path) -> Option<u64> {
+fn cgroup_limit(root: &Path) -> Option<u64> {
     let groups = read_to_string(root.join("proc/self/cgroup")).ok()?;
     let files = groups.lines().filter_map(|line| {
         // For example `0::/system.slice/dd-node.service` (v2) or `4:memory:/docker/0123` (v1).
@@ -79,20 +79,26 @@ mod tests {
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, text).unwrap();
         }
-        of_groups(root.path())
+        cgroup_limit(root.path())
     }
 
     #[test]
-    fn the_least_limit_of_all_control_groups_counts() {
+    fn the_lowest_cgroup_limit_applies() {
         let group = ("proc/self/cgroup", "0::/system.slice/dd-node.service\n");
         let own = "sys/fs/cgroup/system.slice/dd-node.service/memory.max";
-        let above = "sys/fs/cgroup/system.slice/memory.max";
+        let parent = "sys/fs/cgroup/system.slice/memory.max";
         assert_eq!(found(&[]), None);
         assert_eq!(found(&[group, (own, "max\n")]), None);
-        assert_eq!(found(&[group, (own, "max\n"), (above, "500\n")]), Some(500));
-        assert_eq!(found(&[group, (own, "400\n"), (above, "500\n")]), Some(400));
-        let slows = "sys/fs/cgroup/system.slice/dd-node.service/memory.high";
-        assert_eq!(found(&[group, (own, "400\n"), (slows, "300\n")]), Some(300));
+        assert_eq!(
+            found(&[group, (own, "max\n"), (parent, "500\n")]),
+            Some(500)
+        );
+        assert_eq!(
+            found(&[group, (own, "400\n"), (parent, "500\n")]),
+            Some(400)
+        );
+        let high = "sys/fs/cgroup/system.slice/dd-node.service/memory.high";
+        assert_eq!(found(&[group, (own, "400\n"), (high, "300\n")]), Some(300));
         // Inside a container.
         let group = ("proc/self/cgroup", "0::/\n");
         let own = ("sys/fs/cgroup/memory.max", "600\n");
@@ -100,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn control_groups_of_version_1_count_too() {
+    fn cgroup_v1_limits_apply() {
         let groups = "5:cpu,cpuacct:/docker/01\n4:memory:/docker/01\n0::/\n";
         let groups = ("proc/self/cgroup", groups);
         let own = "sys/fs/cgroup/memory/docker/01/memory.limit_in_bytes";
@@ -111,13 +117,13 @@ mod tests {
     }
 
     #[test]
-    fn a_part_of_what_there_is_may_be_used_unless_the_options_say_otherwise() {
-        let said = "512MiB".parse().unwrap();
-        assert_eq!(max_memory(Some(said)).unwrap().bytes(), 512 << 20);
+    fn the_default_limit_is_80_percent_of_available_memory() {
+        let configured = "512MiB".parse().unwrap();
+        assert_eq!(max_memory(Some(configured)).unwrap().bytes(), 512 << 20);
         if cfg!(target_os = "linux") {
-            let all = machine().unwrap();
-            let usual = max_memory(None).unwrap().bytes();
-            assert!((1..=all / 5 * 4).contains(&usual), "{usual} of {all}");
+            let all = total_memory().unwrap();
+            let default = max_memory(None).unwrap().bytes();
+            assert!((1..=all / 5 * 4).contains(&default), "{default} of {all}");
         }
     }
 }

@@ -9,78 +9,78 @@ use crdt_core::printable;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use crate::error::in_options;
+use crate::error::rewrite_for_cli;
 
 /// The log target. Users name it in their filters, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_node::output";
 /// Maximum number of queued output lines. Kept small because lines can be long.
-const WAITING: usize = 4;
+const MAX_QUEUED_LINES: usize = 4;
 /// Timeout for flushing the queued lines at exit.
-const FAREWELL: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-enum Said {
+enum Output {
     Line(String),
     /// A flush marker, acknowledged once all earlier lines have been written.
-    End(oneshot::Sender<()>),
+    Flush(oneshot::Sender<()>),
 }
 
-static SAID: OnceLock<mpsc::Sender<Said>> = OnceLock::new();
+static QUEUE: OnceLock<mpsc::Sender<Output>> = OnceLock::new();
 
 /// Starts the output thread. A dedicated thread keeps the node running while standard output is
 /// blocked.
 pub(crate) fn start() -> io::Result<()> {
-    let (said, mut lines) = mpsc::channel(WAITING);
+    let (output, mut lines) = mpsc::channel(MAX_QUEUED_LINES);
     let write = move || {
-        let mut is_gone = false;
-        while let Some(said) = lines.blocking_recv() {
-            match said {
-                Said::Line(line) => {
+        let mut has_failed = false;
+        while let Some(output) = lines.blocking_recv() {
+            match output {
+                Output::Line(line) => {
                     let written = writeln!(stdout().lock(), "{}", printable(&line));
-                    if let (Err(error), false) = (&written, is_gone) {
+                    if let (Err(error), false) = (&written, has_failed) {
                         tracing::warn!(target: LOG_TARGET, %error, "failed to write to standard output; the node keeps running");
                     }
-                    is_gone |= written.is_err();
+                    has_failed |= written.is_err();
                 }
-                Said::End(done) => drop(done.send(())),
+                Output::Flush(done) => drop(done.send(())),
             }
         }
     };
     std::thread::Builder::new()
         .name("output".to_owned())
         .spawn(write)?;
-    SAID.get_or_init(|| said);
+    QUEUE.get_or_init(|| output);
     Ok(())
 }
 
-async fn send(said: Said) {
-    if let Some(lines) = SAID.get() {
+async fn send(output: Output) {
+    if let Some(lines) = QUEUE.get() {
         // The output thread runs until the process exits, so this can't fail.
-        let _ = lines.send(said).await;
+        let _ = lines.send(output).await;
     }
 }
 
 /// Queues `line` for standard output, waiting if the queue is full.
 ///
 /// A closed standard output does not stop the node, because other nodes rely on its data.
-pub(crate) async fn say(line: String) {
-    send(Said::Line(line)).await;
+pub(crate) async fn print_line(line: String) {
+    send(Output::Line(line)).await;
 }
 
-/// Waits until all queued lines have been written, or `FAREWELL` has elapsed.
+/// Waits until all queued lines have been written, or `FLUSH_TIMEOUT` has elapsed.
 pub(crate) async fn finish() {
     let (done, is_done) = oneshot::channel();
     let finish = async {
-        send(Said::End(done)).await;
+        send(Output::Flush(done)).await;
         let _ = is_done.await;
     };
-    let _ = timeout(FAREWELL, finish).await;
+    let _ = timeout(FLUSH_TIMEOUT, finish).await;
 }
 
-/// Prints `line` to standard error, rewritten by [`in_options`]. Ignores write errors.
-pub(crate) fn complain(line: impl Display) {
+/// Prints `line` to standard error, rewritten by [`rewrite_for_cli`]. Ignores write errors.
+pub(crate) fn print_error(line: impl Display) {
     let _ = writeln!(
         stderr().lock(),
         "{}",
-        printable(&in_options(&line.to_string()))
+        printable(&rewrite_for_cli(&line.to_string()))
     );
 }

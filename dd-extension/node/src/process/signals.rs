@@ -7,17 +7,17 @@ use std::sync::mpsc::channel;
 use tokio::runtime::Builder;
 use tokio::sync::{Notify, watch};
 
-use super::output::complain;
+use super::output::print_error;
 
 /// A process terminated by a signal exits with this value plus the signal number.
-const ENDED_BY: i32 = 128;
+const SIGNAL_EXIT_BASE: i32 = 128;
 
 /// Requests a graceful shutdown on SIGTERM or SIGINT. This also works as PID 1, where these signals
 /// have no default action. A second signal exits immediately.
 ///
 /// If standard input is a terminal, SIGHUP means that it was closed, and also stops the node.
 /// Otherwise SIGHUP requests a reload of certificates and secrets.
-pub(crate) struct Stop {
+pub(crate) struct Shutdown {
     stopped: watch::Receiver<bool>,
     hangups: Arc<Notify>,
 }
@@ -25,23 +25,23 @@ pub(crate) struct Stop {
 /// A received signal.
 enum Signal {
     /// A shutdown request, with its signal number.
-    Stop(i32),
+    Shutdown(i32),
     Hangup,
 }
 
-impl Stop {
+impl Shutdown {
     /// Installs the signal handlers.
     pub(crate) fn listen() -> io::Result<Self> {
         let (stop, stopped) = watch::channel(false);
         let (ready, is_ready) = channel();
         let hangups = Arc::<Notify>::default();
-        let (files, has_terminal) = (Arc::clone(&hangups), stdin().is_terminal());
+        let (reload, has_terminal) = (Arc::clone(&hangups), stdin().is_terminal());
         // Use a dedicated thread, so that a second signal is handled even while the node is busy.
         std::thread::Builder::new()
             .name("signals".to_owned())
             .spawn(move || {
                 let runtime = Builder::new_current_thread().enable_io().build();
-                let heard = runtime.and_then(|runtime| {
+                let result = runtime.and_then(|runtime| {
                     runtime.block_on(async {
                         let mut signals = Signals::new()?;
                         let _ = ready.send(Ok(()));
@@ -51,20 +51,20 @@ impl Stop {
                                 // Closing a terminal sends several SIGHUPs.
                                 Signal::Hangup if is_stopping => continue,
                                 Signal::Hangup if !has_terminal => {
-                                    files.notify_one();
+                                    reload.notify_one();
                                     continue;
                                 }
-                                Signal::Stop(signal) if is_stopping => return Ok(signal),
-                                Signal::Stop(_) | Signal::Hangup => {}
+                                Signal::Shutdown(signal) if is_stopping => return Ok(signal),
+                                Signal::Shutdown(_) | Signal::Hangup => {}
                             }
                             is_stopping = true;
                             stop.send_replace(true);
-                            complain("stopping; send a second signal to exit immediately");
+                            print_error("stopping; send a second signal to exit immediately");
                         }
                     })
                 });
-                match heard {
-                    Ok(signal) => std::process::exit(ENDED_BY + signal),
+                match result {
+                    Ok(signal) => std::process::exit(SIGNAL_EXIT_BASE + signal),
                     Err(error) => drop(ready.send(Err(error))),
                 }
             })?;
@@ -73,7 +73,7 @@ impl Stop {
     }
 
     /// Waits until a shutdown is requested. Cancel-safe.
-    pub(crate) async fn ordered(&mut self) {
+    pub(crate) async fn requested(&mut self) {
         if self.stopped.wait_for(|stop| *stop).await.is_err() {
             // The signal thread runs until the process exits.
             std::future::pending().await
@@ -111,7 +111,7 @@ impl Signals {
             _ = self.terminate.recv() => SignalKind::terminate(),
             _ = self.interrupt.recv() => SignalKind::interrupt(),
         };
-        Signal::Stop(kind.as_raw_value())
+        Signal::Shutdown(kind.as_raw_value())
     }
 }
 
@@ -129,6 +129,6 @@ impl Signals {
         if tokio::signal::ctrl_c().await.is_err() {
             std::future::pending().await
         }
-        Signal::Stop(INTERRUPT)
+        Signal::Shutdown(INTERRUPT)
     }
 }

@@ -16,22 +16,22 @@ use serde_json::{Value, json};
 use super::report::{check, counted, report, text};
 use crate::config::sources::read_file;
 use crate::control::backup;
-use crate::control::client::{NO_ANSWER, NoAnswer, ask};
+use crate::control::client::{EXIT_UNREACHABLE, Unreachable, send_request};
 use crate::control::protocol::{self, Request, SOCKET};
 use crate::control::who::Writes;
-use crate::dates::{in_both_zones, past_time};
+use crate::dates::{in_both_zones, parse_past_time};
 use crate::error::Failure;
 
 /// Path of the configuration file that the packages install.
-const CONFIG: &str = "/etc/dd-node/dd-node.toml";
+const DEFAULT_CONFIG: &str = "/etc/dd-node/dd-node.toml";
 /// Maximum number of skipped keys to list after a revert. `--json` lists all of them.
-const FEW: usize = 10;
+const MAX_SKIPPED_KEYS: usize = 10;
 
 #[derive(Subcommand)]
-pub(crate) enum Ask {
+pub(crate) enum AdminCommand {
     /// Lists the cluster's members with their address and state, and its read replicas with their
     /// sources
-    Members(Node),
+    Members(NodeSelector),
     /// Shows the running node's status, and any problems of the node or cluster with their remedies
     Status {
         /// Print a single line for monitoring. Exits with 0 if healthy, 1 on a warning, 2 on a
@@ -39,7 +39,7 @@ pub(crate) enum Ask {
         #[arg(long)]
         check: bool,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Backs up the running node to an empty directory, from which a node can start. Use `-` to
     /// write a single file for `restore` and `verify` to standard output: dd-node backup - | ssh
@@ -49,7 +49,7 @@ pub(crate) enum Ask {
         #[arg(value_name = "DIR")]
         folder: PathBuf,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Removes a member permanently. Don't remove a member that is only temporarily down: the
     /// cluster waits for it
@@ -57,7 +57,7 @@ pub(crate) enum Ask {
         /// The name of the member to remove
         name: String,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Makes the running node hand over its data, leave the cluster permanently and stop. If
     /// restarted with the same data directory, it waits until it is given --rejoin
@@ -66,23 +66,23 @@ pub(crate) enum Ask {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Makes the running node reload its certificates, passwords and tokens
-    Renew(Node),
+    Renew(NodeSelector),
     /// Prints the values stored at a key
     Get {
         /// The key to look up
         key: String,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Shows which nodes wrote a key's current values, and when, if known
     Who {
         /// The key to look up
         key: String,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Lists all keys, or the keys that start with a prefix
     Keys {
@@ -90,7 +90,7 @@ pub(crate) enum Ask {
         #[arg(default_value = "", hide_default_value = true, value_parser = prefix)]
         prefix: String,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Restores keys on all nodes from a backup or an earlier time, and lists the changed keys.
     /// Other keys, including keys that did not exist then, are left unchanged
@@ -102,12 +102,12 @@ pub(crate) enum Ask {
         #[arg(long)]
         exact: bool,
         #[command(flatten)]
-        former: Former,
+        source: RestoreSource,
         /// List the keys that would change, without changing them
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Merges the writes in the node's aside-… files back into the store, and lists the keys that
     /// this changed. What other nodes wrote in the meantime is kept
@@ -116,7 +116,7 @@ pub(crate) enum Ask {
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
     /// Undoes one node's writes since a given time, on all nodes, and lists the keys. Keys that
     /// other nodes also wrote are left unchanged. The node that runs the command needs --history
@@ -125,32 +125,32 @@ pub(crate) enum Ask {
         name: String,
         /// Undo writes after this time: 14:03 (UTC), 14:03+02:00, "2026-12-22 14:03" or 10m (ten
         /// minutes ago)
-        #[arg(long, value_name = "TIME", value_parser = past_time)]
+        #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
         since: SystemTime,
         /// List the keys that would change, without changing them
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        node: Node,
+        node: NodeSelector,
     },
 }
 
 /// The state to restore from.
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Former {
+pub(crate) struct RestoreSource {
     /// Restore from a backup: any node's data directory or .dd file
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
     /// Restore the state at this time (needs --history): 14:03 (UTC), 14:03+02:00, "2026-12-22
     /// 14:03" or 10m (ten minutes ago)
-    #[arg(long, value_name = "TIME", value_parser = past_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_past_time)]
     at: Option<SystemTime>,
 }
 
 /// Selects the node to contact. Defaults to the node in the configuration file.
 #[derive(Args)]
-pub(crate) struct Node {
+pub(crate) struct NodeSelector {
     /// The node's data directory (its --data option)
     #[arg(long, value_name = "DIR", env = "DD_NODE_DATA")]
     data: Option<PathBuf>,
@@ -162,7 +162,7 @@ pub(crate) struct Node {
         long,
         value_name = "FILE",
         env = "DD_NODE_CONFIG",
-        default_value = CONFIG
+        default_value = DEFAULT_CONFIG
     )]
     config: PathBuf,
     /// Print JSON
@@ -170,7 +170,7 @@ pub(crate) struct Node {
     json: bool,
 }
 
-impl Ask {
+impl AdminCommand {
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         let (node, request) = match self {
             Self::Members(node) => (node, Request::Members),
@@ -185,19 +185,21 @@ impl Ask {
             Self::RestoreKeys {
                 prefix,
                 exact,
-                former,
+                source,
                 dry_run,
                 node,
             } => {
                 let request = Request::RestoreKeys {
-                    former: match (&former.from, former.at) {
-                        (Some(from), _) => protocol::Former::Backup(std::path::absolute(from)?),
-                        (None, Some(at)) => protocol::Former::At(at),
+                    source: match (&source.from, source.at) {
+                        (Some(from), _) => {
+                            protocol::RestoreSource::Backup(std::path::absolute(from)?)
+                        }
+                        (None, Some(at)) => protocol::RestoreSource::At(at),
                         (None, None) => return Err("specify --from or --at".into()),
                     },
                     prefix: prefix.clone(),
                     is_exact: *exact,
-                    only_look: *dry_run,
+                    dry_run: *dry_run,
                 };
                 (node, request)
             }
@@ -210,121 +212,128 @@ impl Ask {
                 let request = Request::Revert {
                     node: name.clone(),
                     since: *since,
-                    only_look: *dry_run,
+                    dry_run: *dry_run,
                 };
                 (node, request)
             }
             Self::MergeAside { dry_run, node } => {
-                let only_look = *dry_run;
-                (node, Request::MergeAside { only_look })
+                let dry_run = *dry_run;
+                (node, Request::MergeAside { dry_run })
             }
             Self::Keys { prefix, node } => {
-                return until_closed(keys(&node.socket()?, prefix, node.json));
+                return ignore_broken_pipe(keys(&node.socket()?, prefix, node.json));
             }
         };
         let socket = node.socket()?;
-        if let Some(time) = request.former_time() {
+        if let Some(time) = request.restore_time() {
             eprintln!("using the state at {}", in_both_zones(time));
         }
-        if let Some(look) = request.dry_run()
+        if let Some(dry_run) = request.dry_run()
             && stdin().is_terminal()
         {
-            confirm(&socket, &look)?;
+            confirm(&socket, &dry_run)?;
         }
-        let said = match (ask(&socket, &request), self) {
+        let reply = match (send_request(&socket, &request), self) {
             // Monitoring tools read standard output, so report the error there.
-            (Err(error), Self::Status { check: true, .. }) => return unanswered(&error),
-            (said, _) => said?,
+            (Err(error), Self::Status { check: true, .. }) => return report_check_failure(&error),
+            (reply, _) => reply?,
         };
         let mut status = 0;
         let text = match &request {
             Request::Status if matches!(self, Self::Status { check: true, .. }) => {
-                let (line, code) = check(&said);
+                let (line, code) = check(&reply);
                 status = code;
                 line
             }
-            _ if node.json => as_json(&said),
-            Request::Members => members(&said)?,
+            _ if node.json => format_json(&reply),
+            Request::Members => members(&reply)?,
             Request::Status => {
-                let mut said = said;
-                node.complete(&mut said)?;
-                report(&said)?
+                let mut reply = reply;
+                node.qualify_commands(&mut reply)?;
+                report(&reply)?
             }
             Request::Get(key) => {
-                if said["values"].as_array().is_some_and(Vec::is_empty) {
+                if reply["values"].as_array().is_some_and(Vec::is_empty) {
                     eprintln!("key {} not found", as_word(key));
                 }
-                values(&said)
+                values(&reply)
             }
             Request::Who(key) => {
-                let lines = serde_json::from_value::<Writes>(said)?.lines();
+                let lines = serde_json::from_value::<Writes>(reply)?.lines();
                 if lines.is_empty() {
                     eprintln!("key {} not found; it may have been deleted", as_word(key));
                 }
                 lines
             }
             Request::RestoreKeys {
-                only_look, former, ..
+                dry_run, source, ..
             } => {
-                if let (true, protocol::Former::Backup(backup)) = (only_look, former) {
-                    doubt(&socket, backup)?;
+                if let (true, protocol::RestoreSource::Backup(backup)) = (dry_run, source) {
+                    warn_if_other_cluster(&socket, backup)?;
                 }
-                restored(&said, *only_look)
+                format_changed_keys(&reply, *dry_run)
             }
-            Request::Revert { only_look, .. } => {
-                let shared = said["shared"].as_array().map_or(&[][..], Vec::as_slice);
+            Request::Revert { dry_run, .. } => {
+                let shared = reply["shared"].as_array().map_or(&[][..], Vec::as_slice);
                 if !shared.is_empty() {
-                    let first = shared.iter().take(FEW).filter_map(Value::as_str);
+                    let first = shared
+                        .iter()
+                        .take(MAX_SKIPPED_KEYS)
+                        .filter_map(Value::as_str);
                     let first: Vec<_> = first.map(key_as_word).collect();
-                    let more = if shared.len() > FEW { " …" } else { "" };
+                    let more = if shared.len() > MAX_SKIPPED_KEYS {
+                        " …"
+                    } else {
+                        ""
+                    };
                     let (count, first) = (shared.len(), first.join(" "));
                     eprintln!("skipped keys that other nodes also wrote ({count}): {first}{more}");
                 }
-                restored(&said["keys"], *only_look)
+                format_changed_keys(&reply["keys"], *dry_run)
             }
-            Request::MergeAside { only_look } => {
-                let incomplete = said["incomplete"].as_array().into_iter().flatten();
+            Request::MergeAside { dry_run } => {
+                let incomplete = reply["incomplete"].as_array().into_iter().flatten();
                 for key in incomplete.filter_map(Value::as_str).map(key_as_word) {
                     eprintln!("skipped increments because the counter was reset: {key}");
                 }
-                restored(&said["keys"], *only_look)
+                format_changed_keys(&reply["keys"], *dry_run)
             }
-            _ => facts(&said),
+            _ => format_fields(&reply),
         };
         let written = stdout().write_all(text.as_bytes());
-        until_closed(written.map_err(Failure::from)).map(|()| ExitCode::from(status))
+        ignore_broken_pipe(written.map_err(Failure::from)).map(|()| ExitCode::from(status))
     }
 }
 
 /// Treats a broken pipe as success, for consumers such as `head` that exit early.
-fn until_closed<T: Default>(done: Result<T, Failure>) -> Result<T, Failure> {
+fn ignore_broken_pipe<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     let is_closed = |error: &Failure| {
         let error = error.downcast_ref::<io::Error>();
         error.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
-    match done {
+    match result {
         Err(error) if is_closed(&error) => Ok(T::default()),
-        done => done,
+        result => result,
     }
 }
 
 /// Prints the monitoring line for a failed status request and returns the exit code.
-fn unanswered(error: &Failure) -> Result<ExitCode, Failure> {
-    let (word, status) = match error.is::<NoAnswer>() {
-        true => ("UNKNOWN", NO_ANSWER),
+fn report_check_failure(error: &Failure) -> Result<ExitCode, Failure> {
+    let (word, status) = match error.is::<Unreachable>() {
+        true => ("UNKNOWN", EXIT_UNREACHABLE),
         false => ("WARNING", 1),
     };
     writeln!(stdout(), "{word}: {error}")?;
     Ok(ExitCode::from(status))
 }
 
-impl Node {
+impl NodeSelector {
     fn socket(&self) -> Result<PathBuf, Failure> {
         let (mut control, mut data) = (self.control.clone(), self.data.clone());
         let config = || self.config.try_exists();
         if control.is_none()
             && data.is_none()
-            && config().map_err(|error| NoAnswer::at(&self.config, error))?
+            && config().map_err(|error| Unreachable::at(&self.config, error))?
         {
             let options = read_file(&self.config)
                 .map_err(|error| error.to_string().replacen("error: ", "", 1))?;
@@ -338,26 +347,26 @@ impl Node {
 
     /// Rewrites the suggested commands in `status` so that they can be pasted into the caller's
     /// shell.
-    fn complete(&self, status: &mut Value) -> Result<(), Failure> {
-        let own = std::env::args()
+    fn qualify_commands(&self, status: &mut Value) -> Result<(), Failure> {
+        let program = std::env::args()
             .next()
             .ok_or("cannot determine the name of this executable")?;
         let sudo = std::env::var_os("SUDO_USER").map_or("", |_| "sudo ");
-        let which = match (&self.control, &self.data) {
+        let selector = match (&self.control, &self.data) {
             (Some(control), _) => Some(("control", control)),
             (None, Some(data)) => Some(("data", data)),
-            (None, None) if self.config == Path::new(CONFIG) => None,
+            (None, None) if self.config == Path::new(DEFAULT_CONFIG) => None,
             (None, None) => Some(("config", &self.config)),
         };
-        let which = which.map(|(option, path)| {
+        let selector = selector.map(|(option, path)| {
             let path = path.to_string_lossy();
-            format!(" --{option} {}", in_shell(&path))
+            format!(" --{option} {}", shell_quote(&path))
         });
         let problems = status["problems"].as_array_mut();
         for command in problems.into_iter().flatten().map(|p| &mut p["command"]) {
             if let Some(rest) = command.as_str().and_then(|c| c.strip_prefix("dd-node ")) {
-                let which = which.as_deref().unwrap_or_default();
-                *command = format!("{sudo}{} {rest}{which}", in_shell(&own)).into();
+                let selector = selector.as_deref().unwrap_or_default();
+                *command = format!("{sudo}{} {rest}{selector}", shell_quote(&program)).into();
             }
         }
         Ok(())
@@ -370,15 +379,15 @@ fn prefix(text: &str) -> Result<String, std::convert::Infallible> {
 }
 
 /// Warns if `backup` is from a different cluster, which may be a mistake.
-fn doubt(socket: &Path, backup: &Path) -> Result<(), Failure> {
+fn warn_if_other_cluster(socket: &Path, backup: &Path) -> Result<(), Failure> {
     let Ok(backup) = dd_store::verify(backup) else {
         return Ok(());
     };
-    let (theirs, status) = (backup.cluster, ask(socket, &Request::Status)?);
+    let (backup_cluster, status) = (backup.cluster, send_request(socket, &Request::Status)?);
     match status["cluster"].as_str() {
-        Some(own) if own != theirs.as_str() => {
+        Some(own) if own != backup_cluster.as_str() => {
             eprintln!(
-                "warning: the backup is from cluster {theirs}, but this node is in cluster {own}"
+                "warning: the backup is from cluster {backup_cluster}, but this node is in cluster {own}"
             );
         }
         _ => {}
@@ -386,10 +395,10 @@ fn doubt(socket: &Path, backup: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Runs the dry run `look` and asks the user to confirm, because the change can't be undone.
-fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
-    let said = ask(socket, look)?;
-    let keys = said.as_array().or(said["keys"].as_array());
+/// Runs the dry run `dry_run` and asks the user to confirm, because the change can't be undone.
+fn confirm(socket: &Path, dry_run: &Request) -> Result<(), Failure> {
+    let reply = send_request(socket, dry_run)?;
+    let keys = reply.as_array().or(reply["keys"].as_array());
     let count = keys.map_or(0, Vec::len);
     if count == 0 {
         return Ok(());
@@ -404,20 +413,20 @@ fn confirm(socket: &Path, look: &Request) -> Result<(), Failure> {
     }
 }
 
-fn as_json(said: &Value) -> String {
-    printable(&said.to_string()).into_owned() + "\n"
+fn format_json(reply: &Value) -> String {
+    printable(&reply.to_string()).into_owned() + "\n"
 }
 
-fn back_up(node: &Node, folder: &Path) -> Result<ExitCode, Failure> {
+fn back_up(node: &NodeSelector, folder: &Path) -> Result<ExitCode, Failure> {
     backup::write(&node.socket()?, folder)?;
     if folder == Path::new(backup::STDOUT) {
         return Ok(ExitCode::SUCCESS);
     }
     let folder = std::path::absolute(folder)?.display().to_string();
-    let done = json!({ "folder": folder });
+    let result = json!({ "folder": folder });
     let text = match node.json {
-        true => as_json(&done),
-        false => facts(&done),
+        true => format_json(&result),
+        false => format_fields(&result),
     };
     stdout().write_all(text.as_bytes())?;
     Ok(ExitCode::SUCCESS)
@@ -434,7 +443,7 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
             prefix: prefix.to_owned(),
             after: after.take(),
         };
-        let page: Vec<String> = serde_json::from_value(ask(socket, &request)?)?;
+        let page: Vec<String> = serde_json::from_value(send_request(socket, &request)?)?;
         for key in &page {
             if json {
                 let comma = if is_first { "" } else { "," };
@@ -458,8 +467,8 @@ fn keys(socket: &Path, prefix: &str, json: bool) -> Result<ExitCode, Failure> {
 
 /// Formats a table with one row per member or read replica. The last column holds a member's
 /// region, if any, or a read replica's source.
-fn members(said: &Value) -> Result<String, Failure> {
-    let members = said
+fn members(reply: &Value) -> Result<String, Failure> {
+    let members = reply
         .as_array()
         .ok_or("invalid reply from the node: expected a list of members")?;
     let column = |name: &str| {
@@ -486,22 +495,22 @@ fn members(said: &Value) -> Result<String, Failure> {
 }
 
 /// Formats a key's values, one line per type.
-fn values(said: &Value) -> String {
-    let values = said["values"].as_array().map_or(&[][..], Vec::as_slice);
+fn values(reply: &Value) -> String {
+    let values = reply["values"].as_array().map_or(&[][..], Vec::as_slice);
     let lines = values.iter().map(|value| text(value) + "\n");
     lines.collect()
 }
 
 /// Formats the changed keys, one per line. Prints their count to standard error, to keep it out of
 /// the list.
-fn restored(said: &Value, only_look: bool) -> String {
-    let keys = said.as_array().map_or(&[][..], Vec::as_slice);
-    let done = if only_look {
+fn format_changed_keys(reply: &Value, dry_run: bool) -> String {
+    let keys = reply.as_array().map_or(&[][..], Vec::as_slice);
+    let label = if dry_run {
         "keys that would change"
     } else {
         "keys changed"
     };
-    eprintln!("{done}: {}", keys.len());
+    eprintln!("{label}: {}", keys.len());
     let keys = keys.iter().filter_map(Value::as_str);
     keys.map(|key| key_as_word(key).into_owned() + "\n")
         .collect()
@@ -518,7 +527,7 @@ fn key_as_word(key: &str) -> Cow<'_, str> {
 }
 
 /// Quotes `word` for a shell, if necessary.
-fn in_shell(word: &str) -> Cow<'_, str> {
+fn shell_quote(word: &str) -> Cow<'_, str> {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+:,@%".contains(c);
     match !word.is_empty() && word.chars().all(is_plain) {
         true => word.into(),
@@ -527,8 +536,9 @@ fn in_shell(word: &str) -> Cow<'_, str> {
 }
 
 /// Formats each field of a JSON object as a `name: value` line.
-fn facts(said: &Value) -> String {
-    let facts = said.as_object().into_iter().flatten();
-    let lines = facts.map(|(name, value)| format!("{}: {}\n", name.replace('_', " "), text(value)));
+fn format_fields(reply: &Value) -> String {
+    let format_fields = reply.as_object().into_iter().flatten();
+    let lines =
+        format_fields.map(|(name, value)| format!("{}: {}\n", name.replace('_', " "), text(value)));
     lines.collect()
 }

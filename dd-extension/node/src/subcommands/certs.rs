@@ -85,21 +85,21 @@ mod tests {
     }
 
     #[test]
-    fn replace_makes_an_authority_where_there_is_none() {
-        let place = tempfile::tempdir().unwrap();
-        let folder = place.path().to_str().unwrap();
+    fn replace_creates_a_missing_authority() {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = dir.path().to_str().unwrap();
         for option in ["--replace", "--renew-authority"] {
             let out = format!("{folder}/{option}");
             let line = ["certs", "--cluster", "shop", "--out", &out, option, "n1"];
             let line = <Line as clap::Parser>::try_parse_from(line).unwrap();
             line.certs.run().unwrap();
             let mut names = ["ca.key", "ca.pem", "n1.key", "n1.pem"].iter();
-            assert!(names.all(|name| place.path().join(option).join(name).exists()));
+            assert!(names.all(|name| dir.path().join(option).join(name).exists()));
         }
     }
 
     #[test]
-    fn a_token_is_valid_for_a_minute_at_least_and_a_day_at_most() {
+    fn token_lifetime_is_from_one_minute_to_one_day() {
         let read = |minutes: &str| {
             let line = ["certs", "--cluster", "shop", "--valid-for", minutes];
             <Line as clap::Parser>::try_parse_from(line).map(|line| line.certs.valid_for)

@@ -9,7 +9,7 @@ use dd_store::{ClusterId, DataReport, FileDamage, NodeId, restore, restore_for_c
 
 use crate::dates;
 use crate::error::Failure;
-use crate::process::output::complain;
+use crate::process::output::print_error;
 
 /// Checks a data directory, backup or store file by reading it as a starting node would, and
 /// summarizes its contents. Changes nothing, so it is safe while the node is running. If anything
@@ -28,7 +28,7 @@ impl Verify {
             return Ok(());
         };
         for damage in others {
-            complain(format_args!("error: {damage}"));
+            print_error(format_args!("error: {damage}"));
         }
         Err(last.to_string().into())
     }
@@ -43,8 +43,8 @@ fn describe(report: &DataReport) -> Result<String, Failure> {
     let written = report.written.and_then(dates::date);
     let written = written.as_deref().unwrap_or("unknown");
     writeln!(text, "written: {written}")?;
-    let is_cut = |damage| matches!(damage, &FileDamage::Behind { .. });
-    let end = match (report.damage.iter().any(is_cut), tail) {
+    let is_truncated = |damage| matches!(damage, &FileDamage::Behind { .. });
+    let end = match (report.damage.iter().any(is_truncated), tail) {
         (true, _) => format!("only up to byte {}", report.whole_to),
         (false, 0) => "yes".to_owned(),
         (false, _) => format!(

@@ -11,29 +11,29 @@ use std::process::ExitCode;
 
 use crate::error::Failure;
 #[cfg(unix)]
-use admin::Ask;
+use admin::AdminCommand;
 use certs::Certs;
 use data::{Restore, Verify};
 
 /// Subcommands, which run instead of a node.
 #[derive(clap::Subcommand)]
-pub(crate) enum Instead {
+pub(crate) enum Subcommand {
     Certs(Certs),
     Verify(Verify),
     Restore(Restore),
     #[cfg(unix)]
     #[command(flatten)]
-    Ask(Ask),
+    Admin(AdminCommand),
 }
 
-impl Instead {
+impl Subcommand {
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         match self {
             Self::Certs(certs) => certs.run(),
             Self::Verify(verify) => verify.run(),
             Self::Restore(restore) => restore.run(),
             #[cfg(unix)]
-            Self::Ask(ask) => return ask.run(),
+            Self::Admin(command) => return command.run(),
         }?;
         Ok(ExitCode::SUCCESS)
     }

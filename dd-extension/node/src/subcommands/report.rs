@@ -7,51 +7,51 @@ use std::time::{Duration, SystemTime};
 use crdt_core::printable;
 use serde_json::Value;
 
-use crate::error::{Failure, in_options};
+use crate::error::{Failure, rewrite_for_cli};
 
-/// Formats the JSON status `said` as a list of problems, a summary and a table of nodes.
-pub(crate) fn report(said: &Value) -> Result<String, Failure> {
+/// Formats the JSON status `json` as a list of problems, a summary and a table of nodes.
+pub(crate) fn report(json: &Value) -> Result<String, Failure> {
     let mut out = String::new();
-    problems(said, &mut out)?;
-    let members = list(&said["members"]);
+    problems(json, &mut out)?;
+    let members = list(&json["members"]);
     let count = |states: &[&str]| {
         let is = |member: &&Value| states.iter().any(|state| member["state"] == *state);
         members.iter().filter(is).count()
     };
     let (up, all) = (count(&["up"]), count(&["up", "suspect", "down"]));
-    let is_reader = said["role"] == "reader";
-    match said["cluster"].as_str() {
-        Some(cluster) => writeln!(out, "node     {} in cluster {cluster}", text(&said["node"]))?,
-        None => writeln!(out, "node     {}", text(&said["node"]))?,
+    let is_reader = json["role"] == "reader";
+    match json["cluster"].as_str() {
+        Some(cluster) => writeln!(out, "node     {} in cluster {cluster}", text(&json["node"]))?,
+        None => writeln!(out, "node     {}", text(&json["node"]))?,
     }
-    match said["source"].as_str() {
+    match json["source"].as_str() {
         Some(source) => writeln!(out, "role     read replica, replicating from {source}")?,
         None if is_reader => writeln!(out, "role     read replica, not connected to a source")?,
         None => writeln!(out, "members  {up} of {all} up")?,
     }
-    if let Some(region) = own_region(said) {
+    if let Some(region) = local_region(json) {
         writeln!(out, "region   {region}")?;
     }
-    for other in list(&said["regions"]) {
-        writeln!(out, "remote   {}", other_region(other))?;
+    for other in list(&json["regions"]) {
+        writeln!(out, "remote   {}", remote_region(other))?;
     }
-    let readers: Vec<String> = list(&said["readers"]).iter().map(text).collect();
+    let readers: Vec<String> = list(&json["readers"]).iter().map(text).collect();
     if !readers.is_empty() {
         writeln!(out, "replicas {}", readers.join(", "))?;
     }
-    writeln!(out, "keys     {}", said["keys"])?;
-    let megabytes = |name: &str| said[name].as_u64().map(|bytes| bytes / 1_000_000);
+    writeln!(out, "keys     {}", json["keys"])?;
+    let megabytes = |name: &str| json[name].as_u64().map(|bytes| bytes / 1_000_000);
     let (in_use, limit) = ("memory_in_use_bytes", "memory_limit_bytes");
     if let (Some(in_use), Some(limit)) = (megabytes(in_use), megabytes(limit)) {
         writeln!(out, "memory   {in_use} of {limit} MB in use")?;
     }
-    let conflicts = list(&said["conflicts"]).len();
+    let conflicts = list(&json["conflicts"]).len();
     if conflicts > 0 {
         let keys = counted(conflicts as u64, "key");
         writeln!(out, "types    {keys} with values of more than one type")?;
     }
-    if let Some(behind) = said["disk"]["behind"].as_u64() {
-        let free = said["disk"]["free_bytes"].as_u64();
+    if let Some(behind) = json["disk"]["behind"].as_u64() {
+        let free = json["disk"]["free_bytes"].as_u64();
         let free = free.map(|free| format!(", {} MB free", free / 1_000_000));
         let free = free.unwrap_or_default();
         let events = counted(behind, "event");
@@ -64,7 +64,7 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
     };
     let is_member = |member: &&Value| is_one_of(member, states);
     let rows = members.iter().filter(is_member).map(row);
-    let heads = [
+    let headings = [
         "node",
         "state",
         "version",
@@ -78,8 +78,8 @@ pub(crate) fn report(said: &Value) -> Result<String, Failure> {
             false => "",
         },
     ];
-    let heads = heads.map(str::to_owned);
-    writeln!(out, "\n{}", columns([heads].into_iter().chain(rows)))?;
+    let headings = headings.map(str::to_owned);
+    writeln!(out, "\n{}", columns([headings].into_iter().chain(rows)))?;
     Ok(out)
 }
 
@@ -105,32 +105,32 @@ fn is_one_of(member: &Value, states: &[&str]) -> bool {
     states.iter().any(|state| member["state"] == *state)
 }
 
-fn own_region(said: &Value) -> Option<&str> {
-    let mut members = list(&said["members"]).iter();
+fn local_region(json: &Value) -> Option<&str> {
+    let mut members = list(&json["members"]).iter();
     members.find(|member| member["self"] == true)?["region"].as_str()
 }
 
 /// Summarizes a remote region, for example `us-east, 2 of 3 up, lag 81ms, replicating from b`.
 /// If this node has no direct source there, the line ends with `replicating via gateway a`.
-fn other_region(region: &Value) -> String {
+fn remote_region(region: &Value) -> String {
     let (name, up, members) = (text(&region["region"]), &region["up"], &region["members"]);
     let lag = region["lag_ms"].as_f64();
-    let lag = lag.map(|lag| format!(", lag {}", rounded(lag)));
+    let lag = lag.map(|lag| format!(", lag {}", format_duration_ms(lag)));
     let source = region["source"].as_str();
     let gateway = region["gateway"].as_str();
-    let way = match (source, gateway) {
+    let route = match (source, gateway) {
         (Some(source), _) => format!(", replicating from {source}"),
         (None, Some(gateway)) => format!(", replicating via gateway {gateway}"),
         (None, None) => String::new(),
     };
     format!(
-        "{name}, {up} of {members} up{}{way}",
+        "{name}, {up} of {members} up{}{route}",
         lag.unwrap_or_default()
     )
 }
 
 /// Formats a duration: in milliseconds below one second, otherwise in whole seconds.
-fn rounded(millis: f64) -> String {
+fn format_duration_ms(millis: f64) -> String {
     if millis < 1000.0 {
         return format!("{}ms", millis.ceil());
     }
@@ -140,14 +140,14 @@ fn rounded(millis: f64) -> String {
 
 /// Writes one line per problem reported by the store. An `OK` line comes first if the node has
 /// caught up and has nothing worse than notes.
-fn problems(said: &Value, out: &mut String) -> Result<(), Failure> {
-    if said["caught_up"] == true && list(&said["problems"]).iter().all(is_note) {
+fn problems(json: &Value, out: &mut String) -> Result<(), Failure> {
+    if json["caught_up"] == true && list(&json["problems"]).iter().all(is_note) {
         writeln!(out, "OK       no problems")?;
     }
-    for problem in list(&said["problems"]) {
+    for problem in list(&json["problems"]) {
         let severity = text(&problem["severity"]).to_uppercase();
-        let what = in_options(&text(&problem["text"]));
-        let remedy = in_options(&text(&problem["remedy"]));
+        let what = rewrite_for_cli(&text(&problem["text"]));
+        let remedy = rewrite_for_cli(&text(&problem["remedy"]));
         write!(out, "{severity:8} {what}")?;
         if let Some(since) = problem["since_ms"].as_u64() {
             write!(out, ", since {} UTC, {}", date(Some(since)), ago(since))?;
@@ -179,8 +179,8 @@ fn is_note(problem: &Value) -> bool {
 }
 
 /// Returns a one-line summary and an exit status for Nagios-compatible monitoring systems.
-pub(crate) fn check(said: &Value) -> (String, u8) {
-    let problems = list(&said["problems"]);
+pub(crate) fn check(json: &Value) -> (String, u8) {
+    let problems = list(&json["problems"]);
     let urgent: Vec<&Value> = problems
         .iter()
         .filter(|problem| !is_note(problem))
@@ -192,9 +192,9 @@ pub(crate) fn check(said: &Value) -> (String, u8) {
     };
     let texts: Vec<String> = urgent
         .iter()
-        .map(|problem| in_options(&text(&problem["text"])))
+        .map(|problem| rewrite_for_cli(&text(&problem["text"])))
         .collect();
-    let node = text(&said["node"]);
+    let node = text(&json["node"]);
     match &texts[..] {
         [] => (
             format!("{word}: {node} and its cluster are healthy\n"),
@@ -210,20 +210,20 @@ fn row(member: &Value) -> [String; 8] {
         value => text(value),
     };
     // Memory, clients and start time only apply to a running process.
-    let runs = !is_one_of(member, &["down"]);
-    let memory = member["memory_bytes"].as_u64().filter(|_| runs);
+    let is_running = !is_one_of(member, &["down"]);
+    let memory = member["memory_bytes"].as_u64().filter(|_| is_running);
     let memory = memory.map(|bytes| format!("{} MB", bytes / 1_000_000));
     [
         text(&member["node"]),
         text(&member["state"]),
         or_none(&member["version"]),
         memory.unwrap_or_else(|| "-".to_owned()),
-        or_none(if runs {
+        or_none(if is_running {
             &member["redis_clients"]
         } else {
             &Value::Null
         }),
-        date(member["started_ms"].as_u64().filter(|_| runs)),
+        date(member["started_ms"].as_u64().filter(|_| is_running)),
         date(member["history_since_ms"].as_u64()),
         member["region"].as_str().unwrap_or_default().to_owned(),
     ]
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn problems_stand_first_and_have_a_line_each() {
+    fn problems_come_first_one_per_line() {
         let problem = |severity: &str, text: &str, since: Option<u64>, command: Option<&str>| {
             json!({
                 "severity": severity, "text": text, "since_ms": since, "remedy": "Do that", "command": command,
@@ -291,9 +291,9 @@ mod tests {
         let clock = problem("warning", "the clock of a is\n7 s behind", None, None);
         let note = problem("note", "c is 3 events behind", None, None);
         let report_of = |problems: &[&Value]| json!({ "node": "a", "keys": 7, "caught_up": true, "problems": problems });
-        let well = report(&report_of(&[&note])).unwrap();
+        let healthy = report(&report_of(&[&note])).unwrap();
         let lines = "OK       no problems\nNOTE     c is 3 events behind. Do that\nnode     a\n";
-        assert!(well.starts_with(lines), "{well}");
+        assert!(healthy.starts_with(lines), "{healthy}");
         let text = report(&report_of(&[&down, &clock, &note])).unwrap();
         let since = "CRITICAL b is down, since 2025-12-22 03:38 UTC, ";
         let lines = " ago. Do that: dd-node remove b\n\
@@ -318,9 +318,9 @@ mod tests {
 
     #[test]
     fn each_node_has_a_line() {
-        let said =
+        let report_of =
             |members: &[Value]| report(&json!({ "node": "a", "keys": 7, "members": members }));
-        let text = said(&[member("a", "up", None), member("b2", "up", None)]).unwrap();
+        let text = report_of(&[member("a", "up", None), member("b2", "up", None)]).unwrap();
         let table = "\n\
             node  state  version  memory  clients  started (UTC)     history since\n\
             a     up     0.1.0    41 MB   3        2025-12-22 03:38  -\n\
@@ -339,12 +339,12 @@ mod tests {
             disk.contains("\ndisk     0 events waiting to be written, 41 MB free\n"),
             "{disk}"
         );
-        let text = said(&[member("a", "up", None), old]).unwrap();
+        let text = report_of(&[member("a", "up", None), old]).unwrap();
         assert!(text.contains("\nb     up     -        -  "), "{text}");
     }
 
     #[test]
-    fn memory_stands_beside_its_limit() {
+    fn memory_use_is_shown_with_its_limit() {
         let status = json!({
             "node": "a", "keys": 7, "memory_in_use_bytes": 612_000_000, "memory_limit_bytes": 800_000_000_u64,
         });
@@ -353,16 +353,19 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_names_its_source_and_calls_no_node_down() {
+    fn a_read_replica_shows_its_source_and_hides_down_nodes() {
         let members = [member("a", "up", None), member("c", "down", None)];
         let status = |source: Option<&str>| {
             report(&json!({
                 "node": "a", "keys": 7, "members": members, "role": "reader", "source": source, "readers": ["r", "s"],
             }))
         };
-        let fed = status(Some("b")).unwrap();
+        let connected = status(Some("b")).unwrap();
         let facts = "node     a\nrole     read replica, replicating from b\nreplicas r, s\n";
-        assert!(fed.starts_with(facts) && !fed.contains("down"), "{fed}");
+        assert!(
+            connected.starts_with(facts) && !connected.contains("down"),
+            "{connected}"
+        );
         let alone = status(None).unwrap();
         assert!(
             alone.contains("\nrole     read replica, not connected to a source\n"),
@@ -371,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn regions_are_told_apart() {
+    fn local_and_remote_regions_are_shown() {
         let members = [
             member("a", "up", Some("eu")),
             member("b", "up", Some("eu")),

@@ -93,13 +93,13 @@ impl List {
         if self.0.merge(&other).is_ok() {
             return Ok(false);
         }
-        let mut anew = Causal::<Tasks>::load(bytes, id(spare)?)?;
+        let mut rebuilt = Causal::<Tasks>::load(bytes, id(spare)?)?;
         let mine = self.0.view();
         for task in mine.keys().filter(|task| !other.view().contains_key(task)) {
             let is_done = mine.get(&task)?.unwrap_or_default();
-            anew.update(|tasks| tasks.insert(&task, &is_done))?;
+            rebuilt.update(|tasks| tasks.insert(&task, &is_done))?;
         }
-        self.0 = anew;
+        self.0 = rebuilt;
         Ok(true)
     }
 }
