@@ -273,7 +273,8 @@ impl<'l> Words<'l> {
         }
         if prefix.contains('*') {
             return Err(self.problem(&format!(
-                "* is only allowed at the end of a prefix; to match a literal *, use quotes: \"{text}\""
+                "* is only allowed at the end of a prefix; to match a literal *, use quotes: \
+                 \"{text}\""
             )));
         }
         Ok(prefix.to_owned())

@@ -20,7 +20,8 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 pub enum LineError {
     /// The line is not valid UTF-8.
     #[error(
-        "line {line} is not valid UTF-8: found byte 0x{byte:02x} after {before:?}; save or send the text as UTF-8"
+        "line {line} is not valid UTF-8: found byte 0x{byte:02x} after {before:?}; save or send \
+         the text as UTF-8"
     )]
     NotUtf8 {
         /// The line number, starting at 1.
@@ -40,7 +41,8 @@ pub enum LineError {
     },
     /// The line contains a carriage return, for example because the file has CR line endings.
     #[error(
-        "line {line} contains a carriage return: use LF or CRLF line endings, and write a literal carriage return as \\r in double quotes"
+        "line {line} contains a carriage return: use LF or CRLF line endings, and write a literal \
+         carriage return as \\r in double quotes"
     )]
     Return {
         /// The line number, starting at 1.
@@ -300,7 +302,8 @@ mod tests {
         let output = lines(b"add hits 1\nset motd caf\xe9\nadd hits 2\n");
         assert_eq!(
             output[1],
-            "! line 2 is not valid UTF-8: found byte 0xe9 after \"set motd caf\"; save or send the text as UTF-8"
+            "! line 2 is not valid UTF-8: found byte 0xe9 after \"set motd caf\"; save or send \
+             the text as UTF-8"
         );
         assert_eq!(output[2], "add hits 2");
         let output = lines(b"add hits 1\radd hits 2\r\r\nadd hits 3\r");

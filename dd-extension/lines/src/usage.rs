@@ -73,7 +73,8 @@ pub const USAGE: [(&str, &str, &str); 33] = [
     (
         "own",
         "own session/ web",
-        "prints the name of a key that this node owns, which is deleted when the node stops or fails",
+        "prints the name of a key that this node owns, which is deleted when the node stops or \
+         fails",
     ),
     ("get", "get cart-42", "prints the value of a key"),
     (
@@ -96,7 +97,8 @@ pub const USAGE: [(&str, &str, &str); 33] = [
     (
         "leave",
         "leave",
-        "leaves the cluster permanently and stops the node; `leave --force` does so even if no other member has its data",
+        "leaves the cluster permanently and stops the node; `leave --force` does so even if no \
+         other member has its data",
     ),
     (
         "renew",

@@ -20,7 +20,8 @@ pub enum QuoteError {
     Behind(String),
     /// Double-quoted text is not a valid JSON string.
     #[error(
-        "invalid quoted string {0}: in double quotes, write \\ as \\\\ and a tab as \\t, or use single quotes"
+        "invalid quoted string {0}: in double quotes, write \\ as \\\\ and a tab as \\t, or use \
+         single quotes"
     )]
     Escape(String),
 }

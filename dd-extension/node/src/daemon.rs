@@ -37,8 +37,9 @@ static DD: DistributedData = DistributedData::new();
 /// The status reported before the node starts looking for its cluster.
 const STARTING_MESSAGE: &str = "this node is starting and has not joined a cluster yet";
 
-const NO_CLUSTER_MESSAGE: &str = "no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the \
-     number of nodes, or --bootstrap to start a new cluster with only this node";
+const NO_CLUSTER_MESSAGE: &str = "\
+    no cluster specified: pass --seed HOST:PORT for some of its nodes and --nodes with the number \
+    of nodes, or --bootstrap to start a new cluster with only this node";
 
 /// Runs a node until it is told to stop.
 pub(crate) async fn run_node(args: Args) -> Result<(), Failure> {
@@ -188,7 +189,12 @@ fn open_control(
     // the path may be too long.
     Ok(control.and_then(|control| {
         let control = control.inspect_err(|error| {
-            tracing::warn!(target: LOG_TARGET, %error, "failed to open the control socket, so commands such as `dd-node members` cannot reach this node; use --control to choose another path");
+            tracing::warn!(
+                target: LOG_TARGET,
+                %error,
+                "failed to open the control socket, so commands such as `dd-node members` cannot \
+                 reach this node; use --control to choose another path"
+            );
         });
         control.ok()
     }))
@@ -226,7 +232,11 @@ async fn connect_read_replica(
     loop {
         match Cluster::read(config.clone()).await {
             Err(error @ JoinError::NoSource { .. }) => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to connect this read replica to the cluster; retrying");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to connect this read replica to the cluster; retrying"
+                );
                 waiting.send_replace(format!("this read replica is waiting to connect: {error}"));
             }
             done => return done,
@@ -284,7 +294,11 @@ async fn serve(
         };
         let keep_running = match line {
             Some(Err(error @ LineError::Io { .. })) if ignores_eof => {
-                tracing::warn!(target: LOG_TARGET, %error, "failed to read standard input; the node keeps running");
+                tracing::warn!(
+                    target: LOG_TARGET,
+                    %error,
+                    "failed to read standard input; the node keeps running"
+                );
                 true
             }
             Some(line) => run_line(interpreter, line, stop).await?,

@@ -11,8 +11,9 @@ const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 /// local time typed without its offset. That is in the future in UTC, so accepting it would go back
 /// almost a day.
 const MAX_AGE_MS: i64 = DAY_MS / 2;
-const EXPECTED_FORMAT: &str = "expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
-     offset, as in the logs), \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m for ten minutes ago";
+const EXPECTED_FORMAT: &str = "\
+    expected a time such as 14:03, 14:03+02:00, \"2026-12-22 14:03:30\" (UTC unless it has an \
+    offset, as in the logs), \"Tue, 22 Dec 2026 14:03:30 GMT\", or 10m for ten minutes ago";
 
 /// Parses `text` as a time in the past.
 pub(crate) fn parse_past_time(text: &str) -> Result<SystemTime, String> {

@@ -4,8 +4,9 @@ use std::net::{SocketAddr, ToSocketAddrs};
 
 /// Parses a local socket address, resolving the host name if there is one.
 pub(crate) fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
-    const EXPECTED_FORMAT: &str = "expected a host and port, such as 127.0.0.1:7400, localhost:7400 or [::1]:7400; use \
-         0.0.0.0:7400 to listen on all interfaces";
+    const EXPECTED_FORMAT: &str = "\
+        expected a host and port, such as 127.0.0.1:7400, localhost:7400 or [::1]:7400; use \
+        0.0.0.0:7400 to listen on all interfaces";
     if let Ok(address) = text.parse() {
         return Ok(address);
     }

@@ -160,6 +160,7 @@ fn with_advice(error: IdentityError) -> Failure {
 }
 
 const NO_TOKEN: &str = "--enrol requires --token or --token-file";
-const NO_IDENTITY: &str = "no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
-     --enrol with --token to request a certificate, or --authority with --node on the machine \
-     that has the authority, or --dev SECRET --node NAME for nodes on a single machine";
+const NO_IDENTITY: &str = "\
+    no node identity specified: pass --ca, --cert and --key (created by `dd-node certs`), or \
+    --enrol with --token to request a certificate, or --authority with --node on the machine that \
+    has the authority, or --dev SECRET --node NAME for nodes on a single machine";

@@ -24,7 +24,8 @@ pub(crate) fn passwords(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         0 => Err(format!("{name} has no password or token: write one on the first line").into()),
         1..=MAX_SECRETS => Ok(secrets),
         lines => Err(format!(
-            "{name} has {lines} lines: expected at most {MAX_SECRETS} passwords or tokens, one per line"
+            "{name} has {lines} lines: expected at most {MAX_SECRETS} passwords or tokens, one \
+             per line"
         )
         .into()),
     }

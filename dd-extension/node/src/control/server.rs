@@ -96,7 +96,11 @@ impl ControlServer {
                         }
                     }
                     Ok(Err(error)) => {
-                        tracing::warn!(target: LOG_TARGET, %error, "failed to accept a control socket connection");
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            %error,
+                            "failed to accept a control socket connection"
+                        );
                         sleep(ACCEPT_RETRY_DELAY).await;
                     }
                 }
@@ -232,8 +236,9 @@ fn with_history_bounds(error: RestoreKeysError) -> Failure {
     }
 }
 
-const CATCHING_UP_MESSAGE: &str = "this node is catching up and does not have all data yet: try again \
-     later, or run the command on another node";
+const CATCHING_UP_MESSAGE: &str = "\
+    this node is catching up and does not have all data yet: try again later, or run the command \
+    on another node";
 
 async fn run(node: &Running, request: Request) -> Result<Value, Failure> {
     if request.needs_catch_up() && !node.store.is_ready() {

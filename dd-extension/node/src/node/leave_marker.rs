@@ -12,14 +12,21 @@ const LOG_TARGET: &str = "dd_node::left";
 /// Name of the marker file in the data directory.
 const FILE: &str = "left";
 /// The message that explains why a node with the marker is idle.
-pub(crate) const WAITING_MESSAGE: &str = "this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin \
-     to join again";
+pub(crate) const WAITING_MESSAGE: &str = "\
+    this node left its cluster with `dd-node leave` and is waiting. Restart it with --rejoin to \
+    join again";
 
 /// Creates the marker in the data directory `folder`.
 pub(crate) fn create(folder: &Path) {
     let path = folder.join(FILE);
     if let Err(error) = fs::write(&path, format!("{WAITING_MESSAGE}\n")) {
-        tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to record that this node left; it will rejoin if restarted with this data directory");
+        tracing::warn!(
+            target: LOG_TARGET,
+            path = %path.display(),
+            %error,
+            "failed to record that this node left; it will rejoin if restarted with this data \
+             directory"
+        );
     }
 }
 
@@ -33,7 +40,13 @@ pub(crate) fn remove(folder: &Path) {
     let path = folder.join(FILE);
     match fs::remove_file(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            tracing::warn!(target: LOG_TARGET, path = %path.display(), %error, "failed to remove the leave marker; delete this file, or the node will wait instead of joining on its next start");
+            tracing::warn!(
+                target: LOG_TARGET,
+                path = %path.display(),
+                %error,
+                "failed to remove the leave marker; delete this file, or the node will wait \
+                 instead of joining on its next start"
+            );
         }
         _ => {}
     }

@@ -128,10 +128,18 @@ impl Running {
             };
             match renewed {
                 Ok(()) => {
-                    tracing::info!(target: LOG_TARGET, "reloaded certificates, passwords and tokens")
+                    tracing::info!(
+                        target: LOG_TARGET,
+                        "reloaded certificates, passwords and tokens"
+                    )
                 }
                 Err(error) => {
-                    tracing::error!(target: LOG_TARGET, %error, "SIGHUP: failed to reload a file; the node keeps using its previous contents")
+                    tracing::error!(
+                        target: LOG_TARGET,
+                        %error,
+                        "SIGHUP: failed to reload a file; the node keeps using its previous \
+                         contents"
+                    )
                 }
             }
         }

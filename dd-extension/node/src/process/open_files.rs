@@ -23,7 +23,11 @@ pub(crate) fn raise_limit() {
         ..limit
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(target: LOG_TARGET, %error, "failed to raise the open file limit; fewer clients will be able to connect");
+        tracing::warn!(
+            target: LOG_TARGET,
+            %error,
+            "failed to raise the open file limit; fewer clients will be able to connect"
+        );
     }
 }
 

@@ -37,7 +37,11 @@ pub(crate) fn start() -> io::Result<()> {
                 Output::Line(line) => {
                     let written = writeln!(stdout().lock(), "{}", printable(&line));
                     if let (Err(error), false) = (&written, has_failed) {
-                        tracing::warn!(target: LOG_TARGET, %error, "failed to write to standard output; the node keeps running");
+                        tracing::warn!(
+                            target: LOG_TARGET,
+                            %error,
+                            "failed to write to standard output; the node keeps running"
+                        );
                     }
                     has_failed |= written.is_err();
                 }

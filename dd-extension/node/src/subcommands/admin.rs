@@ -387,7 +387,8 @@ fn warn_if_other_cluster(socket: &Path, backup: &Path) -> Result<(), Failure> {
     match status["cluster"].as_str() {
         Some(own) if own != backup_cluster.as_str() => {
             eprintln!(
-                "warning: the backup is from cluster {backup_cluster}, but this node is in cluster {own}"
+                "warning: the backup is from cluster {backup_cluster}, but this node is in \
+                 cluster {own}"
             );
         }
         _ => {}
