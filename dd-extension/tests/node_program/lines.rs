@@ -11,7 +11,7 @@ fn an_unreadable_line_gets_an_error_and_is_skipped() {
     node.send_bytes(b"set motd caf\xe9\n");
     let answer = node.line();
     assert!(
-        answer.starts_with("error line 2 is not UTF-8: "),
+        answer.starts_with("error line 2 is not valid UTF-8: "),
         "{answer}"
     );
     node.send_bytes(&vec![b'x'; dd_lines::text::MAX_LINE + 1]);
