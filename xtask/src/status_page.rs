@@ -95,7 +95,7 @@ impl Look<'_> {
         self.cluster.set_cut_off(2, true);
         write_apart(&mut self.cluster)?;
         self.at("cut", 0, "c is down")?;
-        self.at("cut", 2, "No other node answers")?;
+        self.at("cut", 2, "No other node responds")?;
 
         self.cluster.set_cut_off(2, false);
         self.cluster.await_peers(|peers| {
@@ -189,7 +189,7 @@ fn is_same(page: &[String], report: &str) -> bool {
     let problems = problems.filter_map(|line| {
         let (mark, problem) = line.split_at_checked(9)?;
         // The page shows lagging nodes in its node table, not in the problem list.
-        let is_listed = mark.trim_end() != "OK" && !problem.contains(" lacks ");
+        let is_listed = mark.trim_end() != "OK" && !problem.contains(" that this node has");
         let text = problem.split(". ").next()?.split(", since ").next()?;
         is_listed.then(|| text.to_lowercase())
     });
@@ -333,7 +333,7 @@ mod tests {
             let page: Vec<String> = page.iter().map(ToString::to_string).collect();
             is_same(&page, report)
         };
-        let well = "OK       no problems\nNOTE     b lacks 3 events. Wait\nnode     a\n";
+        let well = "OK       no problems\nNOTE     b is missing 3 events that this node has. Wait\nnode     a\n";
         assert!(is_same(&[WELL, "All nodes are up to date."], well));
         assert!(!is_same(&["c is down", "Start it."], well));
         let wrong = "CRITICAL a can't write: full, since 14:03 UTC, just now. Make room\n\

@@ -83,7 +83,8 @@ fn writes_replicate_between_regions_and_the_status_shows_both() {
     a.ask_until("members", is_down);
     let status = asked(at_a, &["status"]);
     assert!(
-        status.starts_with("CRITICAL no member of us-east responds: that region may be partitioned")
+        status
+            .starts_with("CRITICAL no member of us-east responds: that region may be partitioned")
             && !status.contains("dd-node remove"),
         "{status}"
     );
