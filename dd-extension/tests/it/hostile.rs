@@ -160,7 +160,7 @@ async fn invalid_frames_close_the_connection_with_a_reason() {
             vec![version, 1, 0, 7],
             "malformed frame",
         ),
-        ("too long", vec![version; MAX_FRAME + 1], "at most 65536"),
+        ("too long", vec![version; MAX_FRAME + 1], "limit of 65536"),
     ];
     for (what, frame, why) in cases {
         let reason = assert_disconnects(&script, &node.store, frame.into()).await;
