@@ -3,6 +3,20 @@
 //! It uses no clock, entropy source, threads or I/O. Its inputs are the `handle_*` methods and
 //! local operations, and its outputs come from the `poll_*` methods. Given the same inputs, times
 //! and seed, it produces the same outputs.
+//!
+//! [`Replica`] is made of sub-states with private fields, such as `Quorum`, `Regions` and
+//! `Deadlines`. Each one owns its logic and takes the other parts that it needs as arguments.
+//! Methods of `Replica` itself are entry points, or coordinate several sub-states.
+//!
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `local` | Reads, writes, transactions and persistence |
+//! | `replication` | Frames, pushes, syncs and anti-entropy |
+//! | `quorum` | Write and read quorums |
+//! | `expiry` | Deadlines, idle timeouts, owned keys and the cluster clock |
+//! | `maintenance` | Tombstone collection, sealing, counter inheritance and scrubbing |
+//! | `topology` | Members, regions and read replicas |
+//! | `peer`, `peers` | The state of each peer, which all of the above share |
 
 mod expiry;
 mod local;

@@ -1,6 +1,7 @@
-//! The cluster clock, by which deadlines pass: the median of the members' wall clocks.
+//! The cluster clock, which decides when keys expire. It is the median of the members' wall clocks.
 //!
-//! * It is *confirmed* once it has been compared with the clocks of a majority without a dispute,
+//! * The cluster clock is *confirmed* once it has been compared with the clocks of a majority
+//! without a dispute,
 //!   here or on a peer that passed it on. It stays confirmed until it jumps.
 //! * It is *disputed* while the number of clocks is even and the two in the middle differ. The one
 //!   nearer to a confirmed clock is used, so a node that restarts adopts the time of the others.

@@ -29,10 +29,12 @@ const RESPONSE_LIFETIME: Duration = Duration::from_secs(5);
 /// A connected member that has not identified itself for this long is assumed to run no store.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The state of the delete barrier.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeleteBarrier {
     request: Option<BarrierRequest>,
-    /// The events that absent nodes may have, with the membership epoch in which they were recorded.
+    /// The events that absent nodes may have, with the membership epoch in which they were
+    /// recorded.
     may_have: Option<(u64, Context)>,
 }
 
@@ -63,6 +65,7 @@ impl DeleteBarrier {
         }
     }
 
+    /// Replaces the open request with a new one. `context` is our context at the time `since`.
     fn send_request(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
 //! Deletes expired data: values past their deadline, obsolete deadlines, and idle keys.
 //!
 //! Deletion waits a few seconds, and then until the other members confirm that no more events for
-//! the data can arrive. See [the delete barrier](crate::replica::expiry::delete_barrier). Any later event was written
-//! by a node that had also seen the expiry.
+//! the data can arrive. See [the delete barrier](super::delete_barrier). Any later event was
+//! written by a node that had also seen the expiry.
 //!
 //! An absent member may have extended a key's lifetime or incremented a counter in it. So while a
 //! member is absent, we only delete values of which no absent member has any events. Their

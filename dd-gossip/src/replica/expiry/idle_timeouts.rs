@@ -96,8 +96,8 @@ impl IdleTimeouts {
 }
 
 impl Replica {
-    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `timeout` is `None`.
-    /// Such a key expires once it has not been written for `timeout`.
+    /// Sets the idle timeout of keys that start with `prefix`, or removes it if `timeout` is
+    /// `None`. Such a key expires once it has not been written for `timeout`.
     ///
     /// The timeout must be at least [`MIN_IDLE`]. It is rounded up to whole milliseconds and capped
     /// at [`MAX_IDLE`].

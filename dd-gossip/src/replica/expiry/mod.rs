@@ -2,11 +2,11 @@
 //!
 //! # Deadlines
 //!
-//! A key's deadline is stored next to its values, in an [expiry record](crate::keyspace::lifetime).
-//! Once the deadline passes, the key is hidden. Its values are
-//! [deleted](crate::replica::expiry::expired_keys) later, when no more events for them can arrive. All
-//! members use the [cluster clock](crate::replica::expiry::cluster_clock), so a single wrong clock can
-//! neither expire a key nor keep it alive.
+//! A key's deadline is stored next to its values, in an [expiry record](crate::keyspace::lifetime)
+//! and indexed in [`deadlines`]. Once the deadline passes, the key is hidden. Its values are
+//! [deleted](expired_keys) later, when no more events for them can arrive. All members use the
+//! [cluster clock](cluster_clock), so a single wrong clock can neither expire a key nor keep it
+//! alive.
 //!
 //! A newly started process may have a wrong clock. Until it has compared clocks with a majority of
 //! members, or has run for ten seconds, it only expires keys whose deadlines it wrote itself. Reads
@@ -14,15 +14,15 @@
 //!
 //! # Idle timeouts
 //!
-//! Idle timeouts are configured per key prefix and kept in the store. Each node measures a key's
-//! idle time on its own monotonic clock, from the last change that it saw. After a restart, the
-//! timer starts when the key is loaded or arrives from a peer. A key may therefore expire late, but
-//! never early.
+//! [Idle timeouts](idle_timeouts) are configured per key prefix and kept in the store. Each node
+//! measures a key's idle time on its own monotonic clock, from the last change that it saw. After a
+//! restart, the timer starts when the key is loaded or arrives from a peer. A key may therefore
+//! expire late, but never early.
 //!
 //! # Deletion
 //!
 //! The live member with the lowest name deletes expired keys, after [polling the other
-//! members](crate::replica::expiry::delete_barrier). Each subsequent member waits longer than its predecessor, by
+//! members](delete_barrier). Each subsequent member waits longer than its predecessor, by
 //! five seconds for deadlines and one second for idle timeouts, and usually finds nothing left to
 //! do. While the owner of an owned key is a member, no other node deletes that key, because the
 //! owner would write it again.
@@ -88,7 +88,7 @@ impl Replica {
             .filter(|_| holds!("clock-step-rewrites-deadlines"))
         {
             if self.deadlines.expires_at(key) != Some(*at) {
-                continue; // the deadline has since been changed or removed
+                continue; // The deadline has since been changed or removed.
             }
             let at = own.corrected(*at);
             // Don't advance the record's timestamp to the present, so that later writes from other

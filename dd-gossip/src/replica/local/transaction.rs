@@ -346,8 +346,8 @@ impl Transaction<'_> {
         });
     }
 
-    /// Finishes the open edit. Only now can we tell whether it began a new life. `recorded` is a key
-    /// whose expiry record the caller is about to write.
+    /// Finishes the open edit. Only now can we tell whether it began a new life. `recorded` is a
+    /// key whose expiry record the caller is about to write.
     #[inline]
     fn finish_edit(&mut self, recorded: Option<&[u8]>) {
         if let Some(open) = self.bookkeeping.open.take() {

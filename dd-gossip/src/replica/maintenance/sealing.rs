@@ -55,8 +55,8 @@ use crate::wire::frame::{FrameError, MAX_SEALS};
 /// Log filters refer to this name, so it does not follow the module path.
 const LOG_TARGET: &str = "dd_gossip::replica::sealing";
 
-#[derive(Clone, Debug, Default)]
 /// The coordinator's state. On other members only the timer runs.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Sealing {
     next_check: Time,
     round_count: u64,

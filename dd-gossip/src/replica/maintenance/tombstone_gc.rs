@@ -32,8 +32,8 @@ const GROUPS_PER_STEP: usize = 768;
 const GROUPS_PER_TRANSACTION: usize = 64;
 /// Delay between two steps.
 const GC_STEP_INTERVAL: Duration = Duration::from_millis(1);
-/// Delay between two steps when there are [`FAST_GC_THRESHOLD`] tombstones. Short enough for collection to keep
-/// up, while still letting other work run.
+/// Delay between two steps when there are [`FAST_GC_THRESHOLD`] tombstones. Short enough for
+/// collection to keep up, while still letting other work run.
 const FAST_GC_STEP_INTERVAL: Duration = Duration::from_micros(50);
 const FAST_GC_THRESHOLD: usize = 32 * 1024;
 /// Minimum retention of counter inheritance tombstones. Other tombstones have no minimum.
@@ -321,7 +321,8 @@ struct PeerProgress<'a> {
 }
 
 impl<'a> PeerProgress<'a> {
-    /// Gathers the peers to wait for. `old` holds the events received at least [`REMOTE_PROPAGATION_DELAY`] ago.
+    /// Gathers the peers to wait for. `old` holds the events received at least
+    /// [`REMOTE_PROPAGATION_DELAY`] ago.
     fn new(
         config: &Config,
         peers: &'a BTreeMap<NodeId, Peer>,

@@ -19,8 +19,9 @@ pub(crate) struct ContextComparison {
     pub(crate) request_count: u64,
     /// The context in the peer's last response, which its next response may build on.
     pub(crate) heard: Option<Context>,
-    /// The last context that the peer is known to have received from us in a response. `latest_response`
-    /// holds our latest response, which may have been lost, with its query number.
+    /// The last context that the peer is known to have received from us in a response.
+    /// `latest_response` holds our latest response, which may have been lost, with its query
+    /// number.
     pub(crate) delivered_response: Option<Context>,
     pub(crate) latest_response: Option<(u64, Context)>,
     /// Our pending request for the peer to confirm that it has our events.

@@ -430,7 +430,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Grants this process its vote if it qualifies, and records a gap if writes may have been lost.
+    /// Grants this process its vote if it qualifies, and records a gap if writes may have been
+    /// lost.
     pub(crate) fn try_gain_vote(&mut self, now: Time) {
         if self.quorum.update_vote(&self.peers) {
             self.record_gap(now);

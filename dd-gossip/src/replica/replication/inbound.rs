@@ -102,8 +102,8 @@ impl Replica {
         node: &NodeId,
         frame: &Bytes,
     ) -> Result<(), FrameError> {
-        // `accept` consumes the frame, so count it first in a copy of the counters. The copy is
-        // stored only if the frame is accepted.
+        // `dispatch_frame` consumes the frame, so count it first in a copy of the counters. The
+        // copy is stored only if the frame is accepted.
         let mut received = self.counts.received;
         let result = Frame::decode(frame).and_then(|decoded| {
             received.of(&decoded).count(frame.len());

@@ -112,6 +112,7 @@ impl Peers {
 }
 
 impl Counts {
+    /// Counts received `events`, and those among them that are already in `here`.
     fn count_events(&mut self, events: &[Dot], context: &Context) {
         let known = events.iter().filter(|dot| context.contains(**dot));
         self.events_known += known.count() as u64;
@@ -126,6 +127,7 @@ impl Counts {
 }
 
 impl Replica {
+    /// Handles a data frame, which carries a part of a sync, push or reconciliation.
     pub(crate) fn handle_data(
         &mut self,
         now: Time,

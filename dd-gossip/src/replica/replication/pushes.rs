@@ -183,7 +183,8 @@ impl Replica {
     ///
     /// Also returns `true` for a disconnected peer, to which nothing can be sent, and for a read
     /// replica, which is never waited for. For a peer in another region, it is enough that one
-    /// member outside our region has the writes.
+    /// member outside our region has the writes. They then survive this node and its region, and
+    /// reach the remaining regions through their gateways or anti-entropy.
     pub fn has_sent_all(&self, node: &NodeId) -> bool {
         let newest = self.keys.context().max(self.config.replica);
         self.has_local_writes(node, |process| {
@@ -201,7 +202,8 @@ impl Replica {
         self.has_local_writes(node, |process| process.known.max(own) >= newest)
     }
 
-    /// Returns whether `has` holds for `node`, or for a peer that forwards our writes to it.
+    /// Returns whether `has` holds for `node` or, if `node` is in a remote region, for a member of
+    /// any remote region.
     fn has_local_writes(&self, node: &NodeId, has: impl Fn(&Process) -> bool) -> bool {
         let peer = self.peers.get(node);
         let Some((peer, process)) = peer.and_then(|peer| Some((peer, peer.process.as_ref()?)))

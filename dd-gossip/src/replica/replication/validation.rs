@@ -47,7 +47,8 @@ impl Validator<'_> {
         let minted = self.keys.context().max(own);
         let made_up = |replica, seq| replica == own && seq > minted;
         let is = events.iter().any(|dot| made_up(dot.replica, dot.seq));
-        // A tombstone that covers a future event of this replica would kill that event on other nodes.
+        // A tombstone that covers a future event of this replica would kill that event on other
+        // nodes.
         let saw = unit.tombstones.iter().any(|(_, tombstone)| {
             let mut cuts = tombstone.cuts.iter();
             tombstone.seen.max(own) > minted

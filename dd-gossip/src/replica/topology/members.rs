@@ -25,7 +25,8 @@ impl Peers {
         members.map(|peer| &peer.node)
     }
 
-    /// Returns whether a node that must answer is absent. Its events could invalidate a decision.
+    /// Returns whether a member, or a removed node that may return, is absent. Its events could
+    /// invalidate a decision.
     pub(crate) fn any_member_absent(&self) -> bool {
         self.values().any(Peer::is_absent)
     }

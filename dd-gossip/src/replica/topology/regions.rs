@@ -126,8 +126,8 @@ pub struct RegionStatus {
 }
 
 impl Regions {
-    /// Returns whether the remote `peer` can be assumed to have the events that we received [`REMOTE_PROPAGATION_DELAY`]
-    /// ago, because it and its region have been up to date since then.
+    /// Returns whether the remote `peer` can be assumed to have the events that we received
+    /// [`REMOTE_PROPAGATION_DELAY`] ago, because it and its region have been up to date since then.
     pub(crate) fn is_current(&self, now: Time, peer: &Peer) -> bool {
         let region = peer.region.as_ref();
         let region = region.and_then(|region| self.others.get(region)?.current_since);
