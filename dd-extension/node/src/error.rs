@@ -35,7 +35,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
          `caught_up_to`",
         "run this command on a member",
     ),
-    // Functions, settings and values.
+    // Functions and settings.
     ("Authority::issue", "`dd-node certs`"),
     ("`Cluster::bootstrap`", "--bootstrap"),
     ("`ClusterConfig::data`", "--data DIR"),
@@ -47,7 +47,6 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     ("`identity(...)`", "--ca, --cert and --key"),
     ("`nodes(...)`", "--nodes COUNT"),
     ("`seed(...)`", "--seed HOST:PORT"),
-    ("`None`", "`never`"),
     ("setting max_memory", "--max-memory"),
     ("setting nodes", "--nodes"),
 ];

@@ -154,7 +154,7 @@ fn line_commands_set_and_show_ttls() {
     assert_eq!(node.ask("get cart"), "ok or_set<str> {apple}");
     let answer = node.ask("expire-idle session/ 0");
     assert!(
-        answer.starts_with("error ") && answer.contains("take 1s or more"),
+        answer.starts_with("error ") && answer.contains("the minimum is 1s"),
         "{answer}"
     );
 }
