@@ -1,7 +1,6 @@
-//! Shared benchmark code: deterministic test data, measurement helpers, and traits that abstract
-//! over the CRDTs of different libraries.
+//! Shared benchmark code: deterministic test data, and traits that abstract over the CRDTs of
+//! different libraries.
 
-pub mod measure;
 #[cfg(feature = "libraries")]
 pub mod others;
 pub mod ours;

@@ -3,6 +3,8 @@
 //! `cargo bench` measures all of them, and `cargo bench -p benches -- store` those whose names
 //! contain `store`. `cargo test` runs each one once.
 
+#[cfg(feature = "libraries")]
+mod libraries;
 mod quic;
 mod replication;
 mod store;
@@ -16,5 +18,7 @@ fn main() {
     store::bench(&mut criterion);
     replication::bench(&mut criterion);
     quic::bench(&mut criterion);
+    #[cfg(feature = "libraries")]
+    libraries::bench(&mut criterion);
     criterion.final_summary();
 }

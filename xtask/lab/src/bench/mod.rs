@@ -24,25 +24,34 @@ pub(crate) enum Bench {
 impl Bench {
     pub(crate) fn run(&self) -> Result<()> {
         match self {
-            Bench::Types => run(&["--bin", "compare-types"]),
+            Bench::Types => {
+                run("bench", &["--bench", "criterion", "--", "^libraries/"])?;
+                run("run", &["--release", "--bin", "compare-memory"])
+            }
             Bench::Instructions(instructions) => instructions.run(),
             Bench::FirstSync { counters } => {
                 let counters: Vec<String> = counters.iter().map(u64::to_string).collect();
                 let counters = counters.iter().map(String::as_str);
-                let which = ["--no-default-features", "--bin", "first-sync", "--"];
-                run(&which.into_iter().chain(counters).collect::<Vec<_>>())
+                let args = [
+                    "--release",
+                    "--no-default-features",
+                    "--bin",
+                    "first-sync",
+                    "--",
+                ];
+                run("run", &args.into_iter().chain(counters).collect::<Vec<_>>())
             }
         }
     }
 }
 
-/// Runs a binary of the `benches` package, selected by the cargo arguments `which`.
-fn run(which: &[&str]) -> Result<()> {
+/// Runs the cargo `subcommand` with `args` on the `benches` package.
+fn run(subcommand: &str, args: &[&str]) -> Result<()> {
     let status = cargo()
-        .args(["run", "--release", "--quiet", "--package", "benches"])
-        .args(which)
+        .args([subcommand, "--quiet", "--package", "benches"])
+        .args(args)
         .status()
-        .with_context(|| format!("running {}", which.join(" ")))?;
-    ensure!(status.success(), "{} failed: {status}", which.join(" "));
+        .with_context(|| format!("running {}", args.join(" ")))?;
+    ensure!(status.success(), "{} failed: {status}", args.join(" "));
     Ok(())
 }
